@@ -228,6 +228,11 @@ test-helm: release-native ## the chart in a real Kubernetes under load: install,
 	$(TOOLS)/kubernetes/bin/docker-compose -f deploy/compose.yaml config -q
 	$(ISOLATED) -run TestHelm
 
+.PHONY: test-backup
+test-backup: build ## scheduled backups to SeaweedFS, a restore from there, and Prometheus's alert when the store is down; installs what it needs
+	test/backup/setup.sh
+	PATH=$(CURDIR)/test/backup/.tools/bin:$$PATH BATON_BACKUP=1 $(GO) test -count=1 -v -timeout 10m ./test/backup
+
 .PHONY: mutants
 mutants: sdk ## the tests on the product with one rule taken out at a time: some layer must notice
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 3h -run TestCaught -v ./test/mutants

@@ -3,11 +3,24 @@ package admin
 import (
 	"context"
 	"io"
+	"time"
 )
 
+// BackupStatus describes the backups that a cluster writes on a schedule.
+type BackupStatus struct {
+	Target  string `json:"target"` // a directory, or s3://BUCKET/PREFIX
+	EveryUS int64  `json:"every_us"`
+	// Last is the time of the cluster's newest complete backup. It is zero if no node has seen any.
+	Last time.Time `json:"last,omitzero"`
+	// Error is the reason why the leader's latest attempt failed, or empty.
+	Error string `json:"error,omitempty"`
+	// Failures counts the failed attempts of the nodes since their start.
+	Failures uint64 `json:"failures"`
+}
+
 // SaveSnapshot writes a backup of the cluster's state to w, with all writes that were
-// acknowledged before the call. The backup contains the sessions' state; its keys and secrets
-// are unusable without the cluster's PKI files. It has a checksum: see server.InspectSnapshot.
+// acknowledged before the call. The backup contains the sessions' state, unencrypted, and
+// only hashes of their secrets. It has a checksum: see server.InspectSnapshot.
 // After an error w may hold a part of it.
 func (a *Client) SaveSnapshot(ctx context.Context, w io.Writer) (bytes int64, err error) {
 	out := &countingWriter{w: w}

@@ -34,6 +34,7 @@ type Status struct {
 	Keys       int          `json:"keys"` // of the Redis protocol
 	ByteBudget ByteBudget   `json:"byte_budget"`
 	TimeJump   TimeJump     `json:"time_jump"`
+	Backup     BackupStatus `json:"backup,omitzero"` // zero if no node has a schedule
 	Nodes      []NodeStatus `json:"nodes"`
 	// Detection sums the counts of all nodes since their start. A node counts only while it leads.
 	Detection DetectionCounts `json:"detection"`

@@ -2,9 +2,9 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"time"
 
@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/server/backup/s3"
 )
 
 // snapshotTimeout is the default timeout of "snapshot save". It is long because a backup contains
@@ -27,7 +28,7 @@ func newSnapshotCmd(con *console) *cobra.Command {
 		Args: cobra.ArbitraryArgs,
 		RunE: requireSubcommand,
 	}
-	cmd.AddCommand(newSnapshotSaveCmd(con), newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con))
+	cmd.AddCommand(newSnapshotSaveCmd(con), newSnapshotListCmd(con), newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con))
 	return cmd
 }
 
@@ -59,6 +60,9 @@ func newSnapshotSaveCmd(con *console) *cobra.Command {
 		r.timeout, f.DefValue = snapshotTimeout, snapshotTimeout.String()
 	}
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		if strings.HasPrefix(args[0], s3.Scheme) {
+			return usageError{errors.New("this command cannot write to a bucket: start the nodes with --backup-to, or write to - and pipe it"), "baton snapshot save"}
+		}
 		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			return saveSnapshot(ctx, con, a, args[0])
 		})
@@ -66,42 +70,28 @@ func newSnapshotSaveCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-// openSnapshot calls fn with the backup at path and its size in bytes. For standard input the size
-// is 0.
-func openSnapshot(con *console, path string, fn func(r io.Reader, bytes int64) error) error {
-	if path == standardStream {
-		return fn(con.Stdin, 0)
-	}
-	f, err := os.Open(path)
-	if err != nil {
-		return localError{err}
-	}
-	defer func() { _ = f.Close() }()
-	st, err := f.Stat()
-	if err != nil {
-		return localError{err}
-	}
-	return fn(f, st.Size())
-}
-
 func newSnapshotInspectCmd(con *console) *cobra.Command {
-	return &cobra.Command{
-		Use:     "inspect FILE",
+	var endpoint string
+	cmd := &cobra.Command{
+		Use:     "inspect SOURCE",
 		Short:   "Verify a backup and print a summary",
-		Example: "  baton snapshot inspect sessions.snap --json",
+		Long:    snapshotSourceHelp,
+		Example: "  baton snapshot inspect sessions.snap --json\n  baton snapshot inspect s3://backups/shop",
 		Args:    cobra.ExactArgs(1),
-		RunE: con.wrapRun(func(_ context.Context, args []string) error {
-			return openSnapshot(con, args[0], func(r io.Reader, bytes int64) error {
-				info, err := server.InspectSnapshot(r)
-				if err != nil {
-					return err
-				}
-				info.Bytes = bytes
-				printSnapshot(con, info)
-				return nil
-			})
-		}),
 	}
+	addBackupEndpointFlag(cmd.Flags(), &endpoint)
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		return openSnapshot(ctx, con, args[0], endpoint, func(r io.Reader, bytes int64) error {
+			info, err := server.InspectSnapshot(r)
+			if err != nil {
+				return err
+			}
+			info.Bytes = bytes
+			printSnapshot(con, info)
+			return nil
+		})
+	})
+	return cmd
 }
 
 // addNewClusterFlags adds the flags that "snapshot restore" and "recover" share; both create a new
@@ -116,27 +106,29 @@ func addNewClusterFlags(cmd *cobra.Command, c *server.NewCluster) {
 
 func newSnapshotRestoreCmd(con *console) *cobra.Command {
 	var c server.NewCluster
+	var endpoint string
 	cmd := &cobra.Command{
-		Use:   "restore FILE",
+		Use:   "restore SOURCE",
 		Short: "Make a new cluster of a backup",
 		Long: "Prepares the data directory of a new cluster's first node; start it with --join of its own address,\n" +
 			"and further nodes with empty directories and --join of its address. The new cluster has an identity\n" +
 			"and keys of its own: the former one, should it live, is a stranger to it, and clients of the two must\n" +
 			"not be mixed. What was acknowledged after the backup is lost. Sessions are detached and get owners\n" +
-			"six seconds after the start, when nothing of the former cluster can serve them any more.",
+			"six seconds after the start, when nothing of the former cluster can serve them any more.\n\n" + snapshotSourceHelp,
 		Example: "  baton snapshot restore sessions.snap --name n1 --data ./n1 --mgmt-addr 127.0.0.1:7401",
 		Args:    cobra.ExactArgs(1),
 	}
 	addNewClusterFlags(cmd, &c)
 	f := cmd.Flags()
+	addBackupEndpointFlag(f, &endpoint)
 	f.StringVar(&c.Name, "name", "", "the first node's name; PKI holds NAME.crt and NAME.key")
 	f.StringVar(&c.MgmtAddr, "mgmt-addr", "", "HOST:PORT at which other nodes will reach its management port")
 	f.Var((*sizeFlag)(&c.ByteBudget), "byte-budget", "total size of all sessions of the new cluster, for example 8GiB (0: as in the backup)")
 	for _, name := range []string{"name", "mgmt-addr"} {
 		_ = cmd.MarkFlagRequired(name)
 	}
-	cmd.RunE = con.wrapRun(func(_ context.Context, args []string) error {
-		return openSnapshot(con, args[0], func(r io.Reader, _ int64) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		return openSnapshot(ctx, con, args[0], endpoint, func(r io.Reader, _ int64) error {
 			info, err := server.Restore(c, r)
 			if err == nil {
 				printSnapshot(con, info)

@@ -39,6 +39,7 @@ type startFlags struct {
 	web                                         bool
 	webCert, webKey, webPage                    string
 	trace                                       traceFlags
+	backup                                      backupFlags
 	webOrigins                                  []string
 	redis                                       redisFlags
 	auth, authIssuer, authAudience              string
@@ -85,6 +86,7 @@ func (p *program) newStartCmd() *cobra.Command {
 	f.StringVar(&s.webPage, "web-page", "", "directory whose files the web port serves to everyone")
 	f.StringSliceVar(&s.webOrigins, "web-origin", nil, "pages that may connect beside those from this node's host, for example https://app.example.com,\nhttps://*.example.com or *")
 	s.trace.register(f)
+	s.backup.register(f)
 	f.StringVar(&s.advertiseHost, "advertise-host", "", "host that others reach this node at (default: that of --mgmt-addr, or this machine's as the nodes in --join see it)")
 	f.StringVar(&s.advertiseUser, "advertise-user-addr", "", "whole user address, for a node behind a forwarder")
 	f.StringVar(&s.advertiseMgmt, "advertise-mgmt-addr", "", "whole management address, for a node behind a forwarder")
@@ -146,6 +148,9 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 		errs = append(errs, errors.New("--web-cert, --web-key, --web-page and --web-origin need --web"))
 	}
 	if err := s.trace.validate(); err != nil {
+		errs = append(errs, err)
+	}
+	if _, err := s.backup.config(); err != nil {
 		errs = append(errs, err)
 	}
 	if s.webPage != "" && !isDir(s.webPage) {
@@ -310,6 +315,9 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 	}
 	if s.init {
 		config.Expect = 1
+	}
+	if config.Backups, err = s.backup.config(); err != nil {
+		return config, err
 	}
 	if err := s.redis.configure(&p.console, &config); err != nil {
 		return config, err

@@ -134,6 +134,9 @@ func printStatus(con *console, st admin.Status) {
 		fmt.Fprintf(w, "leader %s, term %d, index %d, quorum %d, %s\n", leader, st.Term, st.AppliedIndex, st.Quorum, survives)
 		fmt.Fprintf(w, "sessions %d (%d attached, %d moving), Redis keys %d, %s of %s\n",
 			st.Sessions.Total, st.Sessions.Attached, st.Sessions.Migrating, st.Keys, formatSize(st.ByteBudget.Used), formatSize(st.ByteBudget.Limit))
+		if st.Backup.Target != "" {
+			fmt.Fprintln(w, formatBackupStatus(st.Backup, time.Now()))
+		}
 		var rows [][]string
 		for _, n := range st.Nodes {
 			state := n.State
@@ -148,6 +151,20 @@ func printStatus(con *console, st admin.Status) {
 			fmt.Fprintln(w, a)
 		}
 	})
+}
+
+// formatBackupStatus returns the line of "status" about scheduled backups.
+func formatBackupStatus(b admin.BackupStatus, now time.Time) string {
+	line := fmt.Sprintf("backups every %s to %s, ", formatDays(b.EveryUS), b.Target)
+	if b.Last.IsZero() {
+		line += "none seen yet"
+	} else {
+		line += fmt.Sprintf("the newest %s ago", formatDays(max(now.Sub(b.Last), 0).Microseconds()))
+	}
+	if b.Error != "" {
+		line += "; FAILING: " + b.Error
+	}
+	return line
 }
 
 // collectAdvice returns warnings that need an operator's action even if the cluster is healthy:

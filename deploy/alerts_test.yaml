@@ -45,6 +45,25 @@ tests:
       - { eval_time: 4m, alertname: BatonHandlerPanics }
       - { eval_time: 6m, alertname: BatonHandlerPanics, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "A handler of the application panicked at n1: the stack is in its log." } } ] }
       - { eval_time: 6m, alertname: BatonDiskIsFull, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "The disk of n1 has 476.8MiB left beside the next snapshot. A node whose disk is full stops, and the others fill as fast." } } ] }
+  - name: hourly backups fail from 1h to 2h30m, under two leaders; another cluster has no schedule
+    interval: 1m
+    input_series:
+      - { series: 'baton_backup_interval_seconds{job="baton", instance="n1"}', values: '3600x180' }
+      - { series: 'baton_backup_interval_seconds{job="baton", instance="n2"}', values: '3600x180' }
+      - { series: 'baton_backup_last_success_timestamp_seconds{job="baton", instance="n1"}', values: '60x62 0x117' }
+      - { series: 'baton_backup_last_success_timestamp_seconds{job="baton", instance="n2"}', values: '60x149 9000x30' }
+      - { series: 'baton_backup_failures_total{job="baton", instance="n1"}', values: '0x60 1 2 0x117' }
+      - { series: 'baton_backup_failures_total{job="baton", instance="n2"}', values: '0x63 1+1x85 86x30' }
+      - { series: 'baton_backup_interval_seconds{job="baton-test", instance="t1"}', values: '0x180' }
+      - { series: 'baton_backup_last_success_timestamp_seconds{job="baton-test", instance="t1"}', values: '0x180' }
+      - { series: 'baton_backup_failures_total{job="baton-test", instance="t1"}', values: '0x180' }
+    alert_rule_test:
+      - { eval_time: 63m, alertname: BatonBackupFails }
+      - { eval_time: 65m, alertname: BatonBackupFails, exp_alerts: [ { exp_labels: { job: baton }, exp_annotations: { summary: "A backup is due, and several attempts have failed: baton status shows the error." } } ] }
+      - { eval_time: 125m, alertname: BatonBackupIsOverdue }
+      - { eval_time: 135m, alertname: BatonBackupIsOverdue, exp_alerts: [ { exp_labels: { job: baton }, exp_annotations: { summary: "There is no backup from the last two intervals: see baton status, and the leader's log." } } ] }
+      - { eval_time: 152m, alertname: BatonBackupFails }
+      - { eval_time: 152m, alertname: BatonBackupIsOverdue }
   - name: the memory of a container is nearly full
     interval: 15s
     input_series:

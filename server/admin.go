@@ -63,6 +63,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 		l.Apps = n.apps.Stats().Connected
 	}
 	if n.serves.Load() {
+		l.Backup = n.backups.Status()
 		c := n.server.Stats()
 		l.Conns = admin.ConnCounts{
 			Open: n.server.ConnCount(), Full: c.Full, Resumed: c.Resumed, ZeroRTT: c.ZeroRTT, Refused: c.Refused, Overflown: c.Overflown,

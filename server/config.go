@@ -164,6 +164,8 @@ type Config struct {
 	// ByteBudget bounds the total size of all sessions, in bytes. Like Lease, it
 	// applies to the whole cluster.
 	ByteBudget uint64
+	// Backups, if set, makes the cluster write backups on a schedule.
+	Backups *Backups
 	// Mux holds the application's handlers. The default is KV().
 	Mux *Mux
 	// HandlerTimeout bounds each run of a handler, query or hook with a transaction, but not byte
@@ -232,6 +234,7 @@ func (c Config) check() (Config, error) {
 	_, policyErr := director.ParsePolicy(c.Placement)
 	need(policyErr == nil, "Placement must be bounded_load, least_loaded or zone_spread")
 	need(c.Web == nil || (c.Web.CertFile == "") == (c.Web.KeyFile == ""), "Web needs both CertFile and KeyFile, or neither")
+	need(c.Backups == nil || c.Backups.isValid(), "Backups needs To, an Every of at least a second, and a Timeout that is not negative")
 	for _, a := range c.Join {
 		need(env.IsHostPort(a), "Join holds "+strconv.Quote(a)+", which is not host:port")
 	}

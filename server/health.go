@@ -73,6 +73,7 @@ func (n *Node) monitorSources() *monitor.Sources {
 		Detection: n.director.DetectionStatus, UserPort: n.server, UserDelay: n.rates.delayedSeconds, Meter: n.meter, Journal: n.journal.Stats,
 	}
 	src.Shortfall = n.spreader.Shortfall
+	src.Backups = n.backups.Status
 	if n.web.api != nil {
 		src.HTTP = n.web.api.Stats
 	}

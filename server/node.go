@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/app"
+	"github.com/baton-cluster/baton/internal/autobackup"
 	"github.com/baton-cluster/baton/internal/backend"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
@@ -83,6 +84,7 @@ type Node struct {
 	web       webPort
 	rates     *userRates
 	server    *rpcnet.Server
+	backups   *autobackup.Scheduler // nil without Config.Backups
 
 	ctx    context.Context // ends when the node stops
 	cancel context.CancelFunc
@@ -159,6 +161,7 @@ func (n *Node) start(ctx context.Context) error {
 		n.joinCluster,     // find or form the cluster
 		n.serveUserPort,   // needs the cluster's keys; clients dial it as soon as the worker registers
 		n.applyLimits,     // a conflicting limit ends the start before the worker registers
+		n.scheduleBackups, // needs the cluster's id
 		n.register,        // obtain an incarnation: sessions are served from here on
 		n.openRedis,       // last, because its clients are served at once
 	}

@@ -78,6 +78,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricApps, metricAppRuns, metricToSpread,
 		metricMethodTime, metricMethodErrors, metricPanics, metricCutOff, metricMoves, metricMovePause, metricClientPause, metricFailovers, metricJournal,
 		metricBuild, metricFeatureLevel, metricLag, metricGatewayConns, metricRedisCommands, metricRedisFailed,
+		metricBackupLast, metricBackupInterval, metricBackupFailures,
 	} {
 		ch <- d
 	}
@@ -117,6 +118,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	src.collectMethods(to)
 	src.collectReplication(to)
 	src.collectGateways(to)
+	src.collectBackups(to)
 	found := src.Detection()
 	to.counter(metricAlarms, uint64(found.FalseAlarms))
 	to.counter(metricFences, uint64(found.Fences))

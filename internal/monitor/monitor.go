@@ -72,6 +72,8 @@ type Sources struct {
 	UserDelay func() uint64
 	// Shortfall returns how many sessions spreading has still to move.
 	Shortfall func() int
+	// Backups returns the zero value if the node has no schedule.
+	Backups func() admin.BackupStatus
 	// HTTP is nil if the node has no web port.
 	HTTP func() httpapi.Stats
 	// Apps is nil if the node has no web port.

@@ -4,10 +4,14 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"net/http"
 	"os"
+	"slices"
 	"strconv"
+	"time"
 
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -39,7 +43,7 @@ func (o *Operator) serveBackup(w http.ResponseWriter, r *http.Request) error {
 	default:
 		return wire.Errorf(wire.Code_OVERLOADED, "%d backups are being fetched from this node: try again in a minute, or use another node", backupsMax)
 	}
-	f, size, err := o.writeBackup(r.Context())
+	f, size, err := o.SpoolBackup(r.Context())
 	if err != nil {
 		return err
 	}
@@ -50,9 +54,9 @@ func (o *Operator) serveBackup(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// writeBackup writes a backup to a file, so that a slow client does not keep an old version of
+// SpoolBackup writes this node's state to a file, so that a slow client does not keep an old version of
 // the state in memory. The file is unlinked, so that a crash leaves nothing behind.
-func (o *Operator) writeBackup(ctx context.Context) (f *os.File, size int64, err error) {
+func (o *Operator) SpoolBackup(ctx context.Context) (f *os.File, size int64, err error) {
 	f, err = os.CreateTemp(o.cfg.Data, "backup-*")
 	if err != nil {
 		return nil, 0, wire.Errorf(wire.Code_INTERNAL, "no room for a backup: %v", err)
@@ -70,6 +74,29 @@ func (o *Operator) writeBackup(ctx context.Context) (f *os.File, size int64, err
 		return nil, 0, err
 	}
 	return f, size, nil
+}
+
+// mergeBackupStatus combines the nodes' views of the scheduled backups, which are in reports by
+// node id. It returns the zero value if no node has a schedule.
+func mergeBackupStatus(reports map[string]nodeReport, leader string) (out admin.BackupStatus) {
+	var last time.Time
+	var failures uint64
+	for _, id := range slices.Sorted(maps.Keys(reports)) {
+		b := reports[id].Backup
+		if b.Target != "" && (out.Target == "" || id == leader) {
+			out = b
+		}
+		if b.Last.After(last) {
+			last = b.Last
+		}
+		failures += b.Failures
+	}
+	led, responded := reports[leader]
+	out.Last, out.Failures, out.Error = last, failures, led.Backup.Error
+	if responded && out.Target != "" && led.Backup.Target == "" {
+		out.Error = "the leader has no schedule: start every node with --backup-to"
+	}
+	return out
 }
 
 // errNoRoom is UNAVAILABLE, so that the client tries another node.

@@ -17,12 +17,13 @@ import (
 
 // LocalStatus holds the figures of a node that come neither from Raft nor from the director.
 type LocalStatus struct {
-	Faults  []admin.Fault    `json:"faults,omitempty"`
-	LeaseUS int64            `json:"lease_left_us"`
-	Conns   admin.ConnCounts `json:"conns"`
-	CertEnd time.Time        `json:"certificate_end,omitzero"`
-	ClockUS int64            `json:"clock_ahead_us,omitempty"`
-	Apps    int              `json:"apps,omitempty"`
+	Faults  []admin.Fault      `json:"faults,omitempty"`
+	LeaseUS int64              `json:"lease_left_us"`
+	Conns   admin.ConnCounts   `json:"conns"`
+	CertEnd time.Time          `json:"certificate_end,omitzero"`
+	ClockUS int64              `json:"clock_ahead_us,omitempty"`
+	Apps    int                `json:"apps,omitempty"`
+	Backup  admin.BackupStatus `json:"backup,omitzero"`
 }
 
 // nodeReport is one node's contribution to a Status.
@@ -89,6 +90,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		out.Detection.FalseAlarms += l.Detection.FalseAlarms
 		out.Detection.Fences += l.Detection.Fences
 	}
+	out.Backup = mergeBackupStatus(reports, leaderID)
 	out.VotesPending, out.VotesMissing = votes.Pending, votes.Missing
 	out.Healthy = leaderID != "" && votes == cluster.Votes{}
 	for i := range out.Nodes {

@@ -42,6 +42,16 @@ func TestGroupLinksNoStateMachine(t *testing.T) {
 	}
 }
 
+// TestServerLinksNoS3Client: only the programs that import server/backup/s3 carry its library.
+func TestServerLinksNoS3Client(t *testing.T) {
+	t.Chdir(root)
+	out, err := exec.Command("go", "list", "-deps", "./server").Output()
+	must(t, err)
+	if strings.Contains(string(out), "minio") {
+		t.Error("package server links minio-go")
+	}
+}
+
 func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {

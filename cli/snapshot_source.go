@@ -1,0 +1,100 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/server/backup/s3"
+)
+
+// snapshotSourceHelp describes the argument of the commands that read a backup.
+const snapshotSourceHelp = "SOURCE is a file, - for standard input, or s3://BUCKET/PREFIX/NAME.snap. A directory or\n" +
+	"s3://BUCKET/PREFIX means the newest scheduled backup there."
+
+// openSnapshot calls fn with the backup at source and its size in bytes; see snapshotSourceHelp. For
+// standard input the size is 0.
+func openSnapshot(ctx context.Context, con *console, source, endpoint string, fn func(r io.Reader, bytes int64) error) error {
+	if source == standardStream {
+		return fn(con.Stdin, 0)
+	}
+	location, name := splitSnapshotSource(source)
+	target, err := newBackupTarget(location, endpoint)
+	if err != nil {
+		return usageError{err, "baton snapshot"}
+	}
+	if name == "" {
+		newest, err := backup.Newest(ctx, target)
+		if err != nil {
+			return localError{err}
+		}
+		name = newest.Name()
+		con.logf("the newest backup is %s", name)
+	}
+	r, size, err := target.Open(ctx, name)
+	if err != nil {
+		return localError{fmt.Errorf("cannot read %s in %v: %w", name, target, err)}
+	}
+	defer r.Close()
+	return fn(r, size)
+}
+
+// splitSnapshotSource returns the directory or prefix of source, and the name of the file. The name
+// is empty if source is itself a directory or prefix.
+func splitSnapshotSource(source string) (location, name string) {
+	path, isBucket := strings.CutPrefix(source, s3.Scheme)
+	if isBucket && !(strings.Contains(path, "/") && strings.HasSuffix(path, backup.NameSuffix)) || isDir(source) {
+		return source, ""
+	}
+	return filepath.Split(source)
+}
+
+// listedBackupJSON is one backup in the output of "snapshot list".
+type listedBackupJSON struct {
+	Name string `json:"name"`
+	backup.Info
+}
+
+func newSnapshotListCmd(con *console) *cobra.Command {
+	var endpoint string
+	cmd := &cobra.Command{
+		Use:     "list DIR|s3://BUCKET/PREFIX",
+		Short:   "List the scheduled backups at a target, oldest first",
+		Example: "  baton snapshot list /mnt/backups\n  baton snapshot list s3://backups/shop --json",
+		Args:    cobra.ExactArgs(1),
+	}
+	addBackupEndpointFlag(cmd.Flags(), &endpoint)
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		target, err := newBackupTarget(args[0], endpoint)
+		if err != nil {
+			return usageError{err, "baton snapshot list"}
+		}
+		if dir, ok := target.(backup.Folder); ok {
+			if _, err := os.Stat(string(dir)); err != nil {
+				return localError{err}
+			}
+		}
+		list, err := backup.List(ctx, target)
+		if err != nil {
+			return localError{err}
+		}
+		slices.SortStableFunc(list, func(a, b backup.Info) int { return a.Time.Compare(b.Time) })
+		var listed []listedBackupJSON
+		var rows [][]string
+		for _, b := range list {
+			listed = append(listed, listedBackupJSON{b.Name(), b})
+			rows = append(rows, []string{b.Time.Format(time.RFC3339), formatSize(uint64(b.Bytes)), b.Name()})
+		}
+		con.print(nonNil(listed), func(w io.Writer) { printTable(w, "TIME SIZE NAME", rows) })
+		return nil
+	})
+	return cmd
+}

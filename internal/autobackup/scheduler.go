@@ -1,0 +1,255 @@
+// Package autobackup writes a cluster's backups on a schedule, and deletes old backups.
+//
+// The target is the only record of the schedule: a backup is due one interval after the time in the
+// name of the cluster's newest backup. So a leader change or a restart neither adds nor skips a
+// backup. Only the leader writes. The other nodes list the target, to report the newest backup.
+//
+// A node may continue for a while after it has lost leadership, for example if its process was
+// paused. That is harmless. A backup's time is read before a majority confirms the state, so an old
+// state never gets a new time. A backup is deleted only if enough backups with a higher log index
+// exist, and a partial upload only by an attempt with a higher log index.
+package autobackup
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/server/backup"
+)
+
+const (
+	// listEvery is the longest time between two listings of the target, and so between two retries.
+	listEvery = 5 * time.Minute
+	// retryFirst is the delay after one failure. It doubles with each further failure.
+	retryFirst = 10 * time.Second
+	// requestTimeout bounds a listing, and the deletion of partial uploads.
+	requestTimeout = time.Minute
+	// skewMax is how far in the future a backup's time may be before it is ignored as wrong.
+	skewMax = time.Minute
+)
+
+// Config holds the settings and dependencies of a Scheduler. All fields are required.
+type Config struct {
+	Target    backup.Target
+	Every     time.Duration
+	Keep      int           // number of backups; negative: all
+	Timeout   time.Duration // of one attempt
+	ClusterID []byte
+	// CatchUp returns the applied log index, once this node has applied all entries that were
+	// committed before the call. It fails without a majority.
+	CatchUp func(context.Context) (index uint64, err error)
+	// Spool writes the node's state to a temporary file, which the caller closes.
+	Spool func(context.Context) (f *os.File, size int64, err error)
+	Wall  func() time.Time
+	Clock env.Clock
+	Log   *slog.Logger
+}
+
+// Scheduler runs the backups of one node. It is safe for concurrent use.
+type Scheduler struct {
+	cfg     Config
+	cluster string        // cfg.ClusterID in hexadecimal
+	wake    chan struct{} // ends Run's wait
+	busy    chan struct{} // a semaphore of one; see callTarget
+
+	mu     sync.Mutex
+	term   context.Context // of the latest leadership, or nil
+	status admin.BackupStatus
+}
+
+// New returns a Scheduler. It starts no goroutine: see Run.
+func New(cfg Config) *Scheduler {
+	return &Scheduler{
+		cfg: cfg, cluster: hex.EncodeToString(cfg.ClusterID), wake: make(chan struct{}, 1), busy: make(chan struct{}, 1),
+		status: admin.BackupStatus{Target: cfg.Target.String(), EveryUS: cfg.Every.Microseconds()},
+	}
+}
+
+// Lead makes Run write backups until term ends. It returns at once, so that a slow target cannot
+// delay the node's next term.
+func (s *Scheduler) Lead(term context.Context) {
+	s.mu.Lock()
+	s.term = term
+	s.mu.Unlock()
+	s.wakeUp()
+}
+
+func (s *Scheduler) wakeUp() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Status returns this node's view of the backups. For a nil Scheduler it returns the zero value.
+func (s *Scheduler) Status() admin.BackupStatus {
+	if s == nil {
+		return admin.BackupStatus{}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.status
+}
+
+func (s *Scheduler) updateStatus(update func(*admin.BackupStatus)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	update(&s.status)
+}
+
+// Run follows the schedule until ctx ends.
+func (s *Scheduler) Run(ctx context.Context) {
+	waitMax := min(s.cfg.Every, listEvery)
+	retry := retryFirst
+	for ctx.Err() == nil {
+		s.mu.Lock()
+		term := s.term
+		s.mu.Unlock()
+		wait := waitMax
+		if term == nil || term.Err() != nil {
+			if _, err := s.listOwn(ctx); err != nil && ctx.Err() == nil {
+				s.cfg.Log.Warn("this node could not write backups if it were the leader", "err", err)
+			}
+		} else if untilDue, err := s.backUpIfDue(ctx, term); err == nil {
+			wait, retry = min(untilDue, waitMax), retryFirst
+			s.updateStatus(func(st *admin.BackupStatus) { st.Error = "" })
+		} else if term.Err() == nil && ctx.Err() == nil { // otherwise the next leader takes over
+			wait, retry = min(retry, waitMax), min(2*retry, listEvery)
+			s.updateStatus(func(st *admin.BackupStatus) { st.Error, st.Failures = err.Error(), st.Failures+1 })
+			s.cfg.Log.Error("the backup failed", "err", err, "retry_in", wait)
+		}
+		timer := s.cfg.Clock.AfterFunc(wait, s.wakeUp)
+		select {
+		case <-s.wake:
+		case <-ctx.Done():
+		}
+		timer.Stop()
+	}
+}
+
+// backUpIfDue writes a backup if the schedule requires it, and returns the time until the next is due.
+func (s *Scheduler) backUpIfDue(ctx, term context.Context) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
+	defer cancel()
+	defer context.AfterFunc(term, cancel)()
+	own, err := s.listOwn(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if len(own) > 0 {
+		if age := s.cfg.Wall().Sub(own[len(own)-1].Time); age >= -skewMax && age < s.cfg.Every {
+			return s.cfg.Every - age, nil
+		}
+	}
+	written, err := s.writeBackup(ctx)
+	if err != nil {
+		return 0, err
+	}
+	s.updateStatus(func(st *admin.BackupStatus) { st.Last = written.Time })
+	if err := s.removeOld(ctx, own, written); err != nil && term.Err() == nil {
+		s.updateStatus(func(st *admin.BackupStatus) { st.Failures++ })
+		s.cfg.Log.Error("old backups were not deleted", "target", s.cfg.Target.String(), "err", err)
+	}
+	return max(s.cfg.Every-s.cfg.Wall().Sub(written.Time), 0), nil
+}
+
+// listOwn returns this cluster's backups, oldest first, and records the time of the newest.
+func (s *Scheduler) listOwn(ctx context.Context) ([]backup.Info, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	var list []backup.Info // not read after an error, because the call may still be running
+	if err := s.callTarget(ctx, func() (err error) {
+		list, err = backup.List(ctx, s.cfg.Target)
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	list = slices.DeleteFunc(list, func(b backup.Info) bool { return b.ClusterID != s.cluster })
+	var last time.Time
+	if len(list) > 0 {
+		last = list[len(list)-1].Time
+	}
+	s.updateStatus(func(st *admin.BackupStatus) { st.Last = last })
+	return list, nil
+}
+
+func (s *Scheduler) writeBackup(ctx context.Context) (backup.Info, error) {
+	began, at := s.cfg.Clock.Now(), s.cfg.Wall() // before CatchUp; see the package's comment
+	index, err := s.cfg.CatchUp(ctx)
+	if err != nil {
+		return backup.Info{}, err
+	}
+	info := backup.Info{Time: at.UTC().Truncate(time.Second), ClusterID: s.cluster, Index: index}
+	s.removePartial(ctx, index)
+	file, size, err := s.cfg.Spool(ctx)
+	if err != nil {
+		return backup.Info{}, err
+	}
+	defer file.Close()
+	if err := s.callTarget(ctx, func() error { return s.cfg.Target.Put(ctx, info.Name(), io.NewSectionReader(file, 0, size)) }); err != nil {
+		return backup.Info{}, fmt.Errorf("cannot write to %v: %w", s.cfg.Target, err)
+	}
+	s.cfg.Log.Info("wrote a backup", "target", s.cfg.Target.String(), "name", info.Name(), "bytes", size, "took", s.cfg.Clock.Now()-began)
+	return info, nil
+}
+
+// removePartial deletes this cluster's unfinished uploads below a log index. A failure is only
+// logged, because it need not prevent a backup.
+func (s *Scheduler) removePartial(ctx context.Context, below uint64) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if err := s.callTarget(ctx, func() error {
+		return s.cfg.Target.RemovePartial(ctx, func(name string) bool {
+			b, ok := backup.ParseName(name)
+			return ok && b.ClusterID == s.cluster && b.Index < below
+		})
+	}); err != nil {
+		s.cfg.Log.Warn("partial backups were not deleted", "target", s.cfg.Target.String(), "err", err)
+	}
+}
+
+// removeOld deletes the backups in own, which is oldest first, that exceed Keep now that written is complete.
+func (s *Scheduler) removeOld(ctx context.Context, own []backup.Info, written backup.Info) error {
+	if s.cfg.Keep < 0 {
+		return nil
+	}
+	for _, b := range own[:max(len(own)+1-s.cfg.Keep, 0)] {
+		if b.Index >= written.Index {
+			break
+		}
+		if err := s.callTarget(ctx, func() error { return s.cfg.Target.Remove(ctx, b.Name()) }); err != nil {
+			return err
+		}
+		s.cfg.Log.Info("deleted an old backup", "name", b.Name())
+	}
+	return nil
+}
+
+// callTarget runs call, but returns when ctx ends even if call does not, as happens on a network
+// file system that hangs. Later calls then wait for it, so at most one goroutine is left behind.
+func (s *Scheduler) callTarget(ctx context.Context, call func() error) error {
+	select {
+	case s.busy <- struct{}{}:
+		done := make(chan error, 1)
+		go func() {
+			defer func() { <-s.busy }()
+			done <- call()
+		}()
+		select {
+		case err := <-done:
+			return err
+		case <-ctx.Done():
+		}
+	case <-ctx.Done():
+	}
+	return fmt.Errorf("no response from %v: %w", s.cfg.Target, ctx.Err())
+}

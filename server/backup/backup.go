@@ -1,0 +1,126 @@
+// Package backup names, lists and stores the backups that a cluster writes on a schedule; see
+// server.Backups. [Folder] stores them in a directory. The subpackage s3 stores them in a bucket,
+// and is separate so that only the programs that need it link an S3 client.
+package backup
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Target is a flat set of files that holds backups. Its methods must be safe for concurrent use.
+type Target interface {
+	// Put stores data durably under name. List and Open must not see the file before it is complete.
+	Put(ctx context.Context, name string, data *io.SectionReader) error
+	// Open returns the content of a file, and its size in bytes.
+	Open(ctx context.Context, name string) (io.ReadCloser, int64, error)
+	// List returns the sizes of the complete files in bytes, by name. It may omit names that do not
+	// begin with [NamePrefix].
+	List(ctx context.Context) (map[string]int64, error)
+	// Remove deletes a file. A missing file is not an error.
+	Remove(ctx context.Context, name string) error
+	// RemovePartial deletes the remains of each unfinished Put whose name matches.
+	RemovePartial(ctx context.Context, match func(name string) bool) error
+	// String describes the target in logs and in the cluster's status. It must not contain secrets.
+	String() string
+}
+
+// The name of a backup is NamePrefix, then TIME-CLUSTER-INDEX, then NameSuffix.
+const (
+	NamePrefix = "baton-"
+	NameSuffix = ".snap"
+
+	timeLayout = "20060102T150405Z"
+)
+
+var namePattern = regexp.MustCompile(`^` + NamePrefix + `(\d{8}T\d{6}Z)-([0-9a-f]+)-(\d+)` + regexp.QuoteMeta(NameSuffix) + `$`)
+
+// Info describes a backup by the parts of its name.
+type Info struct {
+	// Time is in whole seconds. The backup has every write that was acknowledged before it.
+	Time time.Time `json:"time"`
+	// ClusterID is hexadecimal.
+	ClusterID string `json:"cluster_id"`
+	// Index is a log index that the backup includes. It orders the backups of one cluster, even if
+	// a clock was wrong.
+	Index uint64 `json:"index"`
+	// Bytes is the size of the file. Only [List] sets it.
+	Bytes int64 `json:"bytes"`
+}
+
+// Name returns the backup's file name.
+func (i Info) Name() string {
+	return fmt.Sprintf("%s%s-%s-%d%s", NamePrefix, i.Time.UTC().Format(timeLayout), i.ClusterID, i.Index, NameSuffix)
+}
+
+// ParseName is the inverse of [Info.Name]. ok is false for the name of any other file.
+func ParseName(name string) (info Info, ok bool) {
+	m := namePattern.FindStringSubmatch(name)
+	if m == nil {
+		return Info{}, false
+	}
+	at, timeErr := time.Parse(timeLayout, m[1])
+	index, indexErr := strconv.ParseUint(m[3], 10, 64)
+	info = Info{Time: at, ClusterID: m[2], Index: index}
+	return info, timeErr == nil && indexErr == nil && info.Name() == name
+}
+
+// List returns the backups at a target, sorted by cluster, and then oldest first.
+func List(ctx context.Context, t Target) ([]Info, error) {
+	files, err := t.List(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("cannot list %v: %w", t, err)
+	}
+	var list []Info
+	for name, size := range files {
+		if info, ok := ParseName(name); ok {
+			info.Bytes = size
+			list = append(list, info)
+		}
+	}
+	slices.SortFunc(list, func(a, b Info) int {
+		return cmp.Or(cmp.Compare(a.ClusterID, b.ClusterID), cmp.Compare(a.Index, b.Index), a.Time.Compare(b.Time))
+	})
+	return list, nil
+}
+
+// Newest returns the newest backup at a target. It fails if there is none. It also fails if the
+// target has backups of unrelated clusters, because the newest might then be that of an empty
+// cluster that was started after a disaster. A restored cluster is related to its original.
+func Newest(ctx context.Context, t Target) (Info, error) {
+	list, err := List(ctx, t)
+	if err != nil {
+		return Info{}, err
+	}
+	var heads []Info // the newest backup of each cluster
+	for i, b := range list {
+		if i == len(list)-1 || list[i+1].ClusterID != b.ClusterID {
+			heads = append(heads, b)
+		}
+	}
+	if len(heads) == 0 {
+		return Info{}, fmt.Errorf("%v has no backups", t)
+	}
+	newest := slices.MaxFunc(heads, func(a, b Info) int { return a.Time.Compare(b.Time) })
+	for _, b := range heads {
+		if b.ClusterID != newest.ClusterID && !areRelated(b.ClusterID, newest.ClusterID) {
+			return Info{}, fmt.Errorf("%v has backups of unrelated clusters: name a file, such as %s or %s", t, b.Name(), newest.Name())
+		}
+	}
+	return newest, nil
+}
+
+func areRelated(clusterA, clusterB string) bool {
+	a, _ := hex.DecodeString(clusterA) // an invalid id is related to no other id
+	b, _ := hex.DecodeString(clusterB)
+	return wire.SameLineage(a, b)
+}

@@ -1,0 +1,60 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/autobackup"
+	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/store"
+)
+
+// Backups configures backups on a schedule. The leader writes them, so every node that can vote
+// needs the same settings. A backup is not encrypted, and [Restore] needs no key of its cluster.
+// A failed backup is retried, and reported in the log, the metrics and admin.Status.
+type Backups struct {
+	// To is required: a [backup.Folder], or a bucket of the package server/backup/s3.
+	To backup.Target
+	// Every is the time from the cluster's newest backup at To until the next, at least a
+	// second. 0: an hour.
+	Every time.Duration
+	// Keep is how many of this cluster's backups remain at To after a new backup is complete.
+	// 0: 24; negative: all.
+	Keep int
+	// Timeout bounds one attempt. 0: 30 minutes.
+	Timeout time.Duration
+}
+
+// The defaults and bounds of Backups.
+const (
+	BackupEveryDefault   = time.Hour
+	BackupEveryMin       = time.Second
+	BackupKeepDefault    = 24
+	BackupTimeoutDefault = 30 * time.Minute
+)
+
+func (b *Backups) isValid() bool {
+	return b.To != nil && (b.Every == 0 || b.Every >= BackupEveryMin) && b.Timeout >= 0
+}
+
+// scheduleBackups starts the scheduler, if backups are configured.
+func (n *Node) scheduleBackups(context.Context) error {
+	b := n.cfg.Backups
+	if b == nil {
+		return nil
+	}
+	n.backups = autobackup.New(autobackup.Config{
+		Target: b.To, Every: cmp.Or(b.Every, BackupEveryDefault), Keep: cmp.Or(b.Keep, BackupKeepDefault), Timeout: cmp.Or(b.Timeout, BackupTimeoutDefault),
+		ClusterID: n.record.ClusterID(), Spool: n.operator.SpoolBackup, Wall: n.wall, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		CatchUp: func(ctx context.Context) (index uint64, err error) {
+			if err = n.catchUpBriefly(ctx); err == nil {
+				n.cluster.FSM().View(func(st *store.Store) { index = st.Index() })
+			}
+			return index, err
+		},
+	})
+	n.cluster.WhileLeader(n.backups.Lead)
+	n.spawn(func() { n.backups.Run(n.ctx) })
+	return nil
+}

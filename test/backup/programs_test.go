@@ -1,0 +1,176 @@
+package backup_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
+)
+
+const (
+	batonProgram         = "../../bin/baton"
+	bucket               = "backups"
+	accessKey, secretKey = "test-key", "test-secret"
+	// hangLimit bounds each wait.
+	hangLimit = 90 * time.Second
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// await polls until check returns nil.
+func await(t *testing.T, what string, check func() error) {
+	t.Helper()
+	for end := time.Now().Add(hangLimit); ; time.Sleep(100 * time.Millisecond) {
+		err := check()
+		if err == nil {
+			return
+		}
+		if time.Now().After(end) {
+			t.Fatalf("waiting for %s: %v", what, err)
+		}
+	}
+}
+
+// freePorts returns n different TCP ports.
+func freePorts(t *testing.T, n int) (ports []int) {
+	for range n {
+		l, err := net.Listen("tcp", localcluster.HostPort(0))
+		must(t, err)
+		defer l.Close()
+		ports = append(ports, l.Addr().(*net.TCPAddr).Port)
+	}
+	return ports
+}
+
+// process is a program that runs until kill is called or the test ends.
+type process struct {
+	log  string // the file with its output
+	kill func()
+}
+
+func startProcess(t *testing.T, program string, args ...string) process {
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	must(t, err)
+	defer log.Close()
+	cmd := exec.Command(program, args...)
+	cmd.Stdout, cmd.Stderr = log, log
+	must(t, cmd.Start())
+	p := process{log.Name(), sync.OnceFunc(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })}
+	t.Cleanup(func() {
+		p.kill()
+		if out, _ := os.ReadFile(p.log); t.Failed() {
+			t.Logf("%s:\n%s", program, out[max(len(out)-2000, 0):])
+		}
+	})
+	return p
+}
+
+// runBaton runs a command, and decodes its JSON into out unless that is nil.
+func runBaton(out any, args ...string) error {
+	var stderr strings.Builder
+	cmd := exec.Command(batonProgram, append(args, "--json")...)
+	cmd.Stderr = &stderr
+	stdout, err := cmd.Output()
+	if err != nil {
+		return fmt.Errorf("%v: %w: %s%s", args, err, stdout, &stderr)
+	}
+	if out == nil {
+		return nil
+	}
+	return json.Unmarshal(stdout, out)
+}
+
+// store is a SeaweedFS that requires credentials and has one bucket.
+type store struct {
+	process
+	minio.Core
+	endpoint string
+}
+
+// startStore also puts the credentials into the environment.
+func startStore(t *testing.T) *store {
+	dir, ports := t.TempDir(), freePorts(t, 8)
+	users := filepath.Join(dir, "users.json")
+	must(t, os.WriteFile(users, fmt.Appendf(nil,
+		`{"identities": [{"name": "test", "credentials": [{"accessKey": %q, "secretKey": %q}], "actions": ["Admin", "Read", "Write", "List"]}]}`, accessKey, secretKey), 0o600))
+	args := []string{
+		"server", "-dir=" + dir, "-ip=" + localcluster.Host, "-s3", "-s3.config=" + users, "-s3.port.iceberg=0", "-master.telemetry=false",
+		"-master.electionTimeout=1s", "-master.volumeSizeLimitMB=64", "-volume.max=32", "-volume.minFreeSpace=100MiB",
+		"-filer.localSocket=" + filepath.Join(dir, "filer.sock"), "-s3.localSocket=" + filepath.Join(dir, "s3.sock"),
+	}
+	for i, part := range []string{"s3", "master", "volume", "filer"} {
+		args = append(args, fmt.Sprintf("-%s.port=%d", part, ports[2*i]), fmt.Sprintf("-%s.port.grpc=%d", part, ports[2*i+1]))
+	}
+	addr := localcluster.HostPort(ports[0])
+	client, err := minio.New(addr, &minio.Options{Creds: credentials.NewStaticV4(accessKey, secretKey, ""), MaxRetries: 1})
+	must(t, err)
+	s := &store{startProcess(t, "weed", args...), minio.Core{Client: client}, "http://" + addr}
+	await(t, "the store", func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
+		defer cancel()
+		made := client.MakeBucket(ctx, bucket, minio.MakeBucketOptions{})
+		if _, err := client.PutObject(ctx, bucket, "probe", strings.NewReader("x"), 1, minio.PutObjectOptions{}); err != nil {
+			return fmt.Errorf("%w; making the bucket: %v", err, made)
+		}
+		return nil
+	})
+	t.Setenv("AWS_ACCESS_KEY_ID", accessKey)
+	t.Setenv("AWS_SECRET_ACCESS_KEY", secretKey)
+	return s
+}
+
+// prometheus is the address of a Prometheus with the rules of deploy/alerts.yaml.
+type prometheus string
+
+func startPrometheus(t *testing.T, targets []string) prometheus {
+	dir, addr := t.TempDir(), localcluster.HostPort(freePorts(t, 1)[0])
+	rules, err := filepath.Abs("../../deploy/alerts.yaml")
+	must(t, err)
+	config := filepath.Join(dir, "prometheus.yaml")
+	must(t, os.WriteFile(config, fmt.Appendf(nil, `
+global: { scrape_interval: 1s, evaluation_interval: 1s }
+rule_files: [%q]
+scrape_configs: [{ job_name: baton, static_configs: [{ targets: ["%s"] }] }]
+`, rules, strings.Join(targets, `", "`)), 0o600))
+	startProcess(t, "prometheus", "--config.file", config, "--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", addr)
+	return prometheus(addr)
+}
+
+// awaitSeries waits until a query returns a number of series.
+func (p prometheus) awaitSeries(t *testing.T, want int, query string) {
+	t.Helper()
+	await(t, query, func() error {
+		resp, err := http.Get("http://" + string(p) + "/api/v1/query?query=" + url.QueryEscape(query))
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		var body struct {
+			Status string
+			Data   struct{ Result []any }
+		}
+		if err := json.NewDecoder(resp.Body).Decode(&body); err != nil || body.Status != "success" || len(body.Data.Result) != want {
+			return fmt.Errorf("got %+v, %v; want %d series", body, err, want)
+		}
+		return nil
+	})
+}
