@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/pki"
@@ -38,6 +39,8 @@ func printJoinCommand(ctx context.Context, con *console, s startFlags, node *ser
 	cluster := clusterFlags{addrs: []string{node.MgmtAddr()}, pki: s.pki, timeout: defaultTimeout}
 	err := cluster.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 		st, err := a.Status(ctx)
+		// A restored cluster still lists the nodes of its predecessor.
+		st.Nodes = slices.DeleteFunc(st.Nodes, func(n admin.NodeStatus) bool { return n.State == "fenced" && !n.Voter })
 		missing := min(cmp.Or(s.targetVoters, defaultVoters)-len(st.Nodes), admin.JoinTokenNodesMax)
 		if err != nil || missing <= 0 {
 			return err

@@ -115,12 +115,14 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 			"and keys of its own: the former one, should it live, is a stranger to it, and clients of the two must\n" +
 			"not be mixed. What was acknowledged after the backup is lost. Sessions are detached and get owners\n" +
 			"six seconds after the start, when nothing of the former cluster can serve them any more.\n\n" + snapshotSourceHelp,
-		Example: "  baton snapshot restore sessions.snap --name n1 --data ./n1 --mgmt-addr 127.0.0.1:7401",
+		Example: "  baton snapshot restore sessions.snap --name n1 --data ./n1 --mgmt-addr 127.0.0.1:7401\n" +
+			"  baton snapshot restore s3://backups/shop --init --name n1 --data /var/lib/baton --mgmt-addr 10.0.0.1:7401",
 		Args:    cobra.ExactArgs(1),
 	}
 	addNewClusterFlags(cmd, &c)
 	f := cmd.Flags()
 	addBackupEndpointFlag(f, &endpoint)
+	f.BoolVar(&c.InitPKI, "init", false, "create a new CA, by default in --data, as start --init does; then start the node with --init")
 	f.StringVar(&c.Name, "name", "", "the first node's name; PKI holds NAME.crt and NAME.key")
 	f.StringVar(&c.MgmtAddr, "mgmt-addr", "", "HOST:PORT at which other nodes will reach its management port")
 	f.Var((*sizeFlag)(&c.ByteBudget), "byte-budget", "total size of all sessions of the new cluster, for example 8GiB (0: as in the backup)")
@@ -128,6 +130,9 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 		_ = cmd.MarkFlagRequired(name)
 	}
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		if c.InitPKI && !f.Changed("pki") {
+			c.PKI = (&startFlags{data: c.Data}).ownPKI()
+		}
 		return openSnapshot(ctx, con, args[0], endpoint, func(r io.Reader, _ int64) error {
 			info, err := server.Restore(c, r)
 			if err == nil {

@@ -64,6 +64,9 @@ func InspectSnapshot(r io.Reader) (SnapshotInfo, error) {
 type NewCluster struct {
 	Data string
 	PKI  string // the PKI files that the new cluster's nodes will have
+	// InitPKI makes Restore create a certificate authority and the first node's certificate in PKI,
+	// as pki.InitShared does. PKI may then be a directory in Data.
+	InitPKI bool
 	// EpochFloor is the highest epoch that any external system has seen. The new
 	// cluster's epochs and fencing tokens are above it, above the epochs in the
 	// state, and above the Unix time in microseconds. No cluster issues a million
@@ -145,10 +148,11 @@ func Recover(c NewCluster, dry bool) (Recovery, error) {
 // Errors: SNAPSHOT_BAD, BAD_REQUEST (the directory is not empty, or the address
 // is invalid), UNAVAILABLE.
 func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
-	if host, port, err := net.SplitHostPort(c.MgmtAddr); err != nil || host == "" || port == "" || port == "0" {
+	host, port, err := net.SplitHostPort(c.MgmtAddr)
+	if err != nil || host == "" || port == "" || port == "0" {
 		return SnapshotInfo{}, wire.Errorf(wire.Code_BAD_REQUEST, "the management address %q must be HOST:PORT as others reach it", c.MgmtAddr)
 	}
-	id, err := pki.Load(c.PKI, c.Name)
+	keys, err := c.prepareKeys(host)
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
@@ -165,11 +169,30 @@ func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
-	if err := off.Restore(st, c.Name, c.MgmtAddr, c.recovery(), newRoot(id)); err != nil {
+	if err := off.Restore(st, c.Name, c.MgmtAddr, c.recovery(), keys); err != nil {
 		return SnapshotInfo{}, err
 	}
 	info := snapshotInfo(st)
 	return info, rememberLimits(lock, st)
+}
+
+// prepareKeys checks the certificates for Restore. With InitPKI the returned function creates
+// them, so that nothing is written unless the backup is valid and the data directory is empty.
+func (c NewCluster) prepareKeys(host string) (cluster.Keys, error) {
+	if !c.InitPKI {
+		id, err := pki.Load(c.PKI, c.Name)
+		return newRoot(id), err
+	}
+	return func(clusterID []byte, generation uint64) ([]byte, error) {
+		if err := pki.InitShared(c.PKI, c.Name, host); err != nil {
+			return nil, err
+		}
+		id, err := pki.Load(c.PKI, c.Name)
+		if err != nil {
+			return nil, err
+		}
+		return newRoot(id)(clusterID, generation)
+	}, pki.CheckRequest(c.Name, host)
 }
 
 func (c NewCluster) recovery() store.Recovery {
