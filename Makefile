@@ -170,11 +170,12 @@ jepsen: sdk ## processes, faults, recorded histories, checkers, for DURATION=60s
 	cd test/jepsen-lite && $(GO) run . -duration $(DURATION) $(JEPSEN)
 
 .PHONY: test-web
-test-web: build ## Chromium, Firefox and Node.js against three nodes, through moves, drains and kills, also behind nginx; installs what it needs
+test-web: build ## Chromium, Firefox and Node.js against three nodes, through moves, drains and kills, also behind nginx; the dashboard; installs what it needs
 	test/web/setup.sh
 	node --test --test-reporter=dot js/test/*.test.mjs
 	node test/web/run.mjs
 	node test/web/events.mjs
+	node test/web/dashboard.mjs
 
 .PHONY: check-web
 check-web: build ## half a minute of test-web, with the browsers that are installed

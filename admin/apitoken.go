@@ -11,16 +11,17 @@ import (
 
 // The roles of API tokens.
 const (
-	RoleBackend = "backend" // uses sessions through the HTTP API
-	RoleApp     = "app"     // runs the handlers of sessions
+	RoleBackend   = "backend"   // uses sessions through the HTTP API
+	RoleApp       = "app"       // runs the handlers of sessions
+	RoleDashboard = "dashboard" // views the dashboard on a node's HTTP port
 )
 
 // APITokenRequest is the request of CreateAPIToken.
 type APITokenRequest struct {
 	Name   string // unique: 1 to 64 letters, digits and any of "_.-"
-	Role   string // RoleBackend, the default, or RoleApp
-	Prefix string // of the ids of the sessions that the token covers; empty: all
-	// Permission is listen, call, close or internal, the default. It must be empty for an app.
+	Role   string // RoleBackend, the default, RoleApp or RoleDashboard
+	Prefix string // of the ids of the sessions that the token covers; empty: all. Must be empty for the dashboard
+	// Permission is listen, call, close or internal, the default. Only a back end has one.
 	Permission string
 	Life       time.Duration // 0: the token never expires
 	// Text is the token itself. Leave it empty for a random token: the cluster stores a fast
@@ -34,7 +35,7 @@ type APITokenInfo struct {
 	Name       string `json:"name"`
 	Role       string `json:"role"`
 	Prefix     string `json:"prefix"`
-	Permission string `json:"permission"` // empty for an app
+	Permission string `json:"permission"` // empty except for a back end
 	By         string `json:"by"`
 	// At is when the token was created.
 	At time.Time `json:"at"`
@@ -66,7 +67,7 @@ type APITokenChange struct {
 	Unreachable []string `json:"unreachable,omitempty"`
 }
 
-// CreateAPIToken creates a bearer token for a back end or an app, and returns its text, which is a
+// CreateAPIToken creates a bearer token for one of the roles, and returns its text, which is a
 // secret. When it returns, all reachable nodes accept the token. Repeating a request that has a
 // Text succeeds and changes nothing. Errors: BAD_REQUEST, NAME_IN_USE, and TOO_MANY if the cluster
 // has 1,024 tokens.

@@ -22,6 +22,7 @@ type TopRequest struct {
 	WindowUS int64  `json:"window_us,omitempty"`
 	By       string `json:"by,omitempty"`    // ByCalls, ByTime or ByBytes; empty: ByCalls
 	Limit    int    `json:"limit,omitempty"` // of sessions; 0: 10; at most 100
+	Steps    int    `json:"steps,omitempty"` // of Top.Timeline; at most TopStepsMax
 }
 
 // Top lists the hottest sessions and all methods that ran in a recent window, summed over the
@@ -32,6 +33,8 @@ type Top struct {
 	WindowUS int64         `json:"window_us"`
 	Sessions []SessionLoad `json:"sessions"` // hottest first
 	Methods  []MethodStats `json:"methods"`  // slowest first, by LatencyUS.P99
+	// Timeline divides the requested window into TopRequest.Steps equal parts, oldest first.
+	Timeline []LoadStep `json:"timeline,omitempty"`
 	// Unreachable names the nodes whose figures are missing.
 	Unreachable []string `json:"unreachable,omitempty"`
 }

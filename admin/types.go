@@ -186,6 +186,8 @@ type SessionInfo struct {
 	Clients []string `json:"clients,omitempty"`
 	// ClientIdentities holds the identity of each element of Clients.
 	ClientIdentities []string `json:"client_identities,omitempty"`
+	// Contents is set only by Client.Session.
+	Contents *SessionContents `json:"contents,omitempty"`
 }
 
 // Explanation is the known ownership history of a session, oldest first, and the operators'

@@ -11,10 +11,10 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-// lookAt asks the dashboard of a cluster for what its page asks for.
-func lookAt(t *testing.T, a *admin.Client) dashboardCluster {
+// checkDashboard sends the requests of the page to the dashboard of a cluster of three nodes.
+func checkDashboard(t *testing.T, a *admin.Client) {
 	t.Helper()
-	h := dashboard{a, 10 * time.Second}.handler()
+	h := localDashboard(a, 10*time.Second)
 	get := func(host, path string, want int) []byte {
 		t.Helper()
 		r := httptest.NewRequest(http.MethodGet, "http://"+host+path, nil)
@@ -26,14 +26,13 @@ func lookAt(t *testing.T, a *admin.Client) dashboardCluster {
 		}
 		return body
 	}
-	for _, path := range []string{"/", "/dashboard.js", "/page.css"} {
+	for _, path := range []string{"/", "/main.js", "/api/top?window=5m", "/api/report?window=5m", "/api/jobs", "/api/sessions"} {
 		get("[::1]:7480", path, http.StatusOK)
 		get("stranger.example", path, http.StatusForbidden)
 	}
-	get("localhost", "/session?id=unknown", http.StatusBadGateway)
-	var out dashboardCluster
-	if err := json.Unmarshal(get("127.0.0.1:7480", "/cluster", http.StatusOK), &out); err != nil {
-		t.Fatal(err)
+	get("localhost", "/api/session?id=unknown", http.StatusNotFound)
+	var st admin.Status
+	if err := json.Unmarshal(get("127.0.0.1:7480", "/api/status", http.StatusOK), &st); err != nil || len(st.Nodes) != 3 {
+		t.Errorf("the dashboard shows %+v, %v", st, err)
 	}
-	return out
 }

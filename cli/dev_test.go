@@ -56,9 +56,7 @@ func TestDev(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer a.Close()
-	if seen := lookAt(t, a); len(seen.Status.Nodes) != 3 || seen.Status.Healthy != (seen.Trouble == "") {
-		t.Errorf("the dashboard shows %+v", seen)
-	}
+	checkDashboard(t, a)
 	signals <- os.Interrupt
 	if got := <-code; got != exitOK {
 		t.Errorf("exit code %d after Ctrl-C", got)

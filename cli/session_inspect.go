@@ -187,7 +187,7 @@ func formatExpiry(s admin.SessionInfo) string {
 func newSessionShowCmd(con *console) *cobra.Command {
 	return bindAdminCall(con, &cobra.Command{
 		Use:     "show ID",
-		Short:   "Show a session's row",
+		Short:   "Show a session's owner, clients, keys, alarms and tasks",
 		Example: "  baton session show cart-7 --json",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) (admin.SessionInfo, error) {
@@ -209,6 +209,33 @@ func printSessionText(w io.Writer, s admin.SessionInfo) {
 			c += ", " + s.ClientIdentities[i]
 		}
 		fmt.Fprintf(w, "client %s\n", c)
+	}
+	if s.Contents != nil {
+		printSessionContents(w, *s.Contents)
+	}
+}
+
+// printSessionContents quotes the names, because clients may choose them.
+func printSessionContents(w io.Writer, c admin.SessionContents) {
+	for _, k := range c.Keys {
+		fmt.Fprintf(w, "key %q, %s\n", k.Key, formatSize(uint64(k.Bytes)))
+	}
+	if more := c.KeyCount - len(c.Keys); more > 0 {
+		fmt.Fprintf(w, "and %d more keys: `baton session keys` lists all\n", more)
+	}
+	for _, a := range c.Alarms {
+		fmt.Fprintf(w, "alarm %q, due in %s", a.Name, formatDays(a.DueInUS))
+		if a.EveryUS != 0 {
+			fmt.Fprintf(w, ", every %s", formatMicros(a.EveryUS))
+		}
+		fmt.Fprintf(w, ", failures %d\n", a.Failures)
+	}
+	for _, t := range c.Tasks {
+		fmt.Fprintf(w, "task %q, key %q, %s", t.Name, t.Key, t.State)
+		if t.Node != "" {
+			fmt.Fprintf(w, " on %s", t.Node)
+		}
+		fmt.Fprintf(w, ", attempts %d\n", t.Attempts)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"strconv"
 	"time"
 
@@ -16,8 +15,6 @@ import (
 const (
 	watchEvery  = time.Second
 	healthEvery = 100 * time.Millisecond
-	// certWarning is how long before a certificate expires "status" starts to warn about it.
-	certWarning = 30 * 24 * time.Hour
 )
 
 func newStatusCmd(con *console) *cobra.Command {
@@ -147,7 +144,7 @@ func printStatus(con *console, st admin.Status) {
 				formatInt(n.AppliedIndex), formatMicros(n.LeaseLeftUS), formatMicros(n.FsyncP99US), formatEndpoint(n.Endpoint), formatVersions(n)})
 		}
 		printTable(w, "NAME ID STATE VOTER INCARNATION SESSIONS ATTACHED APPLIED LEASE_LEFT FSYNC_P99 ENDPOINT VERSION", rows)
-		for _, a := range collectAdvice(st) {
+		for _, a := range st.Advice() {
 			fmt.Fprintln(w, a)
 		}
 	})
@@ -165,36 +162,6 @@ func formatBackupStatus(b admin.BackupStatus, now time.Time) string {
 		line += "; FAILING: " + b.Error
 	}
 	return line
-}
-
-// collectAdvice returns warnings that need an operator's action even if the cluster is healthy:
-// unreadable sessions, a pending jump of log time, drained nodes, expiring certificates and wrong clocks.
-func collectAdvice(st admin.Status) (out []string) {
-	takes := "no sessions"
-	if !slices.ContainsFunc(st.Nodes, func(n admin.NodeStatus) bool { return n.State == "active" }) {
-		takes = "sessions only while no other node does"
-	}
-	if n := st.Sessions.Unreadable; n > 0 {
-		out = append(out, fmt.Sprintf("%d sessions have no owner, because no active node can read their state version: start a build that can", n))
-	}
-	if st.FeatureLevel != 0 && st.BuildFeatureLevel > st.FeatureLevel {
-		out = append(out, "the upgrade is not final, so the previous build can return and new features are off: baton upgrade finalize")
-	}
-	if us := st.TimeJump.PendingUS; us != 0 {
-		out = append(out, fmt.Sprintf("log time is %s behind the voters' clocks, so alarms are late: if the clocks are right, baton time-jump confirm", formatJump(us)))
-	}
-	for _, n := range st.Nodes {
-		if n.DrainedBy != "" {
-			out = append(out, fmt.Sprintf("%s takes %s, because it was drained by %s: baton undrain %s", n.Name, takes, n.DrainedBy, n.Name))
-		}
-		if !n.CertificateEnd.IsZero() && time.Until(n.CertificateEnd) < certWarning {
-			out = append(out, fmt.Sprintf("the certificate of %s ends on %s: baton pki renew", n.Name, n.CertificateEnd.Format(time.DateOnly)))
-		}
-		if n.ClockAheadUS != 0 {
-			out = append(out, fmt.Sprintf("the clock of %s differs from those of most nodes by %s: set it right", n.Name, (time.Duration(n.ClockAheadUS)*time.Microsecond).Round(time.Second)))
-		}
-	}
-	return out
 }
 
 // formatVersions returns a node's build version, and its state version if it declares one.

@@ -15,7 +15,7 @@ import (
 func newTokenCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "token",
-		Short:   "API tokens of back ends and apps",
+		Short:   "API tokens of back ends, apps and the dashboard",
 		Example: "  baton token create shop --prefix cart: > token\n  baton token list",
 		Args:    cobra.ArbitraryArgs,
 		RunE:    requireSubcommand,
@@ -34,10 +34,11 @@ func newTokenCreateCmd(con *console) *cobra.Command {
 	var req admin.APITokenRequest
 	cmd := bindAdminCall(con, &cobra.Command{
 		Use:   "create NAME",
-		Short: "Create a token for a back end or an app",
-		Long: "Prints a bearer token. A back end uses sessions with it through the HTTP API; an app runs their handlers.\n" +
+		Short: "Create a token for a back end, an app or the dashboard",
+		Long: "Prints a bearer token. A back end uses sessions with it through the HTTP API; an app runs their handlers;\n" +
+			"a team views the dashboard at /dashboard/ on the HTTP port of any node.\n" +
 			"The cluster stores only its hash. To rotate a token, create another, deploy it, and revoke the first.",
-		Example: "  baton token create shop --prefix cart: > token\n  baton token create carts --role app --prefix cart:",
+		Example: "  baton token create shop --prefix cart: > token\n  baton token create carts --role app --prefix cart:\n  baton token create team --role dashboard --ttl 720h",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) (createdAPITokenJSON, error) {
 		req.Name = args[0]
@@ -47,7 +48,7 @@ func newTokenCreateCmd(con *console) *cobra.Command {
 		con.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Token) })
 		con.logf("token %s was created; it is not shown again", t.Name)
 	})
-	cmd.Flags().StringVar(&req.Role, "role", admin.RoleBackend, "backend or app")
+	cmd.Flags().StringVar(&req.Role, "role", admin.RoleBackend, "backend, app or dashboard")
 	cmd.Flags().StringVar(&req.Prefix, "prefix", "", "cover only the sessions whose ids begin with this text (default: all)")
 	cmd.Flags().StringVar(&req.Permission, "permission", "", "of a back end: listen, call, close or internal (default: internal)")
 	cmd.Flags().DurationVar(&req.Life, "ttl", 0, "how long it is valid, at least 1s (default: until it is revoked)")

@@ -38,6 +38,7 @@ func (n *Node) openOperator(context.Context) error {
 			WebHashes:   n.WebHashes, Leave: n.leaveAndClose, Kill: n.cfg.OnKill,
 		},
 	})
+	n.dashboard = newDashboard(n.operator, n.cluster.FSM().View, n.cfg.Log)
 	api := peer.NewHTTPServer(n.operator, n.cfg.Log)
 	n.afterClose.add(api.Close)
 	n.mgmt.Handle(rpcnet.ALPNAdmin, api.Serve)

@@ -58,9 +58,9 @@ type Config struct {
 	// UserAddr (UDP) and MgmtAddr (TCP and UDP) are host:port to listen on. Port
 	// 0 picks a free one.
 	UserAddr, MgmtAddr string
-	// HTTPAddr is the host:port that serves health checks, metrics and profiles;
-	// empty disables it. Its callers are not authenticated, so use a loopback
-	// address, or an address that only operators reach.
+	// HTTPAddr is the host:port that serves health checks, metrics, profiles and
+	// the dashboard; empty disables it. Only the dashboard authenticates callers,
+	// so use a loopback address, or an address that only operators reach.
 	HTTPAddr string
 	// RedisAddr is the host:port that serves Redis clients; empty disables it. It
 	// needs a password unless it is a loopback address. RedisTLS, if set, enables

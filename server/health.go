@@ -16,8 +16,8 @@ import (
 func (n *Node) Faults() []admin.Fault { return n.monitor.Faults() }
 
 // HTTPHandler returns the handler that is served on Config.HTTPAddr. It serves
-// /livez, /readyz, /metrics, an index at /, and, to loopback callers only,
-// /debug/pprof/.
+// /livez, /readyz, /metrics, an index at /, the dashboard at /dashboard/ for
+// holders of a token, and, to loopback callers only, /debug/pprof/.
 //
 // /readyz returns 200 while the node is healthy, and otherwise 503 with the
 // reasons. /livez returns 503 only if the process should be restarted. Both
@@ -74,6 +74,7 @@ func (n *Node) monitorSources() *monitor.Sources {
 	}
 	src.Shortfall = n.spreader.Shortfall
 	src.Backups = n.backups.Status
+	src.Dashboard = n.dashboard
 	if n.web.api != nil {
 		src.HTTP = n.web.api.Stats
 	}

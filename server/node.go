@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"net"
+	"net/http"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -80,6 +81,7 @@ type Node struct {
 	access    *Access
 	redis     *redisPort
 	operator  *operator.Operator
+	dashboard http.Handler
 	userPort  net.PacketConn
 	web       webPort
 	rates     *userRates

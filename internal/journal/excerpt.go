@@ -14,6 +14,7 @@ import (
 type excerptRequest struct {
 	Since  time.Duration `json:"since"`
 	Events bool          `json:"events"` // without it, the excerpt has only the load
+	Steps  int           `json:"steps"`  // of the timeline
 }
 
 // excerpt is the sum of a part of one node's journal.
@@ -25,6 +26,7 @@ type excerpt struct {
 	Disruptions meter.Disruptions   `json:"disruptions"`
 	Restarts    []admin.Restart     `json:"restarts"`
 	Failovers   map[uint64]failover `json:"failovers"` // by incarnation
+	Timeline    timeline            `json:"timeline,omitempty"`
 }
 
 // readExcerpt sums the requested records and the current interval.
@@ -34,12 +36,15 @@ func (j *Journal) readExcerpt(_ context.Context, req excerptRequest) (excerpt, e
 	now := j.now()
 	e, since := excerpt{Node: j.cfg.Name, Failovers: map[uint64]failover{}}, now.Add(-req.Since)
 	load, disruptions := j.cfg.Meter.Interval()
+	e.Timeline = make(timeline, req.Steps)
 	if e.Load = load; !j.began.IsZero() {
 		e.Covered = now.Sub(j.began)
+		e.Timeline.addInterval(req.Since, e.Covered, 0, load)
 	}
 	var err error
-	e.Truncated, err = j.load.read(since, func(_ time.Time, i interval) {
+	e.Truncated, err = j.load.read(since, func(ended time.Time, i interval) {
 		e.Load.Add(i.Load)
+		e.Timeline.addInterval(req.Since, now.Sub(i.Began), now.Sub(ended), i.Load)
 		e.Covered = max(e.Covered, now.Sub(i.Began))
 	})
 	e.Load.KeepHottest(sessionsMax)

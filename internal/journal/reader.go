@@ -57,9 +57,12 @@ func (r *Reader) Top(ctx context.Context, req admin.TopRequest) (admin.Top, erro
 		return admin.Top{}, wire.Errorf(wire.Code_BAD_REQUEST, "the window must be positive and at most %v", admin.TopWindowMax)
 	case req.Limit < 0 || req.Limit > sessionsMax:
 		return admin.Top{}, wire.Errorf(wire.Code_BAD_REQUEST, "the limit must be 1 to %d", sessionsMax)
+	case req.Steps < 0 || req.Steps > admin.TopStepsMax:
+		return admin.Top{}, wire.Errorf(wire.Code_BAD_REQUEST, "the timeline has at most %d steps", admin.TopStepsMax)
 	}
-	excerpts, unreachable := r.collectExcerpts(ctx, excerptRequest{Since: cmp.Or(time.Duration(req.WindowUS)*time.Microsecond, windowDefault)})
-	top := admin.Top{Sessions: []admin.SessionLoad{}, Unreachable: unreachable}
+	part := excerptRequest{Since: cmp.Or(time.Duration(req.WindowUS)*time.Microsecond, windowDefault), Steps: req.Steps}
+	excerpts, unreachable := r.collectExcerpts(ctx, part)
+	top := admin.Top{Sessions: []admin.SessionLoad{}, Timeline: mergeTimelines(excerpts, part), Unreachable: unreachable}
 	var load meter.Load
 	for _, e := range excerpts {
 		load.Add(e.Load)

@@ -68,8 +68,8 @@ func (m *Monitor) Listen() (addr string, closePort func(), err error) {
 	}, nil
 }
 
-// Handler serves /livez, /readyz, /metrics, and a list of them at /. It serves /debug/pprof/
-// only on the loopback address.
+// Handler serves /livez, /readyz, /metrics, /dashboard/, and a list of them at /. It serves
+// /debug/pprof/ only on the loopback address.
 //
 // /readyz returns 503 with the faults if there are any. /livez returns 503 only if the process
 // should be restarted.
@@ -86,8 +86,9 @@ func (m *Monitor) Handler() http.Handler {
 		writeHealth(w, dead)
 	})
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, "/readyz\n/livez\n/metrics\n/debug/pprof/ (on the loopback address only)\n")
+		_, _ = io.WriteString(w, "/readyz\n/livez\n/metrics\n/dashboard/\n/debug/pprof/ (on the loopback address only)\n")
 	})
+	mux.HandleFunc("/dashboard/", m.serveDashboard)
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(collector{m}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	mux.Handle("GET /metrics", httppace.Handler(promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), scrapesPerSecond))
@@ -99,6 +100,15 @@ func (m *Monitor) Handler() http.Handler {
 		mux.Handle(path, httphost.RequireTrustedHost(loopbackOnly(fn), m.cfg.Addr))
 	}
 	return mux
+}
+
+func (m *Monitor) serveDashboard(w http.ResponseWriter, r *http.Request) {
+	src := m.cfg.Sources()
+	if src == nil {
+		http.Error(w, "this node does not serve yet: see /readyz, or use another node", http.StatusServiceUnavailable)
+		return
+	}
+	http.StripPrefix("/dashboard", src.Dashboard).ServeHTTP(w, r)
 }
 
 // loopbackOnly rejects a request unless both ends of its connection are loopback addresses.

@@ -5,6 +5,7 @@ package monitor
 
 import (
 	"log/slog"
+	"net/http"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
@@ -74,6 +75,8 @@ type Sources struct {
 	Shortfall func() int
 	// Backups returns the zero value if the node has no schedule.
 	Backups func() admin.BackupStatus
+	// Dashboard is served below /dashboard/. It authenticates its requests.
+	Dashboard http.Handler
 	// HTTP is nil if the node has no web port.
 	HTTP func() httpapi.Stats
 	// Apps is nil if the node has no web port.

@@ -131,14 +131,15 @@ type Config struct {
 
 // Operator is the http.Handler of the admin API on one node. It is safe for concurrent use.
 type Operator struct {
-	cfg     Config
-	routes  map[string]route // by path
-	backups chan struct{}    // semaphore
+	cfg      Config
+	routes   map[string]route // by path
+	handlers map[string]any   // by path: the typed handlers of addRoute, for Viewer
+	backups  chan struct{}    // semaphore
 }
 
 // New returns an Operator, and registers its calls in cfg.Services. It starts no goroutine.
 func New(cfg Config) *Operator {
-	o := &Operator{cfg: cfg, routes: map[string]route{}, backups: make(chan struct{}, backupsMax)}
+	o := &Operator{cfg: cfg, routes: map[string]route{}, handlers: map[string]any{}, backups: make(chan struct{}, backupsMax)}
 	o.addRoutes()
 	o.registerPeerCalls()
 	return o

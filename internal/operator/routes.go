@@ -130,7 +130,8 @@ func addRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[
 		ForwardingMethod(m).Register(o.cfg.Services, fn)
 		fn = viaLeader(o, m, fn)
 	}
-	o.routes[m.Path] = jsonRoute(whenReady(o, fn))
+	fn = whenReady(o, fn)
+	o.routes[m.Path], o.handlers[m.Path] = jsonRoute(fn), fn
 }
 
 // jsonRoute returns a route that decodes the request, calls fn and encodes its response.

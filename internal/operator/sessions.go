@@ -130,6 +130,7 @@ func (o *Operator) showSession(ctx context.Context, ref admin.SessionRef) (admin
 	}
 	i.NextSeq, i.AckedSeq = last.GetLast()+1, last.GetAck()
 	i.StateHash = fmt.Sprintf("%016x", stateDigest(row))
+	i.Contents = listContents(row, now, o.cfg.Roster.WorkerName)
 	for _, a := range row.GetAttachments() {
 		i.Clients = append(i.Clients, hex.EncodeToString(a.GetClient()))
 		i.ClientIdentities = append(i.ClientIdentities, worker.IdentityOf(row, string(a.GetClient())))

@@ -75,6 +75,9 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		for _, w := range o.cfg.Roster.WorkersIn(st) {
 			l, asked := reports[w.GetId()]
 			ns := nodeStatus(w, voters[w.GetId()])
+			if ns.DrainedBy != "" { // a fence replaces the worker's reason, but not its drain
+				ns.DrainedBy = cmp.Or(st.Job(w.GetJob()).GetBy(), ns.DrainedBy)
+			}
 			ns.Sessions, ns.Attached = counts.Owned[w.GetId()], counts.OwnedAttached[w.GetId()]
 			ns.Reachable, ns.AppliedIndex, ns.FsyncP99US, ns.LogWrites, ns.Batch = asked, l.Applied, l.FsyncP99, l.Writes, l.Batch
 			ns.LeaseLeftUS, ns.Apps = l.LeaseUS, l.Apps

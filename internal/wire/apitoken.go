@@ -16,7 +16,7 @@ func HashAPIToken(text string) []byte {
 	return sum[:]
 }
 
-// Label returns backend or app.
+// Label returns backend, app or dashboard.
 func (r TokenRole) Label() string {
 	return strings.ToLower(strings.TrimPrefix(r.String(), "TOKEN_ROLE_"))
 }
@@ -36,9 +36,11 @@ func (t *APIToken) Check() error {
 		return Errorf(Code_BAD_REQUEST, "a token's hash is the SHA-256 of its text")
 	case len(prefix) > SessionIDBytesMax || !utf8.ValidString(prefix) || strings.ContainsFunc(prefix, unicode.IsControl):
 		return Errorf(Code_BAD_REQUEST, "a token's prefix has at most %d bytes of UTF-8, without control characters", SessionIDBytesMax)
-	case role != TokenRole_TOKEN_ROLE_BACKEND && role != TokenRole_TOKEN_ROLE_APP:
-		return Errorf(Code_BAD_REQUEST, "a token's role is backend or app")
-	case role == TokenRole_TOKEN_ROLE_APP && permission != Permission_PERMISSION_UNSPECIFIED:
+	case role != TokenRole_TOKEN_ROLE_BACKEND && role != TokenRole_TOKEN_ROLE_APP && role != TokenRole_TOKEN_ROLE_DASHBOARD:
+		return Errorf(Code_BAD_REQUEST, "a token's role is backend, app or dashboard")
+	case role == TokenRole_TOKEN_ROLE_DASHBOARD && prefix != "":
+		return Errorf(Code_BAD_REQUEST, "a token for the dashboard has no prefix: it shows the whole cluster")
+	case role != TokenRole_TOKEN_ROLE_BACKEND && permission != Permission_PERMISSION_UNSPECIFIED:
 		return Errorf(Code_BAD_REQUEST, "only the token of a back end has a permission")
 	case role == TokenRole_TOKEN_ROLE_BACKEND && (permission < Permission_PERMISSION_LISTEN || permission > Permission_PERMISSION_INTERNAL):
 		return Errorf(Code_BAD_REQUEST, "a token's permission is listen, call, close or internal")

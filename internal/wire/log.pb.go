@@ -538,6 +538,7 @@ const (
 	TokenRole_TOKEN_ROLE_UNSPECIFIED TokenRole = 0
 	TokenRole_TOKEN_ROLE_BACKEND     TokenRole = 1 // uses sessions through the HTTP API
 	TokenRole_TOKEN_ROLE_APP         TokenRole = 2 // runs the handlers of sessions
+	TokenRole_TOKEN_ROLE_DASHBOARD   TokenRole = 3 // views the dashboard on the HTTP port
 )
 
 // Enum value maps for TokenRole.
@@ -546,11 +547,13 @@ var (
 		0: "TOKEN_ROLE_UNSPECIFIED",
 		1: "TOKEN_ROLE_BACKEND",
 		2: "TOKEN_ROLE_APP",
+		3: "TOKEN_ROLE_DASHBOARD",
 	}
 	TokenRole_value = map[string]int32{
 		"TOKEN_ROLE_UNSPECIFIED": 0,
 		"TOKEN_ROLE_BACKEND":     1,
 		"TOKEN_ROLE_APP":         2,
+		"TOKEN_ROLE_DASHBOARD":   3,
 	}
 )
 
@@ -6586,14 +6589,14 @@ func (x *Revoke) GetBy() string {
 	return ""
 }
 
-// APIToken is a bearer token of a back end or an app. The cluster never stores the token's text.
+// APIToken is a bearer token of a back end, an app or the dashboard. The cluster never stores the token's text.
 type APIToken struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Hash          []byte                 `protobuf:"bytes,2,opt,name=hash,proto3" json:"hash,omitempty"` // SHA-256 of the text
 	Role          TokenRole              `protobuf:"varint,3,opt,name=role,proto3,enum=baton.wire.v1.TokenRole" json:"role,omitempty"`
 	Prefix        string                 `protobuf:"bytes,4,opt,name=prefix,proto3" json:"prefix,omitempty"`                                        // of the ids of the sessions that it covers; empty: all
-	Permission    Permission             `protobuf:"varint,5,opt,name=permission,proto3,enum=baton.wire.v1.Permission" json:"permission,omitempty"` // of a back end; unspecified for an app
+	Permission    Permission             `protobuf:"varint,5,opt,name=permission,proto3,enum=baton.wire.v1.Permission" json:"permission,omitempty"` // of a back end; otherwise unspecified
 	ExpiresUs     uint64                 `protobuf:"varint,6,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`                // log time; 0: never
 	WallUs        int64                  `protobuf:"varint,7,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"`                         // when it was created; only displayed, like by
 	By            string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`
@@ -10339,11 +10342,12 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x10KEY_OP_KIND_ZCUT\x10&\x12\x16\n" +
 	"\x12KEY_OP_KIND_APPEND\x10'\x12\x17\n" +
 	"\x13KEY_OP_KIND_PUBLISH\x10(\x12\x15\n" +
-	"\x11KEY_OP_KIND_WATCH\x10)*S\n" +
+	"\x11KEY_OP_KIND_WATCH\x10)*m\n" +
 	"\tTokenRole\x12\x1a\n" +
 	"\x16TOKEN_ROLE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12TOKEN_ROLE_BACKEND\x10\x01\x12\x12\n" +
-	"\x0eTOKEN_ROLE_APP\x10\x02*|\n" +
+	"\x0eTOKEN_ROLE_APP\x10\x02\x12\x18\n" +
+	"\x14TOKEN_ROLE_DASHBOARD\x10\x03*|\n" +
 	"\x05Phase\x12\x15\n" +
 	"\x11PHASE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vPHASE_BEGUN\x10\x01\x12\x11\n" +

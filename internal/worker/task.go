@@ -122,6 +122,12 @@ func (v *View) Task(name, key string) (TaskProgress, bool) {
 // TaskID identifies a task within its session.
 type TaskID struct{ Name, Key string }
 
+// DecodeAlarm returns the state of an alarm in a session's row, and the task that it holds, if any.
+func DecodeAlarm(a *wire.Alarm) (state *wire.AlarmState, task TaskID, isTask bool) {
+	task.Name, task.Key, isTask = parseTaskAlarm(a.GetName())
+	return decodeAlarmState(a), task, isTask
+}
+
 // Tasks returns the session's tasks, in no order.
 func (v *View) Tasks() (ids []TaskID) {
 	add := func(alarm string) {

@@ -86,7 +86,7 @@ export class Page {
 }
 
 /** Returns a WebSocket for Node.js before version 22: Puppeteer's, which throws errors that have no listener. */
-async function olderWebSocket() {
+export async function olderWebSocket() {
   const { WebSocket } = await import('ws')
   return class extends WebSocket {
     constructor(...args) { super(...args).on('error', () => {}) }

@@ -31,7 +31,7 @@ export class Cluster {
     c.dir = mkdtempSync(join(tmpdir(), 'baton-web-'))
     c.pki = join(c.dir, 'pki')
     c.nodes = []
-    for (let i = 1; i <= size; i++) c.nodes.push({ name: 'n' + i, user: await freePort(), mgmt: await freePort() })
+    for (let i = 1; i <= size; i++) c.nodes.push({ name: 'n' + i, user: await freePort(), mgmt: await freePort(), http: await freePort() })
     for (const n of c.nodes) n.port = network ? await network.forward(n.user) : n.user
     c.env = { ...process.env, BATON_PKI: c.pki, BATON_ADDR: c.nodes.map(n => '127.0.0.1:' + n.mgmt).join() }
     process.once('exit', () => { for (const n of c.nodes) n.proc?.kill('SIGKILL') }) // if a test fails
@@ -44,7 +44,7 @@ export class Cluster {
 
   run(n) {
     const log = openSync(join(this.dir, n.name + '.log'), 'a')
-    n.proc = spawn(bin, ['start', '--name', n.name, '--data', join(this.dir, n.name), '--web', '--profile', 'local', ...this.args,
+    n.proc = spawn(bin, ['start', '--name', n.name, '--data', join(this.dir, n.name), '--web', '--http', '127.0.0.1:' + n.http, '--profile', 'local', ...this.args,
       '--user-addr', '127.0.0.1:' + n.user, '--advertise-user-addr', '127.0.0.1:' + n.port, '--mgmt-addr', '127.0.0.1:' + n.mgmt, '--join', this.env.BATON_ADDR, '--bootstrap-expect', this.nodes.length],
     { env: this.env, stdio: ['ignore', log, log] })
     n.ended = new Promise(done => n.proc.once('exit', done))
@@ -54,6 +54,13 @@ export class Cluster {
   baton(...args) {
     return new Promise((ok, no) => execFile('nice', ['-n', '19', bin, ...args], { env: this.env }, (e, out, err) =>
       e ? no(new Error(`baton ${args.join(' ')}: ${err || out}`)) : ok(out.trim())))
+  }
+
+  /** Starts a command of an operator that runs until this process exits. */
+  spawn(...args) {
+    const proc = spawn(bin, args, { env: this.env, stdio: ['ignore', 'pipe', 'inherit'] })
+    process.once('exit', () => proc.kill())
+    return proc
   }
 
   healthy() { return this.baton('status', '--wait-healthy', '60s') }

@@ -152,6 +152,7 @@ func testAPITokens(t *testing.T, b client) {
 	b.expect("201", "PUT cart:1", "")
 	b.with("Authorization", "").expect("401 not_authorised", "POST cart:1/calls/add", "")
 	b.as("guess").expect("401 token_unknown", "POST cart:1/calls/add", "")
+	as(admin.APITokenRequest{Name: "team", Role: admin.RoleDashboard}).expect("403 permission_denied", "GET cart:1/queries/echo", "")
 	as(admin.APITokenRequest{Name: "app", Role: admin.RoleApp}).expect("403 permission_denied", "GET cart:1/queries/echo", "")
 
 	reader := as(admin.APITokenRequest{Name: "reader", Permission: "listen"})

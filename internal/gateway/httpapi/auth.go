@@ -133,7 +133,7 @@ func (a authenticator) checkBearer(ctx context.Context, q *request, r *http.Requ
 	case err != nil:
 		return c, err
 	case c.token.GetRole() != wire.TokenRole_TOKEN_ROLE_BACKEND:
-		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "this is the token of an app: use a token with the role backend")
+		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "this token has the role %s: use a token with the role backend", c.token.GetRole().Label())
 	case !c.token.Covers(q.session):
 		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "this token covers only sessions whose ids begin with %q", c.token.GetPrefix())
 	}

@@ -88,7 +88,7 @@ func (p *Page) Close() {
 // handler serves requests whose Host is an IP address, localhost or addr.
 func (p *Page) handler(addr string) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET /", pages.Handler("demo.html"))
+	mux.Handle("GET /", pages.Handler())
 	mux.HandleFunc("GET /cluster", p.showCluster)
 	if app := p.cluster.App; app != nil {
 		mux.Handle("GET "+AppPath, http.StripPrefix(AppPath, http.FileServerFS(app)))

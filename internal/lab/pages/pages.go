@@ -1,5 +1,4 @@
-// Package pages embeds the web pages that the command line serves: demo.html
-// for three nodes on this machine, dashboard.html for any cluster.
+// Package pages embeds the web page that the command line serves for three nodes on this machine.
 package pages
 
 import (
@@ -10,10 +9,10 @@ import (
 //go:embed *.html *.css *.js
 var files embed.FS
 
-// Handler serves the files, with the file named page at /.
-func Handler(page string) http.Handler {
+// Handler serves the files, with demo.html at /.
+func Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /", http.FileServerFS(files))
-	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) { http.ServeFileFS(w, r, files, page) })
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) { http.ServeFileFS(w, r, files, "demo.html") })
 	return mux
 }

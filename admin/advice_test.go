@@ -1,4 +1,4 @@
-package cli
+package admin_test
 
 import (
 	"testing"
@@ -12,9 +12,16 @@ func TestAdviceOnDrainedNodes(t *testing.T) {
 		"active": "n1 takes no sessions, because it was drained by ann: baton undrain n1",
 		"fenced": "n1 takes sessions only while no other node does, because it was drained by ann: baton undrain n1",
 	} {
-		got := collectAdvice(admin.Status{Nodes: []admin.NodeStatus{{Name: "n1", State: "draining", DrainedBy: "ann"}, {Name: "n2", State: other}}})
+		got := (&admin.Status{Nodes: []admin.NodeStatus{{Name: "n1", State: "draining", DrainedBy: "ann"}, {Name: "n2", State: other}}}).Advice()
 		if len(got) != 1 || got[0] != want {
 			t.Errorf("beside one that is %s: %q", other, got)
 		}
+	}
+}
+
+func TestNodeWithSessionsIsNotCalledDrained(t *testing.T) {
+	st := admin.Status{Nodes: []admin.NodeStatus{{Name: "n1", State: "draining", DrainedBy: "ann", Sessions: 7}, {Name: "n2", State: "active"}}}
+	if got := st.Advice(); len(got) != 1 || got[0] != "n1 takes no sessions, because ann began to drain it, and it still has 7: baton undrain n1" {
+		t.Errorf("%q", got)
 	}
 }

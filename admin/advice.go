@@ -1,0 +1,42 @@
+package admin
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// certWarning is how long before a certificate expires Advice begins to warn about it.
+const certWarning = 30 * 24 * time.Hour
+
+// Advice returns warnings that need an operator's action even if the cluster is healthy:
+// unreadable sessions, a pending jump of log time, drained nodes, expiring certificates and wrong clocks.
+func (st *Status) Advice() (out []string) {
+	takes := "no sessions"
+	if !slices.ContainsFunc(st.Nodes, func(n NodeStatus) bool { return n.State == "active" }) {
+		takes = "sessions only while no other node does"
+	}
+	if n := st.Sessions.Unreadable; n > 0 {
+		out = append(out, fmt.Sprintf("%d sessions have no owner, because no active node can read their state version: start a build that can", n))
+	}
+	if st.FeatureLevel != 0 && st.BuildFeatureLevel > st.FeatureLevel {
+		out = append(out, "the upgrade is not final, so the previous build can return and new features are off: baton upgrade finalize")
+	}
+	if us := st.TimeJump.PendingUS; us != 0 {
+		out = append(out, fmt.Sprintf("log time is %s behind the voters' clocks, so alarms are late: if the clocks are right, baton time-jump confirm", (time.Duration(us)*time.Microsecond).Round(time.Second)))
+	}
+	for _, n := range st.Nodes {
+		if n.DrainedBy != "" && n.Sessions > 0 {
+			out = append(out, fmt.Sprintf("%s takes %s, because %s began to drain it, and it still has %d: baton undrain %s", n.Name, takes, n.DrainedBy, n.Sessions, n.Name))
+		} else if n.DrainedBy != "" {
+			out = append(out, fmt.Sprintf("%s takes %s, because it was drained by %s: baton undrain %s", n.Name, takes, n.DrainedBy, n.Name))
+		}
+		if !n.CertificateEnd.IsZero() && time.Until(n.CertificateEnd) < certWarning {
+			out = append(out, fmt.Sprintf("the certificate of %s ends on %s: baton pki renew", n.Name, n.CertificateEnd.Format(time.DateOnly)))
+		}
+		if n.ClockAheadUS != 0 {
+			out = append(out, fmt.Sprintf("the clock of %s differs from those of most nodes by %s: set it right", n.Name, (time.Duration(n.ClockAheadUS)*time.Microsecond).Round(time.Second)))
+		}
+	}
+	return out
+}

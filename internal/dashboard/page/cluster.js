@@ -1,0 +1,50 @@
+// The overview's totals and nodes.
+import { $, badge, bar, figure, render, span, table } from './dom.js'
+import { bytes, count, duration, plural, round } from './format.js'
+
+let previous, commandRate
+
+/** Updates commandRate from the counters of the nodes that are in both statuses and have not restarted. */
+function measureCommands(status) {
+  const seconds = previous && (new Date(status.at) - new Date(previous.at)) / 1000
+  if (seconds > 0) {
+    commandRate = status.nodes.reduce((sum, n) => {
+      const before = previous.nodes.find(p => p.id === n.id && p.reachable)
+      return sum + (before ? Math.max(0, n.batch.commands - before.batch.commands) : 0)
+    }, 0) / seconds
+  }
+  previous = status
+}
+
+function stateBadge(n) {
+  if (!n.reachable) return badge('bad', n.state === 'fenced' ? 'fenced' : 'unreachable')
+  if (n.state === 'draining') return badge('warn', n.sessions ? `draining, ${count(n.sessions)} left` : 'drained')
+  return badge(n.state === 'active' && !n.faults?.length ? 'good' : 'bad', n.state)
+}
+
+export function showCluster(status) {
+  const { sessions, byte_budget: budget, failure_tolerance: tolerance } = status, used = budget.used / budget.limit || 0
+  measureCommands(status)
+  render($('summary'), `${plural(status.nodes.length, 'node')}. `,
+    tolerance < 0 ? 'There is no quorum: nothing can be written.' : tolerance ? `The cluster survives the loss of ${plural(tolerance, 'voter')}.` : 'The cluster cannot lose a voter.')
+  render($('totals'),
+    figure('Sessions', count(sessions.total), `${count(sessions.migrating)} moving`),
+    figure('With clients', count(sessions.attached), plural(status.nodes.reduce((sum, n) => sum + n.conns.open, 0), 'connection')),
+    status.keys > 0 && figure('Redis keys', count(status.keys)),
+    figure('Writes to the log', commandRate === undefined ? '–' : round(commandRate), 'per second'),
+    figure('Byte budget', bytes(budget.used), [`${used < 0.01 ? '< 1' : Math.round(100 * used)} % of ${bytes(budget.limit)}`, bar(used)]))
+
+  const reported = cell => n => n.reachable ? cell(n) : '–'
+  const newest = Math.max(...status.nodes.map(n => n.applied_index))
+  render($('nodes'), table(status.nodes.toSorted((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true })), 'No node has registered.',
+    ['Node', n => n.name],
+    ['State', stateBadge],
+    ['Role', n => n.name === status.leader ? 'leader' : span('dim', n.voter ? 'voter' : 'no vote')],
+    ['Sessions', n => count(n.sessions), 'number'],
+    ['Connections', reported(n => count(n.conns.open)), 'number'],
+    ['Apps', reported(n => count(n.apps ?? 0)), 'number'],
+    ['Disk sync, p99', reported(n => duration(n.fsync_p99_us)), 'number'],
+    ['Entries behind', reported(n => count(newest - n.applied_index)), 'number'],
+    ['Address', n => span('dim', `${n.endpoint.host}:${n.endpoint.user_port}`)],
+    ['Version', n => span('dim', n.version)]))
+}

@@ -1,0 +1,36 @@
+package operator
+
+import (
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+)
+
+// listContents returns the keys, alarms and tasks of a session at the log time nowUS. nodeName
+// returns the name of the worker with an id.
+func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) string) *admin.SessionContents {
+	state := row.GetState()
+	c := &admin.SessionContents{Keys: []admin.KeySize{}, KeyCount: len(state), Alarms: []admin.AlarmInfo{}, Tasks: []admin.TaskInfo{}}
+	for _, key := range state[:min(len(state), admin.SessionKeysMax)] {
+		c.Keys = append(c.Keys, admin.KeySize{Key: key.GetKey(), Bytes: len(key.GetValue())})
+	}
+	for _, a := range row.GetAlarms() {
+		if a.GetName() == wire.MembersAlarm || a.GetName() == wire.CloseAlarm {
+			continue // the owner's own records
+		}
+		progress, task, isTask := worker.DecodeAlarm(a)
+		dueIn, bytes := int64(a.GetDueUs())-int64(nowUS), len(a.GetPayload())
+		if !isTask {
+			c.Alarms = append(c.Alarms, admin.AlarmInfo{Name: a.GetName(), DueInUS: dueIn, EveryUS: progress.GetEveryUs(), Bytes: bytes, Failures: progress.GetFailures()})
+			continue
+		}
+		info := admin.TaskInfo{Name: task.Name, Key: task.Key, State: admin.TaskWaiting, Attempts: progress.GetAttempts(), DueInUS: dueIn, Bytes: bytes}
+		if progress.GetResult() != nil {
+			info.State = admin.TaskEnded
+		} else if runner := a.GetAttempt().GetRunner(); runner != nil {
+			info.State, info.Node = admin.TaskRunning, nodeName(runner.GetWorker())
+		}
+		c.Tasks = append(c.Tasks, info)
+	}
+	return c
+}

@@ -1,0 +1,131 @@
+package server_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/server"
+)
+
+// dashboardMux has the method "fill", which gives a session more keys than are listed, an alarm and
+// a task. All their contents are the text "confidential".
+func dashboardMux(taskStarted chan<- struct{}) *server.Mux {
+	mux := server.NewMux()
+	mux.OnAlarm(func(*server.Tx, string, []byte) error { return nil })
+	task := server.Task(mux, "export", func(t *server.TaskCtx, _ string) (string, error) {
+		taskStarted <- struct{}{}
+		<-t.Done()
+		return "", t.Err()
+	}, func(*server.Tx, string, error) error { return nil })
+	server.Handle(mux, baton.Method[string, bool]("fill"), func(tx *server.Tx, text string) (bool, error) {
+		for i := range admin.SessionKeysMax + 1 {
+			if err := tx.Put(fmt.Sprintf("k%03d", i), []byte(text)); err != nil {
+				return false, err
+			}
+		}
+		if err := tx.SetRecurringAlarm("remind", time.Now().Add(time.Hour), time.Minute, []byte(text)); err != nil {
+			return false, err
+		}
+		return true, task.WithKey("pdf").Start(tx, text)
+	})
+	return mux
+}
+
+func TestDashboard(t *testing.T) {
+	ctx, taskStarted := testContext(t), make(chan struct{}, 16)
+	c := startCluster(t, func() *server.Mux { return dashboardMux(taskStarted) })
+	operator := c.admin()
+	createToken := func(role string) string {
+		text, _, err := operator.CreateAPIToken(ctx, admin.APITokenRequest{Name: role, Role: role})
+		must(t, err)
+		return text
+	}
+	token := createToken(admin.RoleDashboard)
+	handlers := make([]http.Handler, len(c.nodes))
+	for i, n := range c.nodes {
+		handlers[i] = n.HTTPHandler()
+	}
+	// expect sends a request, such as "GET api/status", to each node, and returns the last body.
+	expect := func(t *testing.T, status int, token, request string) (body string) {
+		t.Helper()
+		method, path, _ := strings.Cut(request, " ")
+		for _, h := range handlers {
+			w, r := httptest.NewRecorder(), httptest.NewRequest(method, "/dashboard/"+path, nil)
+			if token != "" {
+				r.Header.Set("Authorization", "Bearer "+token)
+			}
+			h.ServeHTTP(w, r)
+			if body = w.Body.String(); w.Code != status || !strings.Contains(w.Header().Get("Content-Security-Policy"), "default-src 'none'") {
+				t.Fatalf("%s: status %d, want %d: %v %s", request, w.Code, status, w.Header(), body)
+			}
+		}
+		return body
+	}
+	s, err := c.client(c.user...).Open(ctx, baton.OpenOptions{ID: "doc:1"})
+	must(t, err)
+	_, err = baton.Method[string, bool]("fill").Call(ctx, s, "confidential")
+	must(t, err)
+	<-taskStarted
+	reads := []string{"status", "top?window=5m", "report?window=1h", "jobs", "sessions?prefix=doc", "session?id=doc:1"}
+
+	t.Run("only its own tokens", func(t *testing.T) {
+		expect(t, http.StatusOK, "", "GET ")
+		for _, wrong := range []string{"", "guess", createToken(admin.RoleBackend), createToken(admin.RoleApp)} {
+			for _, path := range reads {
+				expect(t, http.StatusUnauthorized, wrong, "GET api/"+path)
+			}
+		}
+		expect(t, http.StatusUnauthorized, "", "GET api/status?token="+token)
+		for _, req := range []admin.APITokenRequest{{Prefix: "doc:"}, {Permission: "listen"}} {
+			req.Name, req.Role = "narrow", admin.RoleDashboard
+			if _, _, err := operator.CreateAPIToken(ctx, req); err == nil {
+				t.Errorf("the dashboard would ignore a restriction of %+v", req)
+			}
+		}
+	})
+	t.Run("no changes and no values", func(t *testing.T) {
+		for _, path := range reads {
+			if body := expect(t, http.StatusOK, token, "GET api/"+path); strings.Contains(body, "confidential") || strings.Contains(body, "Y29uZmlkZW50aWFs") {
+				t.Errorf("%s returns a value: %s", path, body)
+			}
+		}
+		expect(t, http.StatusMethodNotAllowed, token, "POST api/status")
+		expect(t, http.StatusNotFound, token, "GET api"+admin.MethodReadSession.Path)
+		expect(t, http.StatusBadRequest, token, "GET api/top?window=7m")
+		expect(t, http.StatusBadRequest, token, "GET api/top?window=5m&by=x")
+	})
+	t.Run("session", func(t *testing.T) {
+		var got struct {
+			Session admin.SessionInfo
+			History admin.Explanation
+			Clients admin.ClientList
+		}
+		must(t, json.Unmarshal([]byte(expect(t, http.StatusOK, token, "GET api/session?id=doc:1")), &got))
+		if got.Clients.Total != 1 || len(got.History.Acts) != 0 {
+			t.Errorf("clients %+v, acts %+v", got.Clients, got.History.Acts)
+		}
+		contents := got.Session.Contents
+		if len(contents.Keys) != admin.SessionKeysMax || contents.KeyCount != admin.SessionKeysMax+1 || contents.Keys[0] != (admin.KeySize{Key: "k000", Bytes: 12}) {
+			t.Errorf("%d of %d keys, first %+v", len(contents.Keys), contents.KeyCount, contents.Keys[0])
+		}
+		if a := contents.Alarms; len(a) != 1 || a[0].Name != "remind" || a[0].EveryUS != 60e6 || a[0].DueInUS <= 0 || a[0].DueInUS > 3600e6 {
+			t.Errorf("alarms: %+v", a)
+		}
+		if l := contents.Tasks; len(l) != 1 || l[0].Name != "export" || l[0].Key != "pdf" || l[0].State != admin.TaskRunning || l[0].Node != got.Session.Owner {
+			t.Errorf("tasks: %+v", l)
+		}
+	})
+	t.Run("revoked", func(t *testing.T) {
+		_, err := operator.RevokeAPIToken(ctx, admin.RoleDashboard)
+		must(t, err)
+		expect(t, http.StatusUnauthorized, token, "GET api/status")
+	})
+	must(t, s.Close(ctx)) // ends the task
+}
