@@ -117,7 +117,7 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 			"six seconds after the start, when nothing of the former cluster can serve them any more.\n\n" + snapshotSourceHelp,
 		Example: "  baton snapshot restore sessions.snap --name n1 --data ./n1 --mgmt-addr 127.0.0.1:7401\n" +
 			"  baton snapshot restore s3://backups/shop --init --name n1 --data /var/lib/baton --mgmt-addr 10.0.0.1:7401",
-		Args:    cobra.ExactArgs(1),
+		Args: cobra.ExactArgs(1),
 	}
 	addNewClusterFlags(cmd, &c)
 	f := cmd.Flags()

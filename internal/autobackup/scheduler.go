@@ -78,8 +78,8 @@ func New(cfg Config) *Scheduler {
 // delay the node's next term.
 func (s *Scheduler) Lead(term context.Context) {
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.term = term
-	s.mu.Unlock()
 	s.wakeUp()
 }
 
@@ -88,6 +88,17 @@ func (s *Scheduler) wakeUp() {
 	case s.wake <- struct{}{}:
 	default:
 	}
+}
+
+// takeTerm returns the latest term, and discards a pending wake-up, which would cut the next wait short.
+func (s *Scheduler) takeTerm() context.Context {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	select {
+	case <-s.wake:
+	default:
+	}
+	return s.term
 }
 
 // Status returns this node's view of the backups. For a nil Scheduler it returns the zero value.
@@ -111,9 +122,7 @@ func (s *Scheduler) Run(ctx context.Context) {
 	waitMax := min(s.cfg.Every, listEvery)
 	retry := retryFirst
 	for ctx.Err() == nil {
-		s.mu.Lock()
-		term := s.term
-		s.mu.Unlock()
+		term := s.takeTerm()
 		wait := waitMax
 		if term == nil || term.Err() != nil {
 			if _, err := s.listOwn(ctx); err != nil && ctx.Err() == nil {
