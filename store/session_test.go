@@ -23,7 +23,7 @@ func TestAppliersComplete(t *testing.T) {
 			t.Errorf("no applier for %s", kinds.Get(i).Name())
 		}
 	}
-	if kinds.Len() != len(appliers) {
+	if kinds.Len()-1 != len(appliers) { // LevelProbe has none
 		t.Errorf("%d appliers for %d kinds", len(appliers), kinds.Len())
 	}
 	if CanApply(&wire.Command{}) {
