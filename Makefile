@@ -52,7 +52,7 @@ GOTEST = $(GO) test -timeout 20m
 LONGEST = ./server ./cluster ./test/sim
 
 # Packages with goroutines of their own. The others are pure, or run these.
-CONCURRENT = ./cluster/... ./internal/gateway/... ./internal/client ./internal/director ./internal/gopool ./internal/keyspace/service ./internal/peer ./internal/raftlog ./internal/transport ./internal/worker ./membership ./rpcnet/...
+CONCURRENT = ./cluster/... ./internal/gateway/redis/... ./internal/gateway/web ./internal/client ./internal/director ./internal/gopool ./internal/keyspace/service ./internal/peer ./internal/raftlog ./internal/transport ./internal/worker ./membership ./rpcnet/...
 
 # Random tests draw the same in each run here, and something new in make test-long.
 test race: export RAPID_SEED = 1

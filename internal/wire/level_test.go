@@ -1,0 +1,58 @@
+package wire
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// releasedFields lists the fields of log and snapshots in release 0.1. It never changes.
+const releasedFields = "testdata/level-1.txt"
+
+// collectUnleveledFields adds the fields below a message that need no higher feature level than 1.
+func collectUnleveledFields(m protoreflect.MessageDescriptor, into map[string]bool) {
+	for i := range m.Fields().Len() {
+		f := m.Fields().Get(i)
+		line := fmt.Sprintf("%s.%d %s %s", m.Name(), f.Number(), f.Cardinality(), f.Kind())
+		if fieldLevels[f.FullName()] == 0 && !into[line] {
+			if into[line] = true; f.Message() != nil {
+				collectUnleveledFields(f.Message(), into)
+			}
+		}
+	}
+}
+
+// TestFormatsOnlyGrow: a released field stays, and a new field has a feature level.
+func TestFormatsOnlyGrow(t *testing.T) {
+	fields := map[string]bool{}
+	collectUnleveledFields((&Entry{}).ProtoReflect().Descriptor(), fields)
+	collectUnleveledFields((&SnapshotRecord{}).ProtoReflect().Descriptor(), fields)
+	released, err := os.ReadFile(releasedFields)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(released)) {
+		if line = strings.TrimSpace(line); !fields[line] {
+			t.Errorf("the released field %s was removed or changed", line)
+		}
+		delete(fields, line)
+	}
+	for line := range fields {
+		t.Errorf("the field %s is new: add it to fieldLevels", line)
+	}
+}
+
+func TestCheckLevel(t *testing.T) {
+	probe := &Command{Kind: &Command_LevelProbe{LevelProbe: &LevelProbe{}}}
+	write := &Command{Kind: &Command_Write{Write: &Write{Changes: []*Change{{Key: "k"}}, Pushes: [][]byte{nil}}}}
+	if err := CheckLevel(probe, newestLevel); CodeOf(err) != Code_UPGRADE_NOT_FINAL {
+		t.Errorf("a command of the next level: %v", err)
+	}
+	if err := cmp.Or(CheckLevel(probe, newestLevel+1), CheckLevel(write, 1)); err != nil {
+		t.Error(err)
+	}
+}
