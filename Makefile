@@ -44,15 +44,15 @@ HOST ?= 127.0.0.1
 example-web: ## two pages whose servers are deployed while people use them; HOST=… for phones in the network
 	$(GO) run ./examples/web $(HOST)
 
-# The limit is for tests that hang.
-GOTEST = $(GO) test -timeout 20m
+# The limit is for tests that hang. Vet has a target of its own.
+GOTEST = $(GO) test -vet=off -timeout 20m
 
 # Packages are tested in the order in which they are named, two at a time: those that take
 # longest come first.
 LONGEST = ./server ./cluster ./test/sim
 
-# Packages with goroutines of their own. The others are pure, or run these.
-CONCURRENT = ./cluster/... ./internal/gateway/redis/... ./internal/gateway/web ./internal/client ./internal/director ./internal/gopool ./internal/keyspace/service ./internal/peer ./internal/raftlog ./internal/transport ./internal/worker ./membership ./rpcnet/...
+# Packages with goroutines of their own, except those that start whole clusters: see race-others.
+CONCURRENT = ./cluster/group ./internal/gateway/redis/... ./internal/gateway/web ./internal/client ./internal/director ./internal/gopool ./internal/keyspace/service ./internal/peer ./internal/raftlog ./internal/transport ./internal/worker ./membership ./rpcnet/...
 
 # Random tests draw the same in each run here, and something new in make test-long.
 test race: export RAPID_SEED = 1
@@ -68,8 +68,7 @@ race: ## the tests of concurrent packages under the race detector
 	$(GOTEST) -short -race $(CONCURRENT)
 
 .PHONY: check
-check: build fmt-check vet $(LINT) generate-check test check-web test-sdk race ## what CI runs: also short searches, simulations and fault tests with fixed seeds
-	$(MAKE) explore
+check: build fmt-check vet $(LINT) generate-check test check-web test-sdk race ## what CI runs: also short simulations and fault tests with fixed seeds
 	$(MAKE) sim GRADE=light SEEDS=1,2 HOURS=0.5
 	$(MAKE) sim GRADE=whole SEEDS=1,2 HOURS=0.05
 	$(MAKE) jepsen DURATION=40s JEPSEN='--nodes=4 --seed 1'

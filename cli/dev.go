@@ -46,7 +46,7 @@ func newDevCmd(con *console, app fs.FS) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "dev [-- COMMAND [ARG…]]",
 		Short:   "Run three nodes on this machine until Ctrl-C",
-		Long:    "Runs three real nodes on loopback, on ports 7400 to 7421 if they are free, and prints how to reach\nthem. Without --dir all data is removed afterwards.\n\nA command after -- is an app. It gets BATON_NODES, BATON_APP_TOKEN and BATON_TOKEN, and is restarted\nwhen it exits or a source file below the current directory changes.",
+		Long:    "Runs three real nodes on loopback, on ports 7400 to 7421 if they are free, and prints how to reach\nthem. Without --dir all data is removed afterwards. A node that you kill starts again.\n\nA command after -- is an app. It gets BATON_NODES, BATON_APP_TOKEN and BATON_TOKEN, and is restarted\nwhen it exits or a source file below the current directory changes.",
 		Example: "  baton dev\n  baton dev -- node app.js\n  baton dev --http 127.0.0.1:7402\n  baton dev --redis 127.0.0.1:6379\n  baton dev --dir ./dev --json",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
@@ -133,8 +133,8 @@ func runDev(ctx context.Context, con *console, dir, addr, redisAddr string, app 
 		return nil
 	})
 	parts.Go(func() error { return user.run(ctx, con, f) })
-	if view == nil { // the page has buttons that stop nodes, so with it an exit is not an error
-		parts.Go(func() error { return awaitNodeExit(ctx, f) })
+	if view == nil { // the page has buttons that stop and start nodes
+		parts.Go(func() error { return restartKilledNodes(ctx, con, f) })
 	}
 	if err := parts.Wait(); err != nil {
 		return err
@@ -144,14 +144,29 @@ func runDev(ctx context.Context, con *console, dir, addr, redisAddr string, app 
 	return nil
 }
 
-// awaitNodeExit fails when a node ends before ctx does.
-func awaitNodeExit(ctx context.Context, f *localcluster.Cluster) error {
-	select {
-	case n := <-f.FirstExit(ctx):
-		return localError{fmt.Errorf("node %s ended: %s", n.Name, n.ExitReason())}
-	case <-ctx.Done():
-		return nil
+// restartKilledNodes restarts each node that is killed or stopped, until ctx ends. It fails if a node
+// exits with an error.
+func restartKilledNodes(ctx context.Context, con *console, f *localcluster.Cluster) error {
+	nodes, ctx := errgroup.WithContext(ctx)
+	for _, n := range f.Nodes {
+		nodes.Go(func() error {
+			for {
+				select {
+				case <-n.Process.Done:
+				case <-ctx.Done():
+					return nil
+				}
+				if n.Process.ExitCode() > 0 {
+					return localError{fmt.Errorf("node %s ended: %s", n.Name, n.ExitReason())}
+				}
+				if err := f.StartNode(n); err != nil {
+					return localError{err}
+				}
+				fmt.Fprintf(con.Stderr, "%s has ended, and runs again with pid %d\n", n.Name, n.Process.PID())
+			}
+		})
 	}
+	return nodes.Wait()
 }
 
 // listenDevAgent enables the nodes' Redis ports and listens on addr. The returned function runs a

@@ -57,6 +57,7 @@ func TestDev(t *testing.T) {
 	}
 	defer a.Close()
 	checkDashboard(t, a)
+	checkKilledNodeReturns(t, a, said.Nodes[2])
 	signals <- os.Interrupt
 	if got := <-code; got != exitOK {
 		t.Errorf("exit code %d after Ctrl-C", got)
@@ -96,4 +97,25 @@ func TestNodesEndWithDev(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 	}
+}
+
+// checkKilledNodeReturns kills a node, and waits until it is active with another incarnation.
+func checkKilledNodeReturns(t *testing.T, a *admin.Client, victim devNodeJSON) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var before uint64
+	for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+		st, _ := a.Status(ctx) // fails during an election
+		for _, n := range st.Nodes {
+			switch {
+			case n.Name != victim.Name:
+			case before == 0:
+				before = n.Incarnation
+				_ = syscall.Kill(victim.PID, syscall.SIGKILL)
+			case n.Incarnation > before && st.Healthy:
+				return
+			}
+		}
+	}
+	t.Fatalf("%s has not returned", victim.Name)
 }

@@ -272,6 +272,9 @@ func testAppRefusals(t *testing.T, c *testCluster, s *appSession, connect func()
 	}
 	openAppSession(t, c, "uncovered").call("add", "")("unknown_method")
 
+	if got := connectApp(t, c, createAppToken(t, c, "narrow", "narrow:"), "other").expect("error").Code; got != "permission_denied" {
+		t.Errorf("an app whose token covers none of its types got %s", got)
+	}
 	backend, _, err := c.admin().CreateAPIToken(s.ctx, admin.APITokenRequest{Name: "backend"})
 	must(t, err)
 	for _, token := range []string{"", "guess", backend} {

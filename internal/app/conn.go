@@ -207,6 +207,9 @@ func (c *conn) readHello() error {
 	if c.types, err = parseManifest(hello.Types); err != nil {
 		return err
 	}
+	if !c.types.overlapsPrefix(c.prefix) {
+		return wire.Errorf(wire.Code_PERMISSION_DENIED, "the token covers only ids with the prefix %q, and the app serves no such session type", c.prefix)
+	}
 	c.log = c.log.With("app", wire.Clip(hello.Name, labelBytesMax), "version", wire.Clip(hello.Version, labelBytesMax))
 	return c.handleMessages(messages[1:])
 }

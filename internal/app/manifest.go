@@ -62,6 +62,16 @@ func parseManifest(types []byte) (m manifest, err error) {
 	return m, nil
 }
 
+// overlapsPrefix reports whether some session of a type in m has an id with the prefix.
+func (m manifest) overlapsPrefix(prefix string) bool {
+	for name := range m {
+		if strings.HasPrefix(name+":", prefix) || strings.HasPrefix(prefix, name+":") {
+			return true
+		}
+	}
+	return false
+}
+
 func errBadName(kind, name string) error {
 	return wire.Errorf(wire.Code_BAD_REQUEST, "invalid %s %q: a name has 1 to %d letters, digits, or any of _.-", kind, wire.Clip(name, labelBytesMax), topic.NameBytesMax)
 }

@@ -109,7 +109,7 @@ func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	token := p.findToken(hash)
 	switch {
 	case token == nil:
-		refuse(w, http.StatusUnauthorized, wire.Code_TOKEN_UNKNOWN, "an app needs a valid token in the header Authorization: create one with `baton token create NAME --role app`")
+		refuse(w, http.StatusUnauthorized, wire.Code_TOKEN_UNKNOWN, "the token is unknown, revoked or not of the role app: create one with `baton token create NAME --role app`")
 		return
 	case !strings.Contains(r.Header.Get("Sec-WebSocket-Protocol"), Subprotocol):
 		refuse(w, http.StatusBadRequest, wire.Code_BAD_REQUEST, "this is for WebSockets with the subprotocol "+Subprotocol)
@@ -273,7 +273,7 @@ func (p *Pool) choose(session, kind, name string) (best choice, err error) {
 	case best.conn != nil:
 		return p.choose(session, kind, name)
 	case err == nil:
-		err = wire.Errorf(wire.Code_NO_APP, "no app that serves the session type %q is connected to node %s", typ, p.cfg.Self)
+		err = wire.Errorf(wire.Code_NO_APP, "no app that serves the session type %q is connected to node %s: check the id, and start the app", typ, p.cfg.Self)
 	}
 	return choice{}, err
 }

@@ -70,7 +70,7 @@ func (r Router) Query(v *worker.View, method string, payload []byte) ([]byte, er
 func (r Router) routeMethod(v *worker.View, method string) (toApp bool, err error) {
 	if r.Application.Method(method).Kind == 0 {
 		if !r.isServedByApps(v.Session()) {
-			return false, wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no method %q", method)
+			return false, wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no method %q; an app serves only sessions with an id TYPE:NAME that its token covers", method)
 		}
 		return true, nil
 	}

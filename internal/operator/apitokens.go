@@ -84,7 +84,7 @@ func (a apiTokens) commit(ctx context.Context, cmd *wire.Command) (unreachable [
 	case wire.Code_TOO_MANY:
 		return nil, wire.Errorf(code, "the cluster has %d API tokens, which is the most: revoke some", wire.APITokensMax)
 	default:
-		return nil, wire.Errorf(code, "another token has this name or this text: choose another name, or revoke that token first")
+		return nil, wire.Errorf(code, "a token of this name exists, or a token of the same text: choose another name, or revoke it first (see `baton token list`)")
 	}
 	_, unreachable = roster.CallWorkers(ctx, a.cfg.Roster, a.cfg.Roster.UnfencedWorkers(), callCatchUp, struct{}{}, a.catchUp)
 	slices.Sort(unreachable)

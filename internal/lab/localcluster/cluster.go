@@ -471,22 +471,6 @@ func (f *Cluster) Stop(graceful bool) {
 	_ = g.Wait()
 }
 
-// FirstExit returns a channel that delivers the first node whose process exits
-// before ctx ends.
-func (f *Cluster) FirstExit(ctx context.Context) <-chan *Node {
-	first := make(chan *Node, len(f.Nodes))
-	for _, n := range f.Nodes {
-		go func() {
-			select {
-			case <-n.Process.Done:
-				first <- n
-			case <-ctx.Done():
-			}
-		}()
-	}
-	return first
-}
-
 // CPUExcept returns the processor time used so far by all running nodes except
 // skip.
 func (f *Cluster) CPUExcept(skip *Node) (sum time.Duration) {
