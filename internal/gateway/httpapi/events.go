@@ -55,8 +55,8 @@ func (e *eventWriter) writeRetry(overLimit bool) {
 	e.writeString("retry: " + strconv.Itoa(ms) + "\n")
 }
 
-// writePosition sets the client's last event id. It sends an event, because Firefox ignores an id
-// that has no data.
+// writePosition sets the client's last event id. It sends an event, because Firefox 153 ignores an id
+// that has no data; see findings/firefox-sse-id-without-data.sh.
 func (e *eventWriter) writePosition(id uint64) {
 	fmt.Fprintf(e, "id: %d\nevent: position\ndata: {}\n\n", id)
 }
