@@ -57,7 +57,8 @@ class DevCluster:
     @contextmanager
     def running(self, command, **options):
         """Runs a program that uses the cluster."""
-        with running(command, env={**self.env, "BATON_APP_TOKEN": "dev-app"}, **options) as process:
+        token = self.run("token", "create", uuid.uuid4().hex, "--role", "app")
+        with running(command, env={**self.env, "BATON_APP_TOKEN": token}, **options) as process:
             yield process
 
 
