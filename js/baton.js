@@ -276,7 +276,7 @@ const hopeless = [9, 60, 61, 64, ...denied], misfit = [145, 147]
 const renewalTime = 30000
 const permissions = [, 'listen', 'call', 'close', 'internal']
 // Refusals of a call that pass: perhaps, at another node, and with time.
-const full = [44, 66, 67], elsewhere = [8, 20, 21, 23, 24, 26, 160, 163], retryable = [...full, ...elsewhere, 25, 40, 42, 161, 162, 164, 165, 223]
+const full = [44, 66, 67], elsewhere = [8, 20, 21, 23, 24, 26, 160, 163], retryable = [...full, ...elsewhere, 25, 40, 42, 161, 162, 164, 165, 223, 381, 400]
 
 // A session has up to three routes: serving leads to its owner, warm to its next owner during
 // a move, and trying to a node that is asked to attach the client.
