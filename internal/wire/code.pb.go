@@ -174,6 +174,10 @@ const (
 	Code_APP_CRASHED Code = 401 // app after app was lost while it ran the request
 	// Upgrades.
 	Code_UPGRADE_NOT_FINAL Code = 460 // the request needs a feature level that the cluster does not have yet
+	// Cells.
+	Code_OTHER_CELL    Code = 500 // another cell has the session, or keeps the setting. Clients never see this code
+	Code_UNKNOWN_CELL  Code = 501 // the cluster has no cell of that name
+	Code_HANDOFF_ENDED Code = 502 // the handoff of slots is over, or another one has replaced it
 )
 
 // Enum value maps for Code.
@@ -305,6 +309,9 @@ var (
 		400: "NO_APP",
 		401: "APP_CRASHED",
 		460: "UPGRADE_NOT_FINAL",
+		500: "OTHER_CELL",
+		501: "UNKNOWN_CELL",
+		502: "HANDOFF_ENDED",
 	}
 	Code_value = map[string]int32{
 		"OK":                     0,
@@ -433,6 +440,9 @@ var (
 		"NO_APP":                 400,
 		"APP_CRASHED":            401,
 		"UPGRADE_NOT_FINAL":      460,
+		"OTHER_CELL":             500,
+		"UNKNOWN_CELL":           501,
+		"HANDOFF_ENDED":          502,
 	}
 )
 
@@ -462,7 +472,7 @@ var File_wire_code_proto protoreflect.FileDescriptor
 
 const file_wire_code_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/code.proto\x12\rbaton.wire.v1*\x99\x13\n" +
+	"\x0fwire/code.proto\x12\rbaton.wire.v1*\xd1\x13\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -600,7 +610,11 @@ const file_wire_code_proto_rawDesc = "" +
 	"\rTOO_MANY_KEYS\x10\xfd\x02\x12\v\n" +
 	"\x06NO_APP\x10\x90\x03\x12\x10\n" +
 	"\vAPP_CRASHED\x10\x91\x03\x12\x16\n" +
-	"\x11UPGRADE_NOT_FINAL\x10\xcc\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
+	"\x11UPGRADE_NOT_FINAL\x10\xcc\x03\x12\x0f\n" +
+	"\n" +
+	"OTHER_CELL\x10\xf4\x03\x12\x11\n" +
+	"\fUNKNOWN_CELL\x10\xf5\x03\x12\x12\n" +
+	"\rHANDOFF_ENDED\x10\xf6\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_code_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_wire_code_proto_goTypes = []any{

@@ -632,6 +632,54 @@ func (x Phase) Number() protoreflect.EnumNumber {
 	return protoreflect.EnumNumber(x)
 }
 
+// CellState says whether a cell should have slots.
+type CellState int32
+
+const (
+	CellState_CELL_STATE_UNSPECIFIED CellState = 0
+	CellState_CELL_STATE_NEW         CellState = 1 // it has no share yet
+	CellState_CELL_STATE_ACTIVE      CellState = 2 // it gets an equal share
+	CellState_CELL_STATE_LEAVING     CellState = 3 // it gives its slots away, and is then removed
+)
+
+// Enum value maps for CellState.
+var (
+	CellState_name = map[int32]string{
+		0: "CELL_STATE_UNSPECIFIED",
+		1: "CELL_STATE_NEW",
+		2: "CELL_STATE_ACTIVE",
+		3: "CELL_STATE_LEAVING",
+	}
+	CellState_value = map[string]int32{
+		"CELL_STATE_UNSPECIFIED": 0,
+		"CELL_STATE_NEW":         1,
+		"CELL_STATE_ACTIVE":      2,
+		"CELL_STATE_LEAVING":     3,
+	}
+)
+
+func (x CellState) Enum() *CellState {
+	p := new(CellState)
+	*p = x
+	return p
+}
+
+func (x CellState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CellState) Descriptor() protoreflect.EnumDescriptor {
+	return file_wire_log_proto_enumTypes[10].Descriptor()
+}
+
+func (CellState) Type() protoreflect.EnumType {
+	return &file_wire_log_proto_enumTypes[10]
+}
+
+func (x CellState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
 // Entry is one Raft log entry: many commands, one log time.
 type Entry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -740,6 +788,21 @@ type Command struct {
 	//	*Command_CreateApiToken
 	//	*Command_RevokeApiToken
 	//	*Command_LevelProbe
+	//	*Command_AddCell
+	//	*Command_SetCellState
+	//	*Command_PauseHandoffs
+	//	*Command_RetireCell
+	//	*Command_RemoveCell
+	//	*Command_CopyRoster
+	//	*Command_ExpectSlots
+	//	*Command_OfferSlots
+	//	*Command_ImportSessions
+	//	*Command_CedeSlots
+	//	*Command_OwnSlots
+	//	*Command_ForgetSlots
+	//	*Command_DispatchMessages
+	//	*Command_DeliverMessages
+	//	*Command_SettleMessages
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1171,6 +1234,141 @@ func (x *Command) GetLevelProbe() *LevelProbe {
 	return nil
 }
 
+func (x *Command) GetAddCell() *AddCell {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_AddCell); ok {
+			return x.AddCell
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSetCellState() *SetCellState {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetCellState); ok {
+			return x.SetCellState
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetPauseHandoffs() *PauseHandoffs {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_PauseHandoffs); ok {
+			return x.PauseHandoffs
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRetireCell() *RetireCell {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_RetireCell); ok {
+			return x.RetireCell
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRemoveCell() *RemoveCell {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_RemoveCell); ok {
+			return x.RemoveCell
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetCopyRoster() *CopyRoster {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_CopyRoster); ok {
+			return x.CopyRoster
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetExpectSlots() *ExpectSlots {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ExpectSlots); ok {
+			return x.ExpectSlots
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetOfferSlots() *OfferSlots {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_OfferSlots); ok {
+			return x.OfferSlots
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetImportSessions() *ImportSessions {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ImportSessions); ok {
+			return x.ImportSessions
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetCedeSlots() *CedeSlots {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_CedeSlots); ok {
+			return x.CedeSlots
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetOwnSlots() *OwnSlots {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_OwnSlots); ok {
+			return x.OwnSlots
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetForgetSlots() *ForgetSlots {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ForgetSlots); ok {
+			return x.ForgetSlots
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetDispatchMessages() *DispatchMessages {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_DispatchMessages); ok {
+			return x.DispatchMessages
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetDeliverMessages() *DeliverMessages {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_DeliverMessages); ok {
+			return x.DeliverMessages
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSettleMessages() *SettleMessages {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SettleMessages); ok {
+			return x.SettleMessages
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1347,6 +1545,66 @@ type Command_LevelProbe struct {
 	LevelProbe *LevelProbe `protobuf:"bytes,300,opt,name=level_probe,json=levelProbe,proto3,oneof"`
 }
 
+type Command_AddCell struct {
+	AddCell *AddCell `protobuf:"bytes,500,opt,name=add_cell,json=addCell,proto3,oneof"`
+}
+
+type Command_SetCellState struct {
+	SetCellState *SetCellState `protobuf:"bytes,501,opt,name=set_cell_state,json=setCellState,proto3,oneof"`
+}
+
+type Command_PauseHandoffs struct {
+	PauseHandoffs *PauseHandoffs `protobuf:"bytes,502,opt,name=pause_handoffs,json=pauseHandoffs,proto3,oneof"`
+}
+
+type Command_RetireCell struct {
+	RetireCell *RetireCell `protobuf:"bytes,503,opt,name=retire_cell,json=retireCell,proto3,oneof"`
+}
+
+type Command_RemoveCell struct {
+	RemoveCell *RemoveCell `protobuf:"bytes,504,opt,name=remove_cell,json=removeCell,proto3,oneof"`
+}
+
+type Command_CopyRoster struct {
+	CopyRoster *CopyRoster `protobuf:"bytes,505,opt,name=copy_roster,json=copyRoster,proto3,oneof"`
+}
+
+type Command_ExpectSlots struct {
+	ExpectSlots *ExpectSlots `protobuf:"bytes,506,opt,name=expect_slots,json=expectSlots,proto3,oneof"`
+}
+
+type Command_OfferSlots struct {
+	OfferSlots *OfferSlots `protobuf:"bytes,507,opt,name=offer_slots,json=offerSlots,proto3,oneof"`
+}
+
+type Command_ImportSessions struct {
+	ImportSessions *ImportSessions `protobuf:"bytes,508,opt,name=import_sessions,json=importSessions,proto3,oneof"`
+}
+
+type Command_CedeSlots struct {
+	CedeSlots *CedeSlots `protobuf:"bytes,509,opt,name=cede_slots,json=cedeSlots,proto3,oneof"`
+}
+
+type Command_OwnSlots struct {
+	OwnSlots *OwnSlots `protobuf:"bytes,510,opt,name=own_slots,json=ownSlots,proto3,oneof"`
+}
+
+type Command_ForgetSlots struct {
+	ForgetSlots *ForgetSlots `protobuf:"bytes,511,opt,name=forget_slots,json=forgetSlots,proto3,oneof"`
+}
+
+type Command_DispatchMessages struct {
+	DispatchMessages *DispatchMessages `protobuf:"bytes,512,opt,name=dispatch_messages,json=dispatchMessages,proto3,oneof"`
+}
+
+type Command_DeliverMessages struct {
+	DeliverMessages *DeliverMessages `protobuf:"bytes,513,opt,name=deliver_messages,json=deliverMessages,proto3,oneof"`
+}
+
+type Command_SettleMessages struct {
+	SettleMessages *SettleMessages `protobuf:"bytes,514,opt,name=settle_messages,json=settleMessages,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -1433,6 +1691,36 @@ func (*Command_RevokeApiToken) isCommand_Kind() {}
 
 func (*Command_LevelProbe) isCommand_Kind() {}
 
+func (*Command_AddCell) isCommand_Kind() {}
+
+func (*Command_SetCellState) isCommand_Kind() {}
+
+func (*Command_PauseHandoffs) isCommand_Kind() {}
+
+func (*Command_RetireCell) isCommand_Kind() {}
+
+func (*Command_RemoveCell) isCommand_Kind() {}
+
+func (*Command_CopyRoster) isCommand_Kind() {}
+
+func (*Command_ExpectSlots) isCommand_Kind() {}
+
+func (*Command_OfferSlots) isCommand_Kind() {}
+
+func (*Command_ImportSessions) isCommand_Kind() {}
+
+func (*Command_CedeSlots) isCommand_Kind() {}
+
+func (*Command_OwnSlots) isCommand_Kind() {}
+
+func (*Command_ForgetSlots) isCommand_Kind() {}
+
+func (*Command_DispatchMessages) isCommand_Kind() {}
+
+func (*Command_DeliverMessages) isCommand_Kind() {}
+
+func (*Command_SettleMessages) isCommand_Kind() {}
+
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
 type Result struct {
@@ -1450,7 +1738,7 @@ type Result struct {
 	Duplicate bool `protobuf:"varint,6,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
 	// Write, Cancel: the reply on record.
 	Reply *Reply `protobuf:"bytes,7,opt,name=reply,proto3" json:"reply,omitempty"`
-	// Open, Attach, Claim, CommitPivot: the row after the command.
+	// Open, Attach, Claim, CommitPivot within a cell, ImportSessions of a live session: the row after the command.
 	Row *SessionRow `protobuf:"bytes,8,opt,name=row,proto3" json:"row,omitempty"`
 	// RegisterWorker: the incarnation. Open, Assign, CommitPivot: the epoch.
 	// RotateKeys: the generation.
@@ -1466,11 +1754,15 @@ type Result struct {
 	// StartJob, UpdateJob, EndJob: the job, without its plan. StartJob refused with
 	// JOB_ACTIVE: the conflicting job.
 	Job *Job `protobuf:"bytes,13,opt,name=job,proto3" json:"job,omitempty"`
-	// Open refused with OPEN_TOO_LATE, and Write that changes alarms: log time, in
+	// Open refused with OPEN_TOO_LATE: the open clock. Write that changes alarms: log time. Both are in
 	// microseconds.
 	TimeUs uint64 `protobuf:"varint,105,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"`
 	// KeyWrite: the results of its operations.
-	Keys          *KeyAnswer `protobuf:"bytes,400,opt,name=keys,proto3" json:"keys,omitempty"`
+	Keys *KeyAnswer `protobuf:"bytes,400,opt,name=keys,proto3" json:"keys,omitempty"`
+	// AddCell: the new cell. Any command refused with OTHER_CELL: the cell to try next.
+	Cell uint32 `protobuf:"varint,500,opt,name=cell,proto3" json:"cell,omitempty"`
+	// DeliverMessages: one receipt for each message.
+	Receipts      []*Receipt `protobuf:"bytes,501,rep,name=receipts,proto3" json:"receipts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1605,6 +1897,20 @@ func (x *Result) GetKeys() *KeyAnswer {
 	return nil
 }
 
+func (x *Result) GetCell() uint32 {
+	if x != nil {
+		return x.Cell
+	}
+	return 0
+}
+
+func (x *Result) GetReceipts() []*Receipt {
+	if x != nil {
+		return x.Receipts
+	}
+	return nil
+}
+
 // Location is the result of Locate: the session's owner according to the log.
 type Location struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -1616,11 +1922,13 @@ type Location struct {
 	Valid    bool      `protobuf:"varint,5,opt,name=valid,proto3" json:"valid,omitempty"`
 	Endpoint *Endpoint `protobuf:"bytes,6,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
 	// Not found: SESSION_CLOSED or SESSION_EXPIRED while that is remembered,
-	// else UNKNOWN_SESSION.
+	// else UNKNOWN_SESSION. OTHER_CELL if this cell cannot tell.
 	Gone Code `protobuf:"varint,7,opt,name=gone,proto3,enum=baton.wire.v1.Code" json:"gone,omitempty"`
 	// As in SessionRow.
 	FirstEpoch    uint64 `protobuf:"varint,8,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
 	SecretVersion uint64 `protobuf:"varint,9,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"`
+	// The cell that has the session's row or, with OTHER_CELL, the cell to try next.
+	Cell          uint32 `protobuf:"varint,500,opt,name=cell,proto3" json:"cell,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1709,6 +2017,13 @@ func (x *Location) GetFirstEpoch() uint64 {
 func (x *Location) GetSecretVersion() uint64 {
 	if x != nil {
 		return x.SecretVersion
+	}
+	return 0
+}
+
+func (x *Location) GetCell() uint32 {
+	if x != nil {
+		return x.Cell
 	}
 	return 0
 }
@@ -1839,6 +2154,7 @@ type InitCluster struct {
 	ByteBudget    uint64                 `protobuf:"varint,2,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"`
 	FeatureLevel  uint32                 `protobuf:"varint,3,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	LeaseUs       uint64                 `protobuf:"varint,10,opt,name=lease_us,json=leaseUs,proto3" json:"lease_us,omitempty"` // 0: the default
+	Cell          *NewCell               `protobuf:"bytes,500,opt,name=cell,proto3" json:"cell,omitempty"`                      // absent in the first cell
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1894,6 +2210,13 @@ func (x *InitCluster) GetLeaseUs() uint64 {
 		return x.LeaseUs
 	}
 	return 0
+}
+
+func (x *InitCluster) GetCell() *NewCell {
+	if x != nil {
+		return x.Cell
+	}
+	return nil
 }
 
 // SetLease changes the length of future leases. Leases that were already granted keep
@@ -2331,7 +2654,7 @@ type OpenSession struct {
 	TtlUs      uint64                 `protobuf:"varint,4,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
 	Shared     bool                   `protobuf:"varint,5,opt,name=shared,proto3" json:"shared,omitempty"`
 	Owner      *Owner                 `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`
-	DeadlineUs uint64                 `protobuf:"varint,7,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"` // log time after which this Open is refused
+	DeadlineUs uint64                 `protobuf:"varint,7,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"` // time on the open clock after which this Open is refused
 	By         string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`
 	// identity is the opening client's identity, from the application's authorization.
 	Identity      string `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`
@@ -2885,6 +3208,7 @@ type IdempotencyRecord struct {
 	UntilUs       uint64                 `protobuf:"varint,3,opt,name=until_us,json=untilUs,proto3" json:"until_us,omitempty"`          // log time without jumps, up to which the record is kept
 	Call          *KeyedCall             `protobuf:"bytes,4,opt,name=call,proto3" json:"call,omitempty"`
 	Reply         *Reply                 `protobuf:"bytes,5,opt,name=reply,proto3" json:"reply,omitempty"`
+	SessionHash   uint64                 `protobuf:"varint,500,opt,name=session_hash,json=sessionHash,proto3" json:"session_hash,omitempty"` // see SessionHash; 0 in a record of feature level 1
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2947,6 +3271,13 @@ func (x *IdempotencyRecord) GetReply() *Reply {
 		return x.Reply
 	}
 	return nil
+}
+
+func (x *IdempotencyRecord) GetSessionHash() uint64 {
+	if x != nil {
+		return x.SessionHash
+	}
+	return 0
 }
 
 // PastPush is a push in the push history.
@@ -4496,7 +4827,8 @@ func (x *Label) GetValue() string {
 	return ""
 }
 
-// CommitPivot is the second commit of a move. It makes the target the owner.
+// CommitPivot is the second commit of a move. It makes the target the owner. If the target is in
+// another cell, it exports the session instead; see Parcel.
 type CommitPivot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
@@ -4667,7 +4999,8 @@ func (x *EndMigration) GetPauseUs() uint64 {
 // proposes it, and activates none of the sessions until it has the result (H9).
 //
 // A session stays where it is if its epoch differs, it has an attachment or an active migration,
-// its target is not active, or the job is not running. The command succeeds nevertheless, and
+// its target is not active, or the job is not running. A session whose target is in another cell is
+// exported, if it can be. The command succeeds nevertheless, and
 // records number. A command whose number is not above the recorded number is a duplicate, so a
 // delayed copy cannot move a session that the source has activated since.
 type MoveIdle struct {
@@ -9058,6 +9391,12 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_KeyWriter
 	//	*SnapshotRecord_Key
 	//	*SnapshotRecord_KeyHistory
+	//	*SnapshotRecord_Cell
+	//	*SnapshotRecord_RosterRecord
+	//	*SnapshotRecord_Link
+	//	*SnapshotRecord_Exported
+	//	*SnapshotRecord_Imported
+	//	*SnapshotRecord_OutgoingMessage
 	Kind          isSnapshotRecord_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9221,6 +9560,60 @@ func (x *SnapshotRecord) GetKeyHistory() *KeyHistory {
 	return nil
 }
 
+func (x *SnapshotRecord) GetCell() *CellRow {
+	if x != nil {
+		if x, ok := x.Kind.(*SnapshotRecord_Cell); ok {
+			return x.Cell
+		}
+	}
+	return nil
+}
+
+func (x *SnapshotRecord) GetRosterRecord() *CellRecord {
+	if x != nil {
+		if x, ok := x.Kind.(*SnapshotRecord_RosterRecord); ok {
+			return x.RosterRecord
+		}
+	}
+	return nil
+}
+
+func (x *SnapshotRecord) GetLink() *CellLink {
+	if x != nil {
+		if x, ok := x.Kind.(*SnapshotRecord_Link); ok {
+			return x.Link
+		}
+	}
+	return nil
+}
+
+func (x *SnapshotRecord) GetExported() *Parcel {
+	if x != nil {
+		if x, ok := x.Kind.(*SnapshotRecord_Exported); ok {
+			return x.Exported
+		}
+	}
+	return nil
+}
+
+func (x *SnapshotRecord) GetImported() string {
+	if x != nil {
+		if x, ok := x.Kind.(*SnapshotRecord_Imported); ok {
+			return x.Imported
+		}
+	}
+	return ""
+}
+
+func (x *SnapshotRecord) GetOutgoingMessage() *Message {
+	if x != nil {
+		if x, ok := x.Kind.(*SnapshotRecord_OutgoingMessage); ok {
+			return x.OutgoingMessage
+		}
+	}
+	return nil
+}
+
 type isSnapshotRecord_Kind interface {
 	isSnapshotRecord_Kind()
 }
@@ -9281,6 +9674,30 @@ type SnapshotRecord_KeyHistory struct {
 	KeyHistory *KeyHistory `protobuf:"bytes,402,opt,name=key_history,json=keyHistory,proto3,oneof"`
 }
 
+type SnapshotRecord_Cell struct {
+	Cell *CellRow `protobuf:"bytes,500,opt,name=cell,proto3,oneof"`
+}
+
+type SnapshotRecord_RosterRecord struct {
+	RosterRecord *CellRecord `protobuf:"bytes,501,opt,name=roster_record,json=rosterRecord,proto3,oneof"`
+}
+
+type SnapshotRecord_Link struct {
+	Link *CellLink `protobuf:"bytes,502,opt,name=link,proto3,oneof"`
+}
+
+type SnapshotRecord_Exported struct {
+	Exported *Parcel `protobuf:"bytes,503,opt,name=exported,proto3,oneof"`
+}
+
+type SnapshotRecord_Imported struct {
+	Imported string `protobuf:"bytes,504,opt,name=imported,proto3,oneof"` // a session's id
+}
+
+type SnapshotRecord_OutgoingMessage struct {
+	OutgoingMessage *Message `protobuf:"bytes,505,opt,name=outgoing_message,json=outgoingMessage,proto3,oneof"`
+}
+
 func (*SnapshotRecord_Cluster) isSnapshotRecord_Kind() {}
 
 func (*SnapshotRecord_Worker) isSnapshotRecord_Kind() {}
@@ -9308,6 +9725,18 @@ func (*SnapshotRecord_KeyWriter) isSnapshotRecord_Kind() {}
 func (*SnapshotRecord_Key) isSnapshotRecord_Kind() {}
 
 func (*SnapshotRecord_KeyHistory) isSnapshotRecord_Kind() {}
+
+func (*SnapshotRecord_Cell) isSnapshotRecord_Kind() {}
+
+func (*SnapshotRecord_RosterRecord) isSnapshotRecord_Kind() {}
+
+func (*SnapshotRecord_Link) isSnapshotRecord_Kind() {}
+
+func (*SnapshotRecord_Exported) isSnapshotRecord_Kind() {}
+
+func (*SnapshotRecord_Imported) isSnapshotRecord_Kind() {}
+
+func (*SnapshotRecord_OutgoingMessage) isSnapshotRecord_Kind() {}
 
 // SnapshotEnd is the last record. The preceding records must match its count and hash.
 type SnapshotEnd struct {
@@ -9390,6 +9819,1648 @@ func (x *LevelProbe) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
+// SlotRange is a run of slots that a cell got in one handoff.
+type SlotRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	First         uint32                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
+	Count         uint32                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	Generation    uint64                 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"` // of that handoff; 0: the first cell has always had the slots
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SlotRange) Reset() {
+	*x = SlotRange{}
+	mi := &file_wire_log_proto_msgTypes[100]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SlotRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SlotRange) ProtoMessage() {}
+
+func (x *SlotRange) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[100]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SlotRange) GetFirst() uint32 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *SlotRange) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *SlotRange) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+// Handoff names the transfer of a run of slots from one cell to another.
+type Handoff struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"` // the source's generation plus one
+	Source        uint32                 `protobuf:"varint,2,opt,name=source,proto3" json:"source,omitempty"`
+	Target        uint32                 `protobuf:"varint,3,opt,name=target,proto3" json:"target,omitempty"`
+	First         uint32                 `protobuf:"varint,4,opt,name=first,proto3" json:"first,omitempty"`
+	Count         uint32                 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Handoff) Reset() {
+	*x = Handoff{}
+	mi := &file_wire_log_proto_msgTypes[101]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Handoff) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Handoff) ProtoMessage() {}
+
+func (x *Handoff) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[101]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Handoff) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *Handoff) GetSource() uint32 {
+	if x != nil {
+		return x.Source
+	}
+	return 0
+}
+
+func (x *Handoff) GetTarget() uint32 {
+	if x != nil {
+		return x.Target
+	}
+	return 0
+}
+
+func (x *Handoff) GetFirst() uint32 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *Handoff) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+type CellMember struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // 0 is the first cell. Ids are never used again
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	LogId         []byte                 `protobuf:"bytes,3,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"` // as in AddCell
+	State         CellState              `protobuf:"varint,4,opt,name=state,proto3,enum=baton.wire.v1.CellState" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CellMember) Reset() {
+	*x = CellMember{}
+	mi := &file_wire_log_proto_msgTypes[102]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CellMember) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CellMember) ProtoMessage() {}
+
+func (x *CellMember) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[102]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CellMember) GetId() uint32 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *CellMember) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CellMember) GetLogId() []byte {
+	if x != nil {
+		return x.LogId
+	}
+	return nil
+}
+
+func (x *CellMember) GetState() CellState {
+	if x != nil {
+		return x.State
+	}
+	return CellState_CELL_STATE_UNSPECIFIED
+}
+
+// CellList is the first cell's list of all cells.
+type CellList struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Members       []*CellMember          `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`              // by id
+	NextId        uint32                 `protobuf:"varint,2,opt,name=next_id,json=nextId,proto3" json:"next_id,omitempty"` // a lower id that is not in members belongs to a removed cell
+	Paused        bool                   `protobuf:"varint,3,opt,name=paused,proto3" json:"paused,omitempty"`               // no handoff begins
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CellList) Reset() {
+	*x = CellList{}
+	mi := &file_wire_log_proto_msgTypes[103]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CellList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CellList) ProtoMessage() {}
+
+func (x *CellList) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[103]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CellList) GetMembers() []*CellMember {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *CellList) GetNextId() uint32 {
+	if x != nil {
+		return x.NextId
+	}
+	return 0
+}
+
+func (x *CellList) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+// CellRecord is the part of a cell's state that the other cells copy into their rosters.
+type CellRecord struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Id         uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Version    uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // rises with each change of the record
+	Name       string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Slots      []*SlotRange           `protobuf:"bytes,4,rep,name=slots,proto3" json:"slots,omitempty"`            // sorted; includes the slots of outgoing
+	Generation uint64                 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"` // the highest of all handoffs that the cell has offered or completed
+	Outgoing   *Handoff               `protobuf:"bytes,6,opt,name=outgoing,proto3" json:"outgoing,omitempty"`      // from OfferSlots to ForgetSlots
+	Incoming   *Handoff               `protobuf:"bytes,7,opt,name=incoming,proto3" json:"incoming,omitempty"`      // from ExpectSlots to OwnSlots
+	Retired    bool                   `protobuf:"varint,8,opt,name=retired,proto3" json:"retired,omitempty"`       // see RetireCell
+	Cells      *CellList              `protobuf:"bytes,9,opt,name=cells,proto3" json:"cells,omitempty"`            // only in the first cell's record
+	// A CellRow omits the following fields, because they derive from other tables.
+	Workers       []*WorkerRow `protobuf:"bytes,20,rep,name=workers,proto3" json:"workers,omitempty"` // by id
+	FeatureLevel  uint32       `protobuf:"varint,21,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	Released      []uint32     `protobuf:"varint,22,rep,packed,name=released,proto3" json:"released,omitempty"` // the retired cells from which this cell needs no further response
+	Epochs        uint64       `protobuf:"varint,23,opt,name=epochs,proto3" json:"epochs,omitempty"`            // the epoch counter, only once the cell is retired
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CellRecord) Reset() {
+	*x = CellRecord{}
+	mi := &file_wire_log_proto_msgTypes[104]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CellRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CellRecord) ProtoMessage() {}
+
+func (x *CellRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[104]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CellRecord) GetId() uint32 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *CellRecord) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *CellRecord) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CellRecord) GetSlots() []*SlotRange {
+	if x != nil {
+		return x.Slots
+	}
+	return nil
+}
+
+func (x *CellRecord) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *CellRecord) GetOutgoing() *Handoff {
+	if x != nil {
+		return x.Outgoing
+	}
+	return nil
+}
+
+func (x *CellRecord) GetIncoming() *Handoff {
+	if x != nil {
+		return x.Incoming
+	}
+	return nil
+}
+
+func (x *CellRecord) GetRetired() bool {
+	if x != nil {
+		return x.Retired
+	}
+	return false
+}
+
+func (x *CellRecord) GetCells() *CellList {
+	if x != nil {
+		return x.Cells
+	}
+	return nil
+}
+
+func (x *CellRecord) GetWorkers() []*WorkerRow {
+	if x != nil {
+		return x.Workers
+	}
+	return nil
+}
+
+func (x *CellRecord) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
+}
+
+func (x *CellRecord) GetReleased() []uint32 {
+	if x != nil {
+		return x.Released
+	}
+	return nil
+}
+
+func (x *CellRecord) GetEpochs() uint64 {
+	if x != nil {
+		return x.Epochs
+	}
+	return 0
+}
+
+// CellRow is a cell's own state. It is absent until the cluster has had a second cell.
+type CellRow struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Record        *CellRecord            `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
+	LogId         []byte                 `protobuf:"bytes,2,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"`                            // distinguishes this log from the other logs of the cluster; empty in the first cell
+	ClockOffsetUs uint64                 `protobuf:"varint,3,opt,name=clock_offset_us,json=clockOffsetUs,proto3" json:"clock_offset_us,omitempty"` // the open clock minus log time
+	HoldUntilUs   uint64                 `protobuf:"varint,4,opt,name=hold_until_us,json=holdUntilUs,proto3" json:"hold_until_us,omitempty"`       // log time up to which the outgoing slots refuse Opens
+	Ceded         *OwnSlots              `protobuf:"bytes,5,opt,name=ceded,proto3" json:"ceded,omitempty"`                                         // from CedeSlots to ForgetSlots: the command for the target
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CellRow) Reset() {
+	*x = CellRow{}
+	mi := &file_wire_log_proto_msgTypes[105]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CellRow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CellRow) ProtoMessage() {}
+
+func (x *CellRow) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[105]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CellRow) GetRecord() *CellRecord {
+	if x != nil {
+		return x.Record
+	}
+	return nil
+}
+
+func (x *CellRow) GetLogId() []byte {
+	if x != nil {
+		return x.LogId
+	}
+	return nil
+}
+
+func (x *CellRow) GetClockOffsetUs() uint64 {
+	if x != nil {
+		return x.ClockOffsetUs
+	}
+	return 0
+}
+
+func (x *CellRow) GetHoldUntilUs() uint64 {
+	if x != nil {
+		return x.HoldUntilUs
+	}
+	return 0
+}
+
+func (x *CellRow) GetCeded() *OwnSlots {
+	if x != nil {
+		return x.Ceded
+	}
+	return nil
+}
+
+// CellLink is a cell's state towards one other cell, or towards itself.
+type CellLink struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cell          uint32                 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
+	Expected      uint64                 `protobuf:"varint,2,opt,name=expected,proto3" json:"expected,omitempty"` // generation of the last ExpectSlots with that cell as the source
+	Sent          uint64                 `protobuf:"varint,3,opt,name=sent,proto3" json:"sent,omitempty"`         // number of the last batch of messages for that cell
+	Batch         []*MessageRef          `protobuf:"bytes,4,rep,name=batch,proto3" json:"batch,omitempty"`        // that batch, until it is settled
+	Received      uint64                 `protobuf:"varint,5,opt,name=received,proto3" json:"received,omitempty"` // number of the last batch from that cell
+	Receipts      []*Receipt             `protobuf:"bytes,6,rep,name=receipts,proto3" json:"receipts,omitempty"`  // of that batch
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CellLink) Reset() {
+	*x = CellLink{}
+	mi := &file_wire_log_proto_msgTypes[106]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CellLink) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CellLink) ProtoMessage() {}
+
+func (x *CellLink) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[106]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CellLink) GetCell() uint32 {
+	if x != nil {
+		return x.Cell
+	}
+	return 0
+}
+
+func (x *CellLink) GetExpected() uint64 {
+	if x != nil {
+		return x.Expected
+	}
+	return 0
+}
+
+func (x *CellLink) GetSent() uint64 {
+	if x != nil {
+		return x.Sent
+	}
+	return 0
+}
+
+func (x *CellLink) GetBatch() []*MessageRef {
+	if x != nil {
+		return x.Batch
+	}
+	return nil
+}
+
+func (x *CellLink) GetReceived() uint64 {
+	if x != nil {
+		return x.Received
+	}
+	return 0
+}
+
+func (x *CellLink) GetReceipts() []*Receipt {
+	if x != nil {
+		return x.Receipts
+	}
+	return nil
+}
+
+// MessageRef names an outgoing message.
+type MessageRef struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inbox         string                 `protobuf:"bytes,1,opt,name=inbox,proto3" json:"inbox,omitempty"`
+	Id            uint64                 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MessageRef) Reset() {
+	*x = MessageRef{}
+	mi := &file_wire_log_proto_msgTypes[107]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MessageRef) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MessageRef) ProtoMessage() {}
+
+func (x *MessageRef) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[107]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *MessageRef) GetInbox() string {
+	if x != nil {
+		return x.Inbox
+	}
+	return ""
+}
+
+func (x *MessageRef) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+// Receipt is the outcome of delivering a message to a cell. With OK that cell has the message. With
+// UNKNOWN_SESSION, SESSION_CLOSED or SESSION_EXPIRED the message has failed. With any other code the
+// sender's cell must try again.
+type Receipt struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Code          Code                   `protobuf:"varint,1,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"`
+	Cell          uint32                 `protobuf:"varint,2,opt,name=cell,proto3" json:"cell,omitempty"` // with OTHER_CELL: the cell to try next
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Receipt) Reset() {
+	*x = Receipt{}
+	mi := &file_wire_log_proto_msgTypes[108]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Receipt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Receipt) ProtoMessage() {}
+
+func (x *Receipt) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[108]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Receipt) GetCode() Code {
+	if x != nil {
+		return x.Code
+	}
+	return Code_OK
+}
+
+func (x *Receipt) GetCell() uint32 {
+	if x != nil {
+		return x.Cell
+	}
+	return 0
+}
+
+// Parcel is an exported session. The source keeps it, unchanged, until ForgetSlots.
+type Parcel struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Row         *SessionRow            `protobuf:"bytes,1,opt,name=row,proto3" json:"row,omitempty"`
+	Inbox       []*Message             `protobuf:"bytes,2,rep,name=inbox,proto3" json:"inbox,omitempty"`
+	Outgoing    []*Message             `protobuf:"bytes,3,rep,name=outgoing,proto3" json:"outgoing,omitempty"` // the session's messages that have not left its cell
+	Revocations []*Revocation          `protobuf:"bytes,4,rep,name=revocations,proto3" json:"revocations,omitempty"`
+	TimeUs      uint64                 `protobuf:"varint,5,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"` // the source's log time at the export, to which all times above refer
+	Epochs      uint64                 `protobuf:"varint,6,opt,name=epochs,proto3" json:"epochs,omitempty"`               // the source's epoch counter at the export
+	Target      *Owner                 `protobuf:"bytes,7,opt,name=target,proto3" json:"target,omitempty"`
+	Idle        bool                   `protobuf:"varint,8,opt,name=idle,proto3" json:"idle,omitempty"` // the source had no live state and no byte streams, so the row is complete
+	// pushes is the session's push history. It is added when the parcel is sent.
+	Pushes        []*Push `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Parcel) Reset() {
+	*x = Parcel{}
+	mi := &file_wire_log_proto_msgTypes[109]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Parcel) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Parcel) ProtoMessage() {}
+
+func (x *Parcel) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[109]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Parcel) GetRow() *SessionRow {
+	if x != nil {
+		return x.Row
+	}
+	return nil
+}
+
+func (x *Parcel) GetInbox() []*Message {
+	if x != nil {
+		return x.Inbox
+	}
+	return nil
+}
+
+func (x *Parcel) GetOutgoing() []*Message {
+	if x != nil {
+		return x.Outgoing
+	}
+	return nil
+}
+
+func (x *Parcel) GetRevocations() []*Revocation {
+	if x != nil {
+		return x.Revocations
+	}
+	return nil
+}
+
+func (x *Parcel) GetTimeUs() uint64 {
+	if x != nil {
+		return x.TimeUs
+	}
+	return 0
+}
+
+func (x *Parcel) GetEpochs() uint64 {
+	if x != nil {
+		return x.Epochs
+	}
+	return 0
+}
+
+func (x *Parcel) GetTarget() *Owner {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *Parcel) GetIdle() bool {
+	if x != nil {
+		return x.Idle
+	}
+	return false
+}
+
+func (x *Parcel) GetPushes() []*Push {
+	if x != nil {
+		return x.Pushes
+	}
+	return nil
+}
+
+type CellVersion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cell          uint32                 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CellVersion) Reset() {
+	*x = CellVersion{}
+	mi := &file_wire_log_proto_msgTypes[110]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CellVersion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CellVersion) ProtoMessage() {}
+
+func (x *CellVersion) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[110]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CellVersion) GetCell() uint32 {
+	if x != nil {
+		return x.Cell
+	}
+	return 0
+}
+
+func (x *CellVersion) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+// NewCell makes a log that of a further cell, without slots.
+type NewCell struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	LogId         []byte                 `protobuf:"bytes,3,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"`
+	Epochs        uint64                 `protobuf:"varint,4,opt,name=epochs,proto3" json:"epochs,omitempty"` // the first cell's epoch counter after AddCell
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NewCell) Reset() {
+	*x = NewCell{}
+	mi := &file_wire_log_proto_msgTypes[111]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NewCell) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NewCell) ProtoMessage() {}
+
+func (x *NewCell) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[111]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *NewCell) GetId() uint32 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *NewCell) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *NewCell) GetLogId() []byte {
+	if x != nil {
+		return x.LogId
+	}
+	return nil
+}
+
+func (x *NewCell) GetEpochs() uint64 {
+	if x != nil {
+		return x.Epochs
+	}
+	return 0
+}
+
+// AddCell lists a new cell in the first cell, and returns its id in Result.cell and the epoch counter in
+// Result.epoch. It is idempotent by log_id. Refusals: BAD_REQUEST, NAME_IN_USE, TOO_MANY, OTHER_CELL.
+type AddCell struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	LogId         []byte                 `protobuf:"bytes,2,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddCell) Reset() {
+	*x = AddCell{}
+	mi := &file_wire_log_proto_msgTypes[112]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddCell) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddCell) ProtoMessage() {}
+
+func (x *AddCell) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[112]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *AddCell) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AddCell) GetLogId() []byte {
+	if x != nil {
+		return x.LogId
+	}
+	return nil
+}
+
+// SetCellState changes a cell's state in the first cell. The first cell itself is always active.
+// Refusals: BAD_REQUEST, UNKNOWN_CELL, OTHER_CELL.
+type SetCellState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cell          uint32                 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
+	State         CellState              `protobuf:"varint,2,opt,name=state,proto3,enum=baton.wire.v1.CellState" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetCellState) Reset() {
+	*x = SetCellState{}
+	mi := &file_wire_log_proto_msgTypes[113]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetCellState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetCellState) ProtoMessage() {}
+
+func (x *SetCellState) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[113]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SetCellState) GetCell() uint32 {
+	if x != nil {
+		return x.Cell
+	}
+	return 0
+}
+
+func (x *SetCellState) GetState() CellState {
+	if x != nil {
+		return x.State
+	}
+	return CellState_CELL_STATE_UNSPECIFIED
+}
+
+// PauseHandoffs sets CellList.paused in the first cell.
+type PauseHandoffs struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Paused        bool                   `protobuf:"varint,1,opt,name=paused,proto3" json:"paused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PauseHandoffs) Reset() {
+	*x = PauseHandoffs{}
+	mi := &file_wire_log_proto_msgTypes[114]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PauseHandoffs) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PauseHandoffs) ProtoMessage() {}
+
+func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[114]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *PauseHandoffs) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+// RetireCell makes this cell refuse slots permanently. It is refused with SESSIONS_LEFT while the cell
+// has slots, a handoff or outgoing messages.
+type RetireCell struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RetireCell) Reset() {
+	*x = RetireCell{}
+	mi := &file_wire_log_proto_msgTypes[115]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RetireCell) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RetireCell) ProtoMessage() {}
+
+func (x *RetireCell) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[115]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// RemoveCell removes a retired cell from the first cell's list. It is refused with RETRY until all
+// other cells have released that cell.
+type RemoveCell struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cell          uint32                 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveCell) Reset() {
+	*x = RemoveCell{}
+	mi := &file_wire_log_proto_msgTypes[116]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveCell) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveCell) ProtoMessage() {}
+
+func (x *RemoveCell) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[116]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *RemoveCell) GetCell() uint32 {
+	if x != nil {
+		return x.Cell
+	}
+	return 0
+}
+
+// CopyRoster replaces the roster's records with newer ones, and ignores the others.
+type CopyRoster struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Records       []*CellRecord          `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"`
+	ClockUs       uint64                 `protobuf:"varint,2,opt,name=clock_us,json=clockUs,proto3" json:"clock_us,omitempty"` // another cell's open clock, to which this cell's is raised
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyRoster) Reset() {
+	*x = CopyRoster{}
+	mi := &file_wire_log_proto_msgTypes[117]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyRoster) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyRoster) ProtoMessage() {}
+
+func (x *CopyRoster) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[117]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CopyRoster) GetRecords() []*CellRecord {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+func (x *CopyRoster) GetClockUs() uint64 {
+	if x != nil {
+		return x.ClockUs
+	}
+	return 0
+}
+
+// ExpectSlots makes the slots arrive at the target. Refusals: HANDOFF_ENDED if the generation is not
+// new; RETRY while the target has another incoming handoff or still has some of the slots;
+// UPGRADE_NOT_FINAL; BUDGET_EXCEEDED; TARGET_DRAINING if it is retired.
+type ExpectSlots struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Handoff       *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`                                   // of the sessions in the slots
+	FeatureLevel  uint32                 `protobuf:"varint,3,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"` // of the source
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpectSlots) Reset() {
+	*x = ExpectSlots{}
+	mi := &file_wire_log_proto_msgTypes[118]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpectSlots) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpectSlots) ProtoMessage() {}
+
+func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[118]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ExpectSlots) GetHandoff() *Handoff {
+	if x != nil {
+		return x.Handoff
+	}
+	return nil
+}
+
+func (x *ExpectSlots) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *ExpectSlots) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
+}
+
+// OfferSlots makes the slots leave the source. The source's roster must show that the target expects
+// them. Refusals: HANDOFF_ENDED, RETRY.
+type OfferSlots struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Handoff       *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
+	HoldUs        uint64                 `protobuf:"varint,2,opt,name=hold_us,json=holdUs,proto3" json:"hold_us,omitempty"` // the slots refuse Opens with RETRY for this long, so that the last sessions can leave
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OfferSlots) Reset() {
+	*x = OfferSlots{}
+	mi := &file_wire_log_proto_msgTypes[119]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OfferSlots) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OfferSlots) ProtoMessage() {}
+
+func (x *OfferSlots) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[119]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *OfferSlots) GetHandoff() *Handoff {
+	if x != nil {
+		return x.Handoff
+	}
+	return nil
+}
+
+func (x *OfferSlots) GetHoldUs() uint64 {
+	if x != nil {
+		return x.HoldUs
+	}
+	return 0
+}
+
+// ImportSessions adds sessions of the arriving slots to the target. It skips sessions that were imported
+// before, and is never refused for lack of space (S9). Refusals: HANDOFF_ENDED; RETRY if the
+// target's roster is older than roster.
+type ImportSessions struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Handoff *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
+	Roster  []*CellVersion         `protobuf:"bytes,2,rep,name=roster,proto3" json:"roster,omitempty"`                   // the source's, read after the export
+	ClockUs uint64                 `protobuf:"varint,3,opt,name=clock_us,json=clockUs,proto3" json:"clock_us,omitempty"` // the source's open clock, likewise
+	Parcels []*Parcel              `protobuf:"bytes,4,rep,name=parcels,proto3" json:"parcels,omitempty"`
+	// live is set if the target of a move proposes the command, with one parcel. warm is as in CommitPivot.
+	Live bool     `protobuf:"varint,5,opt,name=live,proto3" json:"live,omitempty"`
+	Warm [][]byte `protobuf:"bytes,6,rep,name=warm,proto3" json:"warm,omitempty"`
+	// The remaining fields hold records that exist without a row. Their until_us is the time left.
+	Records       []*IdempotencyRecord `protobuf:"bytes,7,rep,name=records,proto3" json:"records,omitempty"`
+	Closed        []*Closed            `protobuf:"bytes,8,rep,name=closed,proto3" json:"closed,omitempty"`
+	Revocations   []*Revocation        `protobuf:"bytes,9,rep,name=revocations,proto3" json:"revocations,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportSessions) Reset() {
+	*x = ImportSessions{}
+	mi := &file_wire_log_proto_msgTypes[120]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportSessions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportSessions) ProtoMessage() {}
+
+func (x *ImportSessions) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[120]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ImportSessions) GetHandoff() *Handoff {
+	if x != nil {
+		return x.Handoff
+	}
+	return nil
+}
+
+func (x *ImportSessions) GetRoster() []*CellVersion {
+	if x != nil {
+		return x.Roster
+	}
+	return nil
+}
+
+func (x *ImportSessions) GetClockUs() uint64 {
+	if x != nil {
+		return x.ClockUs
+	}
+	return 0
+}
+
+func (x *ImportSessions) GetParcels() []*Parcel {
+	if x != nil {
+		return x.Parcels
+	}
+	return nil
+}
+
+func (x *ImportSessions) GetLive() bool {
+	if x != nil {
+		return x.Live
+	}
+	return false
+}
+
+func (x *ImportSessions) GetWarm() [][]byte {
+	if x != nil {
+		return x.Warm
+	}
+	return nil
+}
+
+func (x *ImportSessions) GetRecords() []*IdempotencyRecord {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+func (x *ImportSessions) GetClosed() []*Closed {
+	if x != nil {
+		return x.Closed
+	}
+	return nil
+}
+
+func (x *ImportSessions) GetRevocations() []*Revocation {
+	if x != nil {
+		return x.Revocations
+	}
+	return nil
+}
+
+// CedeSlots ends the source's service of the slots. Refusals: HANDOFF_ENDED, SESSIONS_LEFT.
+type CedeSlots struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Handoff       *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CedeSlots) Reset() {
+	*x = CedeSlots{}
+	mi := &file_wire_log_proto_msgTypes[121]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CedeSlots) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CedeSlots) ProtoMessage() {}
+
+func (x *CedeSlots) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[121]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CedeSlots) GetHandoff() *Handoff {
+	if x != nil {
+		return x.Handoff
+	}
+	return nil
+}
+
+// OwnSlots gives the slots to the target. It is refused with SESSIONS_LEFT unless the target has imported
+// exactly as many sessions as the source has exported, and with HANDOFF_ENDED if the slots are not arriving.
+type OwnSlots struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Handoff       *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
+	Exported      uint64                 `protobuf:"varint,2,opt,name=exported,proto3" json:"exported,omitempty"`
+	Epochs        uint64                 `protobuf:"varint,3,opt,name=epochs,proto3" json:"epochs,omitempty"`                  // the source's epoch counter at CedeSlots
+	ClockUs       uint64                 `protobuf:"varint,4,opt,name=clock_us,json=clockUs,proto3" json:"clock_us,omitempty"` // its open clock then
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnSlots) Reset() {
+	*x = OwnSlots{}
+	mi := &file_wire_log_proto_msgTypes[122]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnSlots) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnSlots) ProtoMessage() {}
+
+func (x *OwnSlots) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[122]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *OwnSlots) GetHandoff() *Handoff {
+	if x != nil {
+		return x.Handoff
+	}
+	return nil
+}
+
+func (x *OwnSlots) GetExported() uint64 {
+	if x != nil {
+		return x.Exported
+	}
+	return 0
+}
+
+func (x *OwnSlots) GetEpochs() uint64 {
+	if x != nil {
+		return x.Epochs
+	}
+	return 0
+}
+
+func (x *OwnSlots) GetClockUs() uint64 {
+	if x != nil {
+		return x.ClockUs
+	}
+	return 0
+}
+
+// ForgetSlots drops the source's parcels. It is refused with RETRY until the roster shows that another
+// cell has owned the slots, and with HANDOFF_ENDED if they are not ceded.
+type ForgetSlots struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Handoff       *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetSlots) Reset() {
+	*x = ForgetSlots{}
+	mi := &file_wire_log_proto_msgTypes[123]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetSlots) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetSlots) ProtoMessage() {}
+
+func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[123]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ForgetSlots) GetHandoff() *Handoff {
+	if x != nil {
+		return x.Handoff
+	}
+	return nil
+}
+
+// DispatchMessages binds the first outgoing messages for some inboxes to a cell, as its next batch. It is
+// refused with RETRY unless the previous batch is settled and number follows that batch's.
+type DispatchMessages struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cell          uint32                 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
+	Number        uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	Inboxes       []string               `protobuf:"bytes,3,rep,name=inboxes,proto3" json:"inboxes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DispatchMessages) Reset() {
+	*x = DispatchMessages{}
+	mi := &file_wire_log_proto_msgTypes[124]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DispatchMessages) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DispatchMessages) ProtoMessage() {}
+
+func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[124]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *DispatchMessages) GetCell() uint32 {
+	if x != nil {
+		return x.Cell
+	}
+	return 0
+}
+
+func (x *DispatchMessages) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *DispatchMessages) GetInboxes() []string {
+	if x != nil {
+		return x.Inboxes
+	}
+	return nil
+}
+
+// DeliverMessages adds a batch to the inboxes, once. A repeat returns the same receipts. An older batch is
+// refused with REPLY_GONE.
+type DeliverMessages struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Source        uint32                 `protobuf:"varint,1,opt,name=source,proto3" json:"source,omitempty"`
+	Number        uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	Messages      []*Message             `protobuf:"bytes,3,rep,name=messages,proto3" json:"messages,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeliverMessages) Reset() {
+	*x = DeliverMessages{}
+	mi := &file_wire_log_proto_msgTypes[125]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeliverMessages) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeliverMessages) ProtoMessage() {}
+
+func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[125]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *DeliverMessages) GetSource() uint32 {
+	if x != nil {
+		return x.Source
+	}
+	return 0
+}
+
+func (x *DeliverMessages) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *DeliverMessages) GetMessages() []*Message {
+	if x != nil {
+		return x.Messages
+	}
+	return nil
+}
+
+// SettleMessages applies the receipts of a batch in the sender's cell. It is a duplicate if that batch is
+// not pending.
+type SettleMessages struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cell          uint32                 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
+	Number        uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	Receipts      []*Receipt             `protobuf:"bytes,3,rep,name=receipts,proto3" json:"receipts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SettleMessages) Reset() {
+	*x = SettleMessages{}
+	mi := &file_wire_log_proto_msgTypes[126]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SettleMessages) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SettleMessages) ProtoMessage() {}
+
+func (x *SettleMessages) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[126]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SettleMessages) GetCell() uint32 {
+	if x != nil {
+		return x.Cell
+	}
+	return 0
+}
+
+func (x *SettleMessages) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *SettleMessages) GetReceipts() []*Receipt {
+	if x != nil {
+		return x.Receipts
+	}
+	return nil
+}
+
 type Presence_Member struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -9400,7 +11471,7 @@ type Presence_Member struct {
 
 func (x *Presence_Member) Reset() {
 	*x = Presence_Member{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9412,7 +11483,7 @@ func (x *Presence_Member) String() string {
 func (*Presence_Member) ProtoMessage() {}
 
 func (x *Presence_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9445,7 +11516,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xf1\x13\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xdf\x1b\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
@@ -9497,8 +11568,28 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x10create_api_token\x18\xe6\x01 \x01(\v2\x1d.baton.wire.v1.CreateAPITokenH\x00R\x0ecreateApiToken\x12J\n" +
 	"\x10revoke_api_token\x18\xe7\x01 \x01(\v2\x1d.baton.wire.v1.RevokeAPITokenH\x00R\x0erevokeApiToken\x12=\n" +
 	"\vlevel_probe\x18\xac\x02 \x01(\v2\x19.baton.wire.v1.LevelProbeH\x00R\n" +
-	"levelProbeB\x06\n" +
-	"\x04kind\"\x95\x04\n" +
+	"levelProbe\x124\n" +
+	"\badd_cell\x18\xf4\x03 \x01(\v2\x16.baton.wire.v1.AddCellH\x00R\aaddCell\x12D\n" +
+	"\x0eset_cell_state\x18\xf5\x03 \x01(\v2\x1b.baton.wire.v1.SetCellStateH\x00R\fsetCellState\x12F\n" +
+	"\x0epause_handoffs\x18\xf6\x03 \x01(\v2\x1c.baton.wire.v1.PauseHandoffsH\x00R\rpauseHandoffs\x12=\n" +
+	"\vretire_cell\x18\xf7\x03 \x01(\v2\x19.baton.wire.v1.RetireCellH\x00R\n" +
+	"retireCell\x12=\n" +
+	"\vremove_cell\x18\xf8\x03 \x01(\v2\x19.baton.wire.v1.RemoveCellH\x00R\n" +
+	"removeCell\x12=\n" +
+	"\vcopy_roster\x18\xf9\x03 \x01(\v2\x19.baton.wire.v1.CopyRosterH\x00R\n" +
+	"copyRoster\x12@\n" +
+	"\fexpect_slots\x18\xfa\x03 \x01(\v2\x1a.baton.wire.v1.ExpectSlotsH\x00R\vexpectSlots\x12=\n" +
+	"\voffer_slots\x18\xfb\x03 \x01(\v2\x19.baton.wire.v1.OfferSlotsH\x00R\n" +
+	"offerSlots\x12I\n" +
+	"\x0fimport_sessions\x18\xfc\x03 \x01(\v2\x1d.baton.wire.v1.ImportSessionsH\x00R\x0eimportSessions\x12:\n" +
+	"\n" +
+	"cede_slots\x18\xfd\x03 \x01(\v2\x18.baton.wire.v1.CedeSlotsH\x00R\tcedeSlots\x127\n" +
+	"\town_slots\x18\xfe\x03 \x01(\v2\x17.baton.wire.v1.OwnSlotsH\x00R\bownSlots\x12@\n" +
+	"\fforget_slots\x18\xff\x03 \x01(\v2\x1a.baton.wire.v1.ForgetSlotsH\x00R\vforgetSlots\x12O\n" +
+	"\x11dispatch_messages\x18\x80\x04 \x01(\v2\x1f.baton.wire.v1.DispatchMessagesH\x00R\x10dispatchMessages\x12L\n" +
+	"\x10deliver_messages\x18\x81\x04 \x01(\v2\x1e.baton.wire.v1.DeliverMessagesH\x00R\x0fdeliverMessages\x12I\n" +
+	"\x0fsettle_messages\x18\x82\x04 \x01(\v2\x1d.baton.wire.v1.SettleMessagesH\x00R\x0esettleMessagesB\x06\n" +
+	"\x04kind\"\xdf\x04\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x16\n" +
@@ -9515,7 +11606,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\acurrent\x18\f \x01(\x04R\acurrent\x12$\n" +
 	"\x03job\x18\r \x01(\v2\x12.baton.wire.v1.JobR\x03job\x12\x17\n" +
 	"\atime_us\x18i \x01(\x04R\x06timeUs\x12-\n" +
-	"\x04keys\x18\x90\x03 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x04keys\"\xbf\x02\n" +
+	"\x04keys\x18\x90\x03 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x04keys\x12\x13\n" +
+	"\x04cell\x18\xf4\x03 \x01(\rR\x04cell\x123\n" +
+	"\breceipts\x18\xf5\x03 \x03(\v2\x16.baton.wire.v1.ReceiptR\breceipts\"\xd4\x02\n" +
 	"\bLocation\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -9527,7 +11620,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04gone\x18\a \x01(\x0e2\x13.baton.wire.v1.CodeR\x04gone\x12\x1f\n" +
 	"\vfirst_epoch\x18\b \x01(\x04R\n" +
 	"firstEpoch\x12%\n" +
-	"\x0esecret_version\x18\t \x01(\x04R\rsecretVersion\"A\n" +
+	"\x0esecret_version\x18\t \x01(\x04R\rsecretVersion\x12\x13\n" +
+	"\x04cell\x18\xf4\x03 \x01(\rR\x04cell\"A\n" +
 	"\x05Owner\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\x94\x01\n" +
@@ -9537,7 +11631,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmgmt_port\x18\x03 \x01(\rR\bmgmtPort\x12\x1b\n" +
 	"\tmgmt_host\x18\x04 \x01(\tR\bmgmtHost\x12\x1d\n" +
 	"\n" +
-	"relay_addr\x18\x05 \x01(\tR\trelayAddr\"\x8d\x01\n" +
+	"relay_addr\x18\x05 \x01(\tR\trelayAddr\"\xba\x01\n" +
 	"\vInitCluster\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -9545,7 +11639,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"byteBudget\x12#\n" +
 	"\rfeature_level\x18\x03 \x01(\rR\ffeatureLevel\x12\x19\n" +
 	"\blease_us\x18\n" +
-	" \x01(\x04R\aleaseUs\"5\n" +
+	" \x01(\x04R\aleaseUs\x12+\n" +
+	"\x04cell\x18\xf4\x03 \x01(\v2\x16.baton.wire.v1.NewCellR\x04cell\"5\n" +
 	"\bSetLease\x12\x19\n" +
 	"\blease_us\x18\x01 \x01(\x04R\aleaseUs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\"\xbd\x02\n" +
@@ -9628,14 +11723,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bkey_high\x18\x01 \x01(\x04R\akeyHigh\x12\x17\n" +
 	"\akey_low\x18\x02 \x01(\x04R\x06keyLow\x12\x14\n" +
 	"\x05share\x18\x03 \x01(\x04R\x05share\x12\x16\n" +
-	"\x06digest\x18\x04 \x01(\x04R\x06digest\"\xc5\x01\n" +
+	"\x06digest\x18\x04 \x01(\x04R\x06digest\"\xe9\x01\n" +
 	"\x11IdempotencyRecord\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x1f\n" +
 	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
 	"firstEpoch\x12\x19\n" +
 	"\buntil_us\x18\x03 \x01(\x04R\auntilUs\x12,\n" +
 	"\x04call\x18\x04 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x04call\x12*\n" +
-	"\x05reply\x18\x05 \x01(\v2\x14.baton.wire.v1.ReplyR\x05reply\"\x8b\x01\n" +
+	"\x05reply\x18\x05 \x01(\v2\x14.baton.wire.v1.ReplyR\x05reply\x12\"\n" +
+	"\fsession_hash\x18\xf4\x03 \x01(\x04R\vsessionHash\"\x8b\x01\n" +
 	"\bPastPush\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x1f\n" +
 	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
@@ -10235,7 +12331,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1b\n" +
 	"\tissued_us\x18\x03 \x01(\x03R\bissuedUs\x12\x19\n" +
 	"\buntil_us\x18\x04 \x01(\x04R\auntilUs\x12\x0e\n" +
-	"\x02by\x18\x05 \x01(\tR\x02by\"\xa0\x06\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\"\xdd\b\n" +
 	"\x0eSnapshotRecord\x125\n" +
 	"\acluster\x18\x01 \x01(\v2\x19.baton.wire.v1.ClusterRowH\x00R\acluster\x122\n" +
 	"\x06worker\x18\x02 \x01(\v2\x18.baton.wire.v1.WorkerRowH\x00R\x06worker\x125\n" +
@@ -10255,14 +12351,155 @@ const file_wire_log_proto_rawDesc = "" +
 	"key_writer\x18\x90\x03 \x01(\v2\x18.baton.wire.v1.KeyWriterH\x00R\tkeyWriter\x12*\n" +
 	"\x03key\x18\x91\x03 \x01(\v2\x15.baton.wire.v1.KeyRowH\x00R\x03key\x12=\n" +
 	"\vkey_history\x18\x92\x03 \x01(\v2\x19.baton.wire.v1.KeyHistoryH\x00R\n" +
-	"keyHistoryB\x06\n" +
+	"keyHistory\x12-\n" +
+	"\x04cell\x18\xf4\x03 \x01(\v2\x16.baton.wire.v1.CellRowH\x00R\x04cell\x12A\n" +
+	"\rroster_record\x18\xf5\x03 \x01(\v2\x19.baton.wire.v1.CellRecordH\x00R\frosterRecord\x12.\n" +
+	"\x04link\x18\xf6\x03 \x01(\v2\x17.baton.wire.v1.CellLinkH\x00R\x04link\x124\n" +
+	"\bexported\x18\xf7\x03 \x01(\v2\x15.baton.wire.v1.ParcelH\x00R\bexported\x12\x1d\n" +
+	"\bimported\x18\xf8\x03 \x01(\tH\x00R\bimported\x12D\n" +
+	"\x10outgoing_message\x18\xf9\x03 \x01(\v2\x16.baton.wire.v1.MessageH\x00R\x0foutgoingMessageB\x06\n" +
 	"\x04kind\"F\n" +
 	"\vSnapshotEnd\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x1d\n" +
 	"\n" +
 	"state_hash\x18\x02 \x01(\x04R\tstateHash\"\f\n" +
 	"\n" +
-	"LevelProbe*x\n" +
+	"LevelProbe\"W\n" +
+	"\tSlotRange\x12\x14\n" +
+	"\x05first\x18\x01 \x01(\rR\x05first\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\rR\x05count\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x03 \x01(\x04R\n" +
+	"generation\"\x85\x01\n" +
+	"\aHandoff\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12\x16\n" +
+	"\x06source\x18\x02 \x01(\rR\x06source\x12\x16\n" +
+	"\x06target\x18\x03 \x01(\rR\x06target\x12\x14\n" +
+	"\x05first\x18\x04 \x01(\rR\x05first\x12\x14\n" +
+	"\x05count\x18\x05 \x01(\rR\x05count\"w\n" +
+	"\n" +
+	"CellMember\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x15\n" +
+	"\x06log_id\x18\x03 \x01(\fR\x05logId\x12.\n" +
+	"\x05state\x18\x04 \x01(\x0e2\x18.baton.wire.v1.CellStateR\x05state\"p\n" +
+	"\bCellList\x123\n" +
+	"\amembers\x18\x01 \x03(\v2\x19.baton.wire.v1.CellMemberR\amembers\x12\x17\n" +
+	"\anext_id\x18\x02 \x01(\rR\x06nextId\x12\x16\n" +
+	"\x06paused\x18\x03 \x01(\bR\x06paused\"\xd8\x03\n" +
+	"\n" +
+	"CellRecord\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\rR\x02id\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12.\n" +
+	"\x05slots\x18\x04 \x03(\v2\x18.baton.wire.v1.SlotRangeR\x05slots\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x05 \x01(\x04R\n" +
+	"generation\x122\n" +
+	"\boutgoing\x18\x06 \x01(\v2\x16.baton.wire.v1.HandoffR\boutgoing\x122\n" +
+	"\bincoming\x18\a \x01(\v2\x16.baton.wire.v1.HandoffR\bincoming\x12\x18\n" +
+	"\aretired\x18\b \x01(\bR\aretired\x12-\n" +
+	"\x05cells\x18\t \x01(\v2\x17.baton.wire.v1.CellListR\x05cells\x122\n" +
+	"\aworkers\x18\x14 \x03(\v2\x18.baton.wire.v1.WorkerRowR\aworkers\x12#\n" +
+	"\rfeature_level\x18\x15 \x01(\rR\ffeatureLevel\x12\x1a\n" +
+	"\breleased\x18\x16 \x03(\rR\breleased\x12\x16\n" +
+	"\x06epochs\x18\x17 \x01(\x04R\x06epochs\"\xce\x01\n" +
+	"\aCellRow\x121\n" +
+	"\x06record\x18\x01 \x01(\v2\x19.baton.wire.v1.CellRecordR\x06record\x12\x15\n" +
+	"\x06log_id\x18\x02 \x01(\fR\x05logId\x12&\n" +
+	"\x0fclock_offset_us\x18\x03 \x01(\x04R\rclockOffsetUs\x12\"\n" +
+	"\rhold_until_us\x18\x04 \x01(\x04R\vholdUntilUs\x12-\n" +
+	"\x05ceded\x18\x05 \x01(\v2\x17.baton.wire.v1.OwnSlotsR\x05ceded\"\xcf\x01\n" +
+	"\bCellLink\x12\x12\n" +
+	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x1a\n" +
+	"\bexpected\x18\x02 \x01(\x04R\bexpected\x12\x12\n" +
+	"\x04sent\x18\x03 \x01(\x04R\x04sent\x12/\n" +
+	"\x05batch\x18\x04 \x03(\v2\x19.baton.wire.v1.MessageRefR\x05batch\x12\x1a\n" +
+	"\breceived\x18\x05 \x01(\x04R\breceived\x122\n" +
+	"\breceipts\x18\x06 \x03(\v2\x16.baton.wire.v1.ReceiptR\breceipts\"2\n" +
+	"\n" +
+	"MessageRef\x12\x14\n" +
+	"\x05inbox\x18\x01 \x01(\tR\x05inbox\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\x04R\x02id\"F\n" +
+	"\aReceipt\x12'\n" +
+	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x12\n" +
+	"\x04cell\x18\x02 \x01(\rR\x04cell\"\xf4\x02\n" +
+	"\x06Parcel\x12+\n" +
+	"\x03row\x18\x01 \x01(\v2\x19.baton.wire.v1.SessionRowR\x03row\x12,\n" +
+	"\x05inbox\x18\x02 \x03(\v2\x16.baton.wire.v1.MessageR\x05inbox\x122\n" +
+	"\boutgoing\x18\x03 \x03(\v2\x16.baton.wire.v1.MessageR\boutgoing\x12;\n" +
+	"\vrevocations\x18\x04 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\x12\x17\n" +
+	"\atime_us\x18\x05 \x01(\x04R\x06timeUs\x12\x16\n" +
+	"\x06epochs\x18\x06 \x01(\x04R\x06epochs\x12,\n" +
+	"\x06target\x18\a \x01(\v2\x14.baton.wire.v1.OwnerR\x06target\x12\x12\n" +
+	"\x04idle\x18\b \x01(\bR\x04idle\x12+\n" +
+	"\x06pushes\x18\t \x03(\v2\x13.baton.wire.v1.PushR\x06pushes\";\n" +
+	"\vCellVersion\x12\x12\n" +
+	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"\\\n" +
+	"\aNewCell\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x15\n" +
+	"\x06log_id\x18\x03 \x01(\fR\x05logId\x12\x16\n" +
+	"\x06epochs\x18\x04 \x01(\x04R\x06epochs\"4\n" +
+	"\aAddCell\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x15\n" +
+	"\x06log_id\x18\x02 \x01(\fR\x05logId\"R\n" +
+	"\fSetCellState\x12\x12\n" +
+	"\x04cell\x18\x01 \x01(\rR\x04cell\x12.\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x18.baton.wire.v1.CellStateR\x05state\"'\n" +
+	"\rPauseHandoffs\x12\x16\n" +
+	"\x06paused\x18\x01 \x01(\bR\x06paused\"\f\n" +
+	"\n" +
+	"RetireCell\" \n" +
+	"\n" +
+	"RemoveCell\x12\x12\n" +
+	"\x04cell\x18\x01 \x01(\rR\x04cell\"\\\n" +
+	"\n" +
+	"CopyRoster\x123\n" +
+	"\arecords\x18\x01 \x03(\v2\x19.baton.wire.v1.CellRecordR\arecords\x12\x19\n" +
+	"\bclock_us\x18\x02 \x01(\x04R\aclockUs\"z\n" +
+	"\vExpectSlots\x120\n" +
+	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12#\n" +
+	"\rfeature_level\x18\x03 \x01(\rR\ffeatureLevel\"W\n" +
+	"\n" +
+	"OfferSlots\x120\n" +
+	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12\x17\n" +
+	"\ahold_us\x18\x02 \x01(\x04R\x06holdUs\"\x92\x03\n" +
+	"\x0eImportSessions\x120\n" +
+	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x122\n" +
+	"\x06roster\x18\x02 \x03(\v2\x1a.baton.wire.v1.CellVersionR\x06roster\x12\x19\n" +
+	"\bclock_us\x18\x03 \x01(\x04R\aclockUs\x12/\n" +
+	"\aparcels\x18\x04 \x03(\v2\x15.baton.wire.v1.ParcelR\aparcels\x12\x12\n" +
+	"\x04live\x18\x05 \x01(\bR\x04live\x12\x12\n" +
+	"\x04warm\x18\x06 \x03(\fR\x04warm\x12:\n" +
+	"\arecords\x18\a \x03(\v2 .baton.wire.v1.IdempotencyRecordR\arecords\x12-\n" +
+	"\x06closed\x18\b \x03(\v2\x15.baton.wire.v1.ClosedR\x06closed\x12;\n" +
+	"\vrevocations\x18\t \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"=\n" +
+	"\tCedeSlots\x120\n" +
+	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\"\x8b\x01\n" +
+	"\bOwnSlots\x120\n" +
+	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12\x1a\n" +
+	"\bexported\x18\x02 \x01(\x04R\bexported\x12\x16\n" +
+	"\x06epochs\x18\x03 \x01(\x04R\x06epochs\x12\x19\n" +
+	"\bclock_us\x18\x04 \x01(\x04R\aclockUs\"?\n" +
+	"\vForgetSlots\x120\n" +
+	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\"X\n" +
+	"\x10DispatchMessages\x12\x12\n" +
+	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x18\n" +
+	"\ainboxes\x18\x03 \x03(\tR\ainboxes\"u\n" +
+	"\x0fDeliverMessages\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\rR\x06source\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x122\n" +
+	"\bmessages\x18\x03 \x03(\v2\x16.baton.wire.v1.MessageR\bmessages\"p\n" +
+	"\x0eSettleMessages\x12\x12\n" +
+	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x122\n" +
+	"\breceipts\x18\x03 \x03(\v2\x16.baton.wire.v1.ReceiptR\breceipts*x\n" +
 	"\vWorkerState\x12\x1c\n" +
 	"\x18WORKER_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13WORKER_STATE_ACTIVE\x10\x01\x12\x19\n" +
@@ -10354,10 +12591,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rPHASE_PIVOTED\x10\x02\x12\x13\n" +
 	"\x0fPHASE_COMPLETED\x10\x03\x12\x11\n" +
 	"\rPHASE_ABORTED\x10\x04\x12\x10\n" +
-	"\fPHASE_FAILED\x10\x05B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
+	"\fPHASE_FAILED\x10\x05*j\n" +
+	"\tCellState\x12\x1a\n" +
+	"\x16CELL_STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eCELL_STATE_NEW\x10\x01\x12\x15\n" +
+	"\x11CELL_STATE_ACTIVE\x10\x02\x12\x16\n" +
+	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
-var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
+var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 128)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(Reason)(0),               // 1: baton.wire.v1.Reason
@@ -10369,290 +12611,373 @@ var file_wire_log_proto_goTypes = []any{
 	(KeyOpKind)(0),            // 7: baton.wire.v1.KeyOpKind
 	(TokenRole)(0),            // 8: baton.wire.v1.TokenRole
 	(Phase)(0),                // 9: baton.wire.v1.Phase
-	(*Entry)(nil),             // 10: baton.wire.v1.Entry
-	(*Command)(nil),           // 11: baton.wire.v1.Command
-	(*Result)(nil),            // 12: baton.wire.v1.Result
-	(*Location)(nil),          // 13: baton.wire.v1.Location
-	(*Owner)(nil),             // 14: baton.wire.v1.Owner
-	(*Endpoint)(nil),          // 15: baton.wire.v1.Endpoint
-	(*InitCluster)(nil),       // 16: baton.wire.v1.InitCluster
-	(*SetLease)(nil),          // 17: baton.wire.v1.SetLease
-	(*RegisterWorker)(nil),    // 18: baton.wire.v1.RegisterWorker
-	(*Place)(nil),             // 19: baton.wire.v1.Place
-	(*FenceWorker)(nil),       // 20: baton.wire.v1.FenceWorker
-	(*SetWorkerState)(nil),    // 21: baton.wire.v1.SetWorkerState
-	(*RemoveWorker)(nil),      // 22: baton.wire.v1.RemoveWorker
-	(*OpenSession)(nil),       // 23: baton.wire.v1.OpenSession
-	(*Attach)(nil),            // 24: baton.wire.v1.Attach
-	(*Detach)(nil),            // 25: baton.wire.v1.Detach
-	(*Claim)(nil),             // 26: baton.wire.v1.Claim
-	(*Change)(nil),            // 27: baton.wire.v1.Change
-	(*Reply)(nil),             // 28: baton.wire.v1.Reply
-	(*KeyedCall)(nil),         // 29: baton.wire.v1.KeyedCall
-	(*IdempotencyRecord)(nil), // 30: baton.wire.v1.IdempotencyRecord
-	(*PastPush)(nil),          // 31: baton.wire.v1.PastPush
-	(*Write)(nil),             // 32: baton.wire.v1.Write
-	(*Message)(nil),           // 33: baton.wire.v1.Message
-	(*Presence)(nil),          // 34: baton.wire.v1.Presence
-	(*Delivery)(nil),          // 35: baton.wire.v1.Delivery
-	(*Attempt)(nil),           // 36: baton.wire.v1.Attempt
-	(*AttemptRef)(nil),        // 37: baton.wire.v1.AttemptRef
-	(*AlarmState)(nil),        // 38: baton.wire.v1.AlarmState
-	(*TaskReport)(nil),        // 39: baton.wire.v1.TaskReport
-	(*AlarmChange)(nil),       // 40: baton.wire.v1.AlarmChange
-	(*Alarm)(nil),             // 41: baton.wire.v1.Alarm
-	(*Cancel)(nil),            // 42: baton.wire.v1.Cancel
-	(*Ack)(nil),               // 43: baton.wire.v1.Ack
-	(*CloseSession)(nil),      // 44: baton.wire.v1.CloseSession
-	(*Assign)(nil),            // 45: baton.wire.v1.Assign
-	(*Expire)(nil),            // 46: baton.wire.v1.Expire
-	(*BeginMigration)(nil),    // 47: baton.wire.v1.BeginMigration
-	(*Label)(nil),             // 48: baton.wire.v1.Label
-	(*CommitPivot)(nil),       // 49: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),    // 50: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),      // 51: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),          // 52: baton.wire.v1.MoveIdle
-	(*ReadMarker)(nil),        // 53: baton.wire.v1.ReadMarker
-	(*Locate)(nil),            // 54: baton.wire.v1.Locate
-	(*Tick)(nil),              // 55: baton.wire.v1.Tick
-	(*SyncTime)(nil),          // 56: baton.wire.v1.SyncTime
-	(*Pace)(nil),              // 57: baton.wire.v1.Pace
-	(*PlannedMove)(nil),       // 58: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),          // 59: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),         // 60: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),            // 61: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),        // 62: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),     // 63: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),      // 64: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),   // 65: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),          // 66: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),             // 67: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),          // 68: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),         // 69: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),            // 70: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),        // 71: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),        // 72: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),         // 73: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),       // 74: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),         // 75: baton.wire.v1.SetLimits
-	(*Quota)(nil),             // 76: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 77: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 78: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 79: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 80: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 81: baton.wire.v1.CreateAPIToken
-	(*RevokeAPIToken)(nil),    // 82: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 83: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 84: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 85: baton.wire.v1.NoteRun
-	(*RaiseLevel)(nil),        // 86: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 87: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 88: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 89: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 90: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 91: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 92: baton.wire.v1.JoinTokenUse
-	(*Voter)(nil),             // 93: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),     // 94: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 95: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 96: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 97: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 98: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 99: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 100: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 101: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 102: baton.wire.v1.Migration
-	(*Job)(nil),               // 103: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 104: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 105: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 106: baton.wire.v1.Revocation
-	(*SnapshotRecord)(nil),    // 107: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),       // 108: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),        // 109: baton.wire.v1.LevelProbe
-	(*Presence_Member)(nil),   // 110: baton.wire.v1.Presence.Member
-	(Code)(0),                 // 111: baton.wire.v1.Code
-	(Permission)(0),           // 112: baton.wire.v1.Permission
+	(CellState)(0),            // 10: baton.wire.v1.CellState
+	(*Entry)(nil),             // 11: baton.wire.v1.Entry
+	(*Command)(nil),           // 12: baton.wire.v1.Command
+	(*Result)(nil),            // 13: baton.wire.v1.Result
+	(*Location)(nil),          // 14: baton.wire.v1.Location
+	(*Owner)(nil),             // 15: baton.wire.v1.Owner
+	(*Endpoint)(nil),          // 16: baton.wire.v1.Endpoint
+	(*InitCluster)(nil),       // 17: baton.wire.v1.InitCluster
+	(*SetLease)(nil),          // 18: baton.wire.v1.SetLease
+	(*RegisterWorker)(nil),    // 19: baton.wire.v1.RegisterWorker
+	(*Place)(nil),             // 20: baton.wire.v1.Place
+	(*FenceWorker)(nil),       // 21: baton.wire.v1.FenceWorker
+	(*SetWorkerState)(nil),    // 22: baton.wire.v1.SetWorkerState
+	(*RemoveWorker)(nil),      // 23: baton.wire.v1.RemoveWorker
+	(*OpenSession)(nil),       // 24: baton.wire.v1.OpenSession
+	(*Attach)(nil),            // 25: baton.wire.v1.Attach
+	(*Detach)(nil),            // 26: baton.wire.v1.Detach
+	(*Claim)(nil),             // 27: baton.wire.v1.Claim
+	(*Change)(nil),            // 28: baton.wire.v1.Change
+	(*Reply)(nil),             // 29: baton.wire.v1.Reply
+	(*KeyedCall)(nil),         // 30: baton.wire.v1.KeyedCall
+	(*IdempotencyRecord)(nil), // 31: baton.wire.v1.IdempotencyRecord
+	(*PastPush)(nil),          // 32: baton.wire.v1.PastPush
+	(*Write)(nil),             // 33: baton.wire.v1.Write
+	(*Message)(nil),           // 34: baton.wire.v1.Message
+	(*Presence)(nil),          // 35: baton.wire.v1.Presence
+	(*Delivery)(nil),          // 36: baton.wire.v1.Delivery
+	(*Attempt)(nil),           // 37: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),        // 38: baton.wire.v1.AttemptRef
+	(*AlarmState)(nil),        // 39: baton.wire.v1.AlarmState
+	(*TaskReport)(nil),        // 40: baton.wire.v1.TaskReport
+	(*AlarmChange)(nil),       // 41: baton.wire.v1.AlarmChange
+	(*Alarm)(nil),             // 42: baton.wire.v1.Alarm
+	(*Cancel)(nil),            // 43: baton.wire.v1.Cancel
+	(*Ack)(nil),               // 44: baton.wire.v1.Ack
+	(*CloseSession)(nil),      // 45: baton.wire.v1.CloseSession
+	(*Assign)(nil),            // 46: baton.wire.v1.Assign
+	(*Expire)(nil),            // 47: baton.wire.v1.Expire
+	(*BeginMigration)(nil),    // 48: baton.wire.v1.BeginMigration
+	(*Label)(nil),             // 49: baton.wire.v1.Label
+	(*CommitPivot)(nil),       // 50: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),    // 51: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),      // 52: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),          // 53: baton.wire.v1.MoveIdle
+	(*ReadMarker)(nil),        // 54: baton.wire.v1.ReadMarker
+	(*Locate)(nil),            // 55: baton.wire.v1.Locate
+	(*Tick)(nil),              // 56: baton.wire.v1.Tick
+	(*SyncTime)(nil),          // 57: baton.wire.v1.SyncTime
+	(*Pace)(nil),              // 58: baton.wire.v1.Pace
+	(*PlannedMove)(nil),       // 59: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),          // 60: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),         // 61: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),            // 62: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),        // 63: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),     // 64: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),      // 65: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),   // 66: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),          // 67: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),             // 68: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),          // 69: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),         // 70: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),            // 71: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),        // 72: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),        // 73: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),         // 74: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),       // 75: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),         // 76: baton.wire.v1.SetLimits
+	(*Quota)(nil),             // 77: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 78: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 79: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 80: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 81: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 82: baton.wire.v1.CreateAPIToken
+	(*RevokeAPIToken)(nil),    // 83: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 84: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 85: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 86: baton.wire.v1.NoteRun
+	(*RaiseLevel)(nil),        // 87: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 88: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 89: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 90: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 91: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 92: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 93: baton.wire.v1.JoinTokenUse
+	(*Voter)(nil),             // 94: baton.wire.v1.Voter
+	(*KeyGeneration)(nil),     // 95: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 96: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 97: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 98: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 99: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 100: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 101: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 102: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 103: baton.wire.v1.Migration
+	(*Job)(nil),               // 104: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 105: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 106: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 107: baton.wire.v1.Revocation
+	(*SnapshotRecord)(nil),    // 108: baton.wire.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),       // 109: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),        // 110: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),         // 111: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 112: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 113: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 114: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 115: baton.wire.v1.CellRecord
+	(*CellRow)(nil),           // 116: baton.wire.v1.CellRow
+	(*CellLink)(nil),          // 117: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 118: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 119: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 120: baton.wire.v1.Parcel
+	(*CellVersion)(nil),       // 121: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 122: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 123: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 124: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 125: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 126: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 127: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 128: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 129: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 130: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 131: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 132: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 133: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 134: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 135: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 136: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 137: baton.wire.v1.SettleMessages
+	(*Presence_Member)(nil),   // 138: baton.wire.v1.Presence.Member
+	(Code)(0),                 // 139: baton.wire.v1.Code
+	(Permission)(0),           // 140: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
-	11,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
-	16,  // 1: baton.wire.v1.Command.init_cluster:type_name -> baton.wire.v1.InitCluster
-	18,  // 2: baton.wire.v1.Command.register_worker:type_name -> baton.wire.v1.RegisterWorker
-	20,  // 3: baton.wire.v1.Command.fence_worker:type_name -> baton.wire.v1.FenceWorker
-	21,  // 4: baton.wire.v1.Command.set_worker_state:type_name -> baton.wire.v1.SetWorkerState
-	23,  // 5: baton.wire.v1.Command.open:type_name -> baton.wire.v1.OpenSession
-	24,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
-	25,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
-	26,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
-	32,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	42,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	43,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	44,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	45,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	46,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	47,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	49,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	50,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	51,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	53,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	54,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	55,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	59,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	60,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	61,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	62,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
-	17,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
-	22,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	63,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	64,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	65,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	66,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	75,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	78,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	86,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	85,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	79,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	83,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	84,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	52,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	56,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	81,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	82,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	109, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	111, // 44: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	28,  // 45: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	101, // 46: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	102, // 47: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	13,  // 48: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	103, // 49: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	69,  // 50: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	14,  // 51: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	15,  // 52: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	111, // 53: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	15,  // 54: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	19,  // 55: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 56: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	14,  // 57: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	14,  // 58: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	14,  // 59: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	14,  // 60: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	111, // 61: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	29,  // 62: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
-	28,  // 63: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
-	99,  // 64: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
-	14,  // 65: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	27,  // 66: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	28,  // 67: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	29,  // 68: baton.wire.v1.Write.record:type_name -> baton.wire.v1.KeyedCall
-	40,  // 69: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
-	41,  // 70: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
-	14,  // 71: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
-	33,  // 72: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	35,  // 73: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	37,  // 74: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
-	111, // 75: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	110, // 76: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
-	111, // 77: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	14,  // 78: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	28,  // 79: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
-	28,  // 80: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
-	37,  // 81: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	28,  // 82: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	36,  // 83: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
-	36,  // 84: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
-	14,  // 85: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	14,  // 86: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	14,  // 87: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	14,  // 88: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	14,  // 89: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	14,  // 90: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	1,   // 91: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	48,  // 92: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	14,  // 93: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	58,  // 94: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	14,  // 95: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	14,  // 96: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	2,   // 97: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	3,   // 98: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	58,  // 99: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	14,  // 100: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	57,  // 101: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 102: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	4,   // 103: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	57,  // 104: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	4,   // 105: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	111, // 106: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	67,  // 107: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	7,   // 108: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	111, // 109: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	68,  // 110: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	68,  // 111: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	72,  // 112: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	74,  // 113: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	69,  // 114: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	76,  // 115: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	76,  // 116: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	77,  // 117: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	8,   // 118: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	112, // 119: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	80,  // 120: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	14,  // 121: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	94,  // 122: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	93,  // 123: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	91,  // 124: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	90,  // 125: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	76,  // 126: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	76,  // 127: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	77,  // 128: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	88,  // 129: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	80,  // 130: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
-	89,  // 131: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	92,  // 132: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	15,  // 133: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 134: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	19,  // 135: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	28,  // 136: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	97,  // 137: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	14,  // 138: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	14,  // 139: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	96,  // 140: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	27,  // 141: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	98,  // 142: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	99,  // 143: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	100, // 144: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	41,  // 145: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	14,  // 146: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	14,  // 147: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	9,   // 148: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 149: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	48,  // 150: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	3,   // 151: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	4,   // 152: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	57,  // 153: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	5,   // 154: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	111, // 155: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	104, // 156: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	58,  // 157: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	14,  // 158: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	111, // 159: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	87,  // 160: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	95,  // 161: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	101, // 162: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	102, // 163: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	105, // 164: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	108, // 165: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	103, // 166: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	106, // 167: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	33,  // 168: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
-	30,  // 169: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
-	31,  // 170: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
-	73,  // 171: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	70,  // 172: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	71,  // 173: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	174, // [174:174] is the sub-list for method output_type
-	174, // [174:174] is the sub-list for method input_type
-	174, // [174:174] is the sub-list for extension type_name
-	174, // [174:174] is the sub-list for extension extendee
-	0,   // [0:174] is the sub-list for field type_name
+	12,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
+	17,  // 1: baton.wire.v1.Command.init_cluster:type_name -> baton.wire.v1.InitCluster
+	19,  // 2: baton.wire.v1.Command.register_worker:type_name -> baton.wire.v1.RegisterWorker
+	21,  // 3: baton.wire.v1.Command.fence_worker:type_name -> baton.wire.v1.FenceWorker
+	22,  // 4: baton.wire.v1.Command.set_worker_state:type_name -> baton.wire.v1.SetWorkerState
+	24,  // 5: baton.wire.v1.Command.open:type_name -> baton.wire.v1.OpenSession
+	25,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
+	26,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
+	27,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
+	33,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
+	43,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	44,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	45,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	46,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	47,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	48,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	50,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	51,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	52,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	54,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	55,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	56,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	60,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	61,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	62,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	63,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	18,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
+	23,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
+	64,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	65,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	66,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	67,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	76,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	79,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	87,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	86,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	80,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	84,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	85,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	53,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	57,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	82,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	83,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	110, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	123, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	124, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	125, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	126, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	127, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	128, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	129, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	130, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	131, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	132, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	133, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	134, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	135, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	136, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	137, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	139, // 59: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	29,  // 60: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	102, // 61: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	103, // 62: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	14,  // 63: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	104, // 64: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	70,  // 65: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	119, // 66: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	15,  // 67: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	16,  // 68: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	139, // 69: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	122, // 70: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	16,  // 71: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	20,  // 72: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 73: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	15,  // 74: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	15,  // 75: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	15,  // 76: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	15,  // 77: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	139, // 78: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	30,  // 79: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
+	29,  // 80: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
+	100, // 81: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
+	15,  // 82: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	28,  // 83: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	29,  // 84: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	30,  // 85: baton.wire.v1.Write.record:type_name -> baton.wire.v1.KeyedCall
+	41,  // 86: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
+	42,  // 87: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
+	15,  // 88: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
+	34,  // 89: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	36,  // 90: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	38,  // 91: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
+	139, // 92: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	138, // 93: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
+	139, // 94: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	15,  // 95: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	29,  // 96: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
+	29,  // 97: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
+	38,  // 98: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	29,  // 99: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	37,  // 100: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
+	37,  // 101: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
+	15,  // 102: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	15,  // 103: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	15,  // 104: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	15,  // 105: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	15,  // 106: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	15,  // 107: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	1,   // 108: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	49,  // 109: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	15,  // 110: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	59,  // 111: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	15,  // 112: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	15,  // 113: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	2,   // 114: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	3,   // 115: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	59,  // 116: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	15,  // 117: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	58,  // 118: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 119: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	4,   // 120: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	58,  // 121: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	4,   // 122: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	139, // 123: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	68,  // 124: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	7,   // 125: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	139, // 126: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	69,  // 127: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	69,  // 128: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	73,  // 129: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	75,  // 130: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	70,  // 131: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	77,  // 132: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	77,  // 133: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	78,  // 134: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	8,   // 135: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	140, // 136: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	81,  // 137: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	15,  // 138: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	95,  // 139: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	94,  // 140: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	92,  // 141: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	91,  // 142: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	77,  // 143: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	77,  // 144: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	78,  // 145: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	89,  // 146: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	81,  // 147: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
+	90,  // 148: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	93,  // 149: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	16,  // 150: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 151: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	20,  // 152: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	29,  // 153: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	98,  // 154: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	15,  // 155: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	15,  // 156: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	97,  // 157: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	28,  // 158: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	99,  // 159: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	100, // 160: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	101, // 161: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	42,  // 162: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	15,  // 163: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	15,  // 164: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	9,   // 165: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 166: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	49,  // 167: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	3,   // 168: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	4,   // 169: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	58,  // 170: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	5,   // 171: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	139, // 172: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	105, // 173: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	59,  // 174: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	15,  // 175: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	139, // 176: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	88,  // 177: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	96,  // 178: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	102, // 179: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	103, // 180: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	106, // 181: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	109, // 182: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	104, // 183: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	107, // 184: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	34,  // 185: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
+	31,  // 186: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
+	32,  // 187: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
+	74,  // 188: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	71,  // 189: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	72,  // 190: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	116, // 191: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
+	115, // 192: baton.wire.v1.SnapshotRecord.roster_record:type_name -> baton.wire.v1.CellRecord
+	117, // 193: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
+	120, // 194: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
+	34,  // 195: baton.wire.v1.SnapshotRecord.outgoing_message:type_name -> baton.wire.v1.Message
+	10,  // 196: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	113, // 197: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	111, // 198: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	112, // 199: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	112, // 200: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	114, // 201: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	96,  // 202: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	115, // 203: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	133, // 204: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	118, // 205: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	119, // 206: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	139, // 207: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	102, // 208: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
+	34,  // 209: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	34,  // 210: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	107, // 211: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	15,  // 212: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	100, // 213: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
+	10,  // 214: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	115, // 215: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	112, // 216: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 217: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 218: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	121, // 219: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	120, // 220: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	31,  // 221: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
+	106, // 222: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
+	107, // 223: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	112, // 224: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 225: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 226: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	34,  // 227: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	119, // 228: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	229, // [229:229] is the sub-list for method output_type
+	229, // [229:229] is the sub-list for method input_type
+	229, // [229:229] is the sub-list for extension type_name
+	229, // [229:229] is the sub-list for extension extendee
+	0,   // [0:229] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -10706,6 +13031,21 @@ func file_wire_log_proto_init() {
 		(*Command_CreateApiToken)(nil),
 		(*Command_RevokeApiToken)(nil),
 		(*Command_LevelProbe)(nil),
+		(*Command_AddCell)(nil),
+		(*Command_SetCellState)(nil),
+		(*Command_PauseHandoffs)(nil),
+		(*Command_RetireCell)(nil),
+		(*Command_RemoveCell)(nil),
+		(*Command_CopyRoster)(nil),
+		(*Command_ExpectSlots)(nil),
+		(*Command_OfferSlots)(nil),
+		(*Command_ImportSessions)(nil),
+		(*Command_CedeSlots)(nil),
+		(*Command_OwnSlots)(nil),
+		(*Command_ForgetSlots)(nil),
+		(*Command_DispatchMessages)(nil),
+		(*Command_DeliverMessages)(nil),
+		(*Command_SettleMessages)(nil),
 	}
 	file_wire_log_proto_msgTypes[97].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
@@ -10722,14 +13062,20 @@ func file_wire_log_proto_init() {
 		(*SnapshotRecord_KeyWriter)(nil),
 		(*SnapshotRecord_Key)(nil),
 		(*SnapshotRecord_KeyHistory)(nil),
+		(*SnapshotRecord_Cell)(nil),
+		(*SnapshotRecord_RosterRecord)(nil),
+		(*SnapshotRecord_Link)(nil),
+		(*SnapshotRecord_Exported)(nil),
+		(*SnapshotRecord_Imported)(nil),
+		(*SnapshotRecord_OutgoingMessage)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
-			NumEnums:      10,
-			NumMessages:   101,
+			NumEnums:      11,
+			NumMessages:   128,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

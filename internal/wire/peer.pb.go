@@ -1111,6 +1111,7 @@ type WarmReq struct {
 	Migration      uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
 	Clients        [][]byte               `protobuf:"bytes,2,rep,name=clients,proto3" json:"clients,omitempty"`                                        // the invited clients
 	PartialAfterUs uint64                 `protobuf:"varint,3,opt,name=partial_after_us,json=partialAfterUs,proto3" json:"partial_after_us,omitempty"` // after this time one warm client is enough; 0: never
+	Session        string                 `protobuf:"bytes,500,opt,name=session,proto3" json:"session,omitempty"`                                      // ids of migrations are unique only within the source's cell
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1159,6 +1160,13 @@ func (x *WarmReq) GetPartialAfterUs() uint64 {
 		return x.PartialAfterUs
 	}
 	return 0
+}
+
+func (x *WarmReq) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
 }
 
 type WarmResp struct {
@@ -1448,10 +1456,11 @@ type TransferReq struct {
 	Migration     uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
 	Sealed        []byte                 `protobuf:"bytes,2,opt,name=sealed,proto3" json:"sealed,omitempty"`
 	Warm          [][]byte               `protobuf:"bytes,3,rep,name=warm,proto3" json:"warm,omitempty"`
-	Total         uint64                 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`     // size of the complete snapshot
-	Offset        uint64                 `protobuf:"varint,5,opt,name=offset,proto3" json:"offset,omitempty"`   // offset of sealed in the complete snapshot
-	Sum           uint64                 `protobuf:"varint,6,opt,name=sum,proto3" json:"sum,omitempty"`         // xxhash64 of the complete snapshot
-	Capture       uint32                 `protobuf:"varint,7,opt,name=capture,proto3" json:"capture,omitempty"` // which of the source's captures this is, from 1
+	Total         uint64                 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`      // size of the complete snapshot
+	Offset        uint64                 `protobuf:"varint,5,opt,name=offset,proto3" json:"offset,omitempty"`    // offset of sealed in the complete snapshot
+	Sum           uint64                 `protobuf:"varint,6,opt,name=sum,proto3" json:"sum,omitempty"`          // xxhash64 of the complete snapshot
+	Capture       uint32                 `protobuf:"varint,7,opt,name=capture,proto3" json:"capture,omitempty"`  // which of the source's captures this is, from 1
+	Session       string                 `protobuf:"bytes,500,opt,name=session,proto3" json:"session,omitempty"` // as in WarmReq
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1528,6 +1537,13 @@ func (x *TransferReq) GetCapture() uint32 {
 		return x.Capture
 	}
 	return 0
+}
+
+func (x *TransferReq) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
 }
 
 type TransferResp struct {
@@ -4133,11 +4149,12 @@ const file_wire_peer_proto_rawDesc = "" +
 	"PrepareReq\x126\n" +
 	"\tmigration\x18\x01 \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12\x1a\n" +
 	"\battached\x18\x02 \x01(\bR\battached\"\r\n" +
-	"\vPrepareResp\"k\n" +
+	"\vPrepareResp\"\x86\x01\n" +
 	"\aWarmReq\x12\x1c\n" +
 	"\tmigration\x18\x01 \x01(\x04R\tmigration\x12\x18\n" +
 	"\aclients\x18\x02 \x03(\fR\aclients\x12(\n" +
-	"\x10partial_after_us\x18\x03 \x01(\x04R\x0epartialAfterUs\"$\n" +
+	"\x10partial_after_us\x18\x03 \x01(\x04R\x0epartialAfterUs\x12\x19\n" +
+	"\asession\x18\xf4\x03 \x01(\tR\asession\"$\n" +
 	"\bWarmResp\x12\x18\n" +
 	"\aclients\x18\x01 \x03(\fR\aclients\"\xaf\x01\n" +
 	"\tInviteReq\x126\n" +
@@ -4161,7 +4178,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"transferUs\x12\x19\n" +
 	"\bpause_us\x18\x04 \x01(\x04R\apauseUs\x12\x1b\n" +
 	"\tcommit_us\x18\x05 \x01(\x04R\bcommitUs\x12;\n" +
-	"\vconnections\x18\x19 \x03(\v2\x19.baton.wire.v1.ConnectionR\vconnections\"\xb1\x01\n" +
+	"\vconnections\x18\x19 \x03(\v2\x19.baton.wire.v1.ConnectionR\vconnections\"\xcc\x01\n" +
 	"\vTransferReq\x12\x1c\n" +
 	"\tmigration\x18\x01 \x01(\x04R\tmigration\x12\x16\n" +
 	"\x06sealed\x18\x02 \x01(\fR\x06sealed\x12\x12\n" +
@@ -4169,7 +4186,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x05total\x18\x04 \x01(\x04R\x05total\x12\x16\n" +
 	"\x06offset\x18\x05 \x01(\x04R\x06offset\x12\x10\n" +
 	"\x03sum\x18\x06 \x01(\x04R\x03sum\x12\x18\n" +
-	"\acapture\x18\a \x01(\rR\acapture\"\xa8\x01\n" +
+	"\acapture\x18\a \x01(\rR\acapture\x12\x19\n" +
+	"\asession\x18\xf4\x03 \x01(\tR\asession\"\xa8\x01\n" +
 	"\fTransferResp\x126\n" +
 	"\tmigration\x18\x01 \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12'\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1b\n" +
