@@ -50,7 +50,8 @@ func (machine) FollowersAwait(cmd *wire.Command, forwarded bool) bool {
 	switch cmd := cmd.GetKind().(type) {
 	case *wire.Command_Begin, *wire.Command_Abort, *wire.Command_Assign, *wire.Command_FenceWorker,
 		*wire.Command_RegisterWorker, *wire.Command_SetWorkerState, *wire.Command_RotateKeys, *wire.Command_MoveIdle,
-		*wire.Command_SyncTime, *wire.Command_CreateApiToken, *wire.Command_RevokeApiToken:
+		*wire.Command_SyncTime, *wire.Command_CreateApiToken, *wire.Command_RevokeApiToken,
+		*wire.Command_CopyRoster, *wire.Command_ImportSessions, *wire.Command_OwnSlots, *wire.Command_DeliverMessages:
 		return true
 	case *wire.Command_Tick:
 		return forwarded // a follower's barrier

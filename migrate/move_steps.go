@@ -168,6 +168,10 @@ func (h *Move) handleResponse(now time.Duration, in Input) {
 	}
 	switch in.Kind {
 	case InPrepared:
+		if h.p.Request.Disconnect {
+			h.startTransfer(now)
+			return
+		}
 		h.emitCall(now, Action{Kind: ActInvite})
 	case InInvited:
 		if len(in.Clients) == 0 {

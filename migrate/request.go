@@ -42,6 +42,8 @@ type Request struct {
 	By string
 	// Job is the id of the drain or rebalance that the move belongs to, or 0.
 	Job uint64
+	// Disconnect moves the session without its clients, which then attach again.
+	Disconnect bool
 	// Metadata holds the requester's labels, sorted by key; see wire.CheckMetadata.
 	Metadata []*wire.Label
 }

@@ -68,6 +68,7 @@ func (n *Node) handleEvents(events []store.Event) {
 	}
 	n.worker.Observe(events)
 	n.director.RequestScan()
+	n.cellLeader.Observe(events)
 }
 
 // keysChanged reports whether the key ring must be reloaded after events.

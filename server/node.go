@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton/internal/app"
 	"github.com/baton-cluster/baton/internal/autobackup"
 	"github.com/baton-cluster/baton/internal/backend"
+	"github.com/baton-cluster/baton/internal/cells"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gctune"
@@ -55,38 +56,40 @@ type Node struct {
 	userAddr, mgmtAddr, httpAddr string
 
 	// The parts, in the order of the start.
-	monitor   *monitor.Monitor
-	mgmt      *peer.Mgmt
-	services  *peer.Services // the calls that other nodes can make
-	peers     *peer.Peers
-	callPeers *peer.Peers // only for callSession; see sessionCallLimit
-	locator   *incarnation.Locator
-	liveness  *liveness
-	deaths    *incarnation.Deaths
-	members   *membership.Members
-	cluster   *cluster.Cluster
-	roster    *roster.Roster
-	keys      *keyring.Keyring
-	meter     *meter.Meter
-	journal   *journal.Journal
-	apps      *app.Pool // nil without Config.Web
-	tasks     *task.Runner
-	worker    *worker.Worker
-	backend   *backend.Caller
-	confirmer *moveConfirmer
-	director  *director.Director
-	spreader  *director.Spreader
-	keeper    *incarnation.Keeper
-	departure *departure
-	access    *Access
-	redis     *redisPort
-	operator  *operator.Operator
-	dashboard http.Handler
-	userPort  net.PacketConn
-	web       webPort
-	rates     *userRates
-	server    *rpcnet.Server
-	backups   *autobackup.Scheduler // nil without Config.Backups
+	monitor    *monitor.Monitor
+	mgmt       *peer.Mgmt
+	services   *peer.Services // the calls that other nodes can make
+	peers      *peer.Peers
+	callPeers  *peer.Peers // only for callSession; see sessionCallLimit
+	locator    *incarnation.Locator
+	liveness   *liveness
+	deaths     *incarnation.Deaths
+	members    *membership.Members
+	cluster    *cluster.Cluster
+	roster     *roster.Roster
+	cells      *cells.Client
+	keys       *keyring.Keyring
+	meter      *meter.Meter
+	journal    *journal.Journal
+	apps       *app.Pool // nil without Config.Web
+	tasks      *task.Runner
+	worker     *worker.Worker
+	backend    *backend.Caller
+	confirmer  *moveConfirmer
+	director   *director.Director
+	spreader   *director.Spreader
+	cellLeader *cells.Leader
+	keeper     *incarnation.Keeper
+	departure  *departure
+	access     *Access
+	redis      *redisPort
+	operator   *operator.Operator
+	dashboard  http.Handler
+	userPort   net.PacketConn
+	web        webPort
+	rates      *userRates
+	server     *rpcnet.Server
+	backups    *autobackup.Scheduler // nil without Config.Backups
 
 	ctx    context.Context // ends when the node stops
 	cancel context.CancelFunc
@@ -150,6 +153,7 @@ func (n *Node) start(ctx context.Context) error {
 		n.awaitOwnName,    // a pod starts before its name can be looked up
 		n.openMembership,  // gossip, which Raft uses to find the other servers
 		n.openCluster,     // Raft, and with it the replicated state
+		n.openCellClient,  // it reads the roster in that state
 		n.openKeyring,     // the keys in that state
 		n.openJournal,     // before the parts that report to it
 		n.openWorker,      // it serves no session before it has registered
@@ -378,6 +382,8 @@ func (n *Node) openDirector(context.Context) error {
 	})
 	n.liveness.onChange(n.director.RequestScan)
 	n.cluster.WhileLeader(n.director.Run)
+	n.cellLeader = cells.NewLeader(n.cells, n.director)
+	n.cluster.WhileLeader(n.cellLeader.Run)
 	return nil
 }
 

@@ -54,10 +54,11 @@ func (s *Store) endSession(r *row, why wire.Code, note string) {
 	s.removeRow(r)
 	s.liftRevocation(r.id, "")
 	s.returnInbox(r, why)
+	openUntilUS := timeLeft(r.openDeadlineUS, s.cells.row.GetClockOffsetUs()) // the offset only rises
 	s.addClosed(&closed{
 		session: r.id,
 		nonce:   string(r.nonce),
-		untilUS: max(r.openDeadlineUS, saturatingAdd(s.timeUS, closedMemoryUS)) - s.JumpedUS(),
+		untilUS: max(openUntilUS, saturatingAdd(s.timeUS, closedMemoryUS)) - s.JumpedUS(),
 		why:     why,
 	})
 	s.emitEvent(Event{Kind: EventSession, Session: r.id, Worker: r.owner.worker})
@@ -95,8 +96,11 @@ func (s *Store) sweepClosed() {
 
 // missingSessionCode returns why a session does not exist: closed or expired if that is on
 // record, otherwise UNKNOWN_SESSION. Of several records for the id it uses the last by
-// nonce.
+// nonce. It returns OTHER_CELL if this cell cannot tell.
 func (s *Store) missingSessionCode(id string) wire.Code {
+	if _, elsewhere := s.cells.otherCellOf(id); elsewhere {
+		return wire.Code_OTHER_CELL
+	}
 	code := wire.Code_UNKNOWN_SESSION
 	pivot := &closed{session: id + "\x00"} // search key that sorts just after all records of this session
 	s.closed.Descend(pivot, func(c *closed) bool {

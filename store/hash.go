@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 
 	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
 // The state hash is the xor of one hash per row of every table and one hash of the
@@ -36,6 +38,12 @@ const (
 	tagMessage
 	tagRecord
 	tagPastPush
+	tagCell
+	tagRosterRecord
+	tagLink
+	tagParcel
+	tagImported
+	tagOutgoing
 )
 
 // hasher collects the fields of one record, or of one part of a session's row, to hash them.
@@ -407,4 +415,49 @@ func (h *hasher) hashPlan(plan []plannedMove, targets []owner) uint64 {
 		h.addUint64(o.incarnation)
 	}
 	return h.sum()
+}
+
+// hashProto returns the hash of a message that is stored as it is. It adds the hashes of the fields that are set,
+// so neither their order nor new fields change it.
+func hashProto(tag byte, m proto.Message) uint64 {
+	return hashPair(uint64(tag), hashFields(m.ProtoReflect()))
+}
+
+func hashFields(m protoreflect.Message) (sum uint64) {
+	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+		hash := uint64(f.Number())
+		if f.IsList() {
+			for i := range v.List().Len() {
+				hash = hashPair(hash, hashValue(f, v.List().Get(i)))
+			}
+		} else {
+			hash = hashPair(hash, hashValue(f, v))
+		}
+		sum += hash
+		return true
+	})
+	return sum
+}
+
+func hashValue(f protoreflect.FieldDescriptor, v protoreflect.Value) uint64 {
+	switch f.Kind() {
+	case protoreflect.MessageKind:
+		return hashFields(v.Message())
+	case protoreflect.StringKind:
+		return xxhash.Sum64String(v.String())
+	case protoreflect.BytesKind:
+		return xxhash.Sum64(v.Bytes())
+	case protoreflect.BoolKind:
+		return uint64(asInt(v.Bool()))
+	case protoreflect.EnumKind:
+		return uint64(v.Enum())
+	case protoreflect.Int32Kind, protoreflect.Int64Kind:
+		return uint64(v.Int())
+	}
+	return v.Uint()
+}
+
+func hashPair(a, b uint64) uint64 {
+	var buf [16]byte
+	return xxhash.Sum64(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(buf[:0], a), b))
 }

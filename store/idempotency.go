@@ -1,6 +1,7 @@
 package store
 
 import (
+	"iter"
 	"time"
 
 	"github.com/tidwall/btree"
@@ -41,6 +42,8 @@ type record struct {
 	key               recordKey
 	position, untilUS uint64
 	share, digest     uint64
+	sessionHash       uint64 // wire.SessionHash, or 0 in a record of feature level 1
+	previous          uint64 // position of the record before it with the same sessionHash; derived
 	code              wire.Code
 	messageBytes      uint32
 	reply             []byte // the reply's message, then its payload
@@ -55,6 +58,19 @@ func newRecord(firstEpoch, position, untilUS uint64, k *wire.KeyedCall, reply *w
 		v.messageBytes, v.reply = uint32(len(message)), append([]byte(message), v.reply...)
 	}
 	return v
+}
+
+func recordOf(p *wire.IdempotencyRecord) *record {
+	v := newRecord(p.GetFirstEpoch(), p.GetPosition(), p.GetUntilUs(), p.GetCall(), p.GetReply())
+	v.sessionHash = p.GetSessionHash()
+	return v
+}
+
+// fillProto sets the fields of p, which must have a call and a reply.
+func (v *record) fillProto(p *wire.IdempotencyRecord) {
+	p.Position, p.FirstEpoch, p.UntilUs, p.SessionHash = v.position, v.key.firstEpoch, v.untilUS, v.sessionHash
+	p.Call.KeyHigh, p.Call.KeyLow, p.Call.Share, p.Call.Digest = v.key.high, v.key.low, v.share, v.digest
+	v.fillReply(p.Reply)
 }
 
 func (v *record) fillReply(reply *wire.Reply) {
@@ -74,15 +90,20 @@ func (h *hasher) hashRecord(v *record) uint64 {
 		h.addUint64(n)
 	}
 	h.addBytes(v.reply)
+	if v.sessionHash != 0 {
+		h.addUint64(v.sessionHash)
+	}
 	return h.sum()
 }
 
 // recordTable is the table of idempotency records.
 type recordTable struct {
-	// byPosition is also in the order of expiry, because all records live equally long.
+	// byPosition is also in the order of expiry, because all records live equally long. An imported record
+	// may have less time left, and then stays as long as its predecessors.
 	byPosition *btree.Map[uint64, *record]
 	// positions holds no pointers, so that the garbage collector skips it.
 	positions  map[recordKey]uint64
+	newest     map[uint64]uint64 // position of the last record with each sessionHash
 	shareBytes map[shareKey]int
 	// userBytes holds the bytes of each named user's records in all sessions, including ended sessions.
 	userBytes map[uint64]uint64
@@ -90,7 +111,10 @@ type recordTable struct {
 }
 
 func newRecordTable() recordTable {
-	return recordTable{byPosition: new(btree.Map[uint64, *record]), positions: map[recordKey]uint64{}, shareBytes: map[shareKey]int{}, userBytes: map[uint64]uint64{}}
+	return recordTable{
+		byPosition: new(btree.Map[uint64, *record]), positions: map[recordKey]uint64{}, newest: map[uint64]uint64{},
+		shareBytes: map[shareKey]int{}, userBytes: map[uint64]uint64{},
+	}
 }
 
 // isShareFull reports whether new keys of k's credential are refused. q is the quota of each user.
@@ -128,8 +152,36 @@ func (t *recordTable) resolveKey(firstEpoch uint64, k *wire.KeyedCall, q quota, 
 	return res.Duplicate || res.Code != wire.Code_OK
 }
 
+// nextPosition returns the key in byPosition for a record of the command at position. It is higher if an import
+// has added many records.
+func (t *recordTable) nextPosition(position uint64) uint64 {
+	last, _, _ := t.byPosition.Max()
+	return max(position, last+1)
+}
+
+// ofSession returns the records with a sessionHash, newest first.
+func (t *recordTable) ofSession(sessionHash uint64) iter.Seq[*record] {
+	return func(yield func(*record) bool) {
+		for v, ok := t.byPosition.Get(t.newest[sessionHash]); ok && yield(v); {
+			v, ok = t.byPosition.Get(v.previous)
+		}
+	}
+}
+
+// recordReply records the reply of a Write under its idempotency key.
+func (s *Store) recordReply(r *row, c *wire.Write) {
+	v := newRecord(r.firstEpoch, s.records.nextPosition(s.position), s.EntryTimeUS()+recordLifeUS, c.GetRecord(), c.GetReply())
+	if s.featureLevel >= wire.CellsLevel {
+		v.sessionHash = wire.SessionHash(r.id)
+	}
+	s.addRecord(v)
+}
+
 func (s *Store) addRecord(v *record) {
 	t, n := &s.records, v.chargedBytes()
+	if v.sessionHash != 0 {
+		v.previous, t.newest[v.sessionHash] = t.newest[v.sessionHash], v.position
+	}
 	t.byPosition.Load(v.position, v)
 	t.positions[v.key.indexKey(v.share)] = v.position
 	t.shareBytes[shareKey{v.key.firstEpoch, v.share}] += n
@@ -151,6 +203,9 @@ func (s *Store) sweepRecords() {
 			return
 		}
 		t.byPosition.PopMin()
+		if t.newest[v.sessionHash] == v.position {
+			delete(t.newest, v.sessionHash)
+		}
 		delete(t.positions, v.key.indexKey(v.share))
 		share, n := shareKey{v.key.firstEpoch, v.share}, v.chargedBytes()
 		if t.shareBytes[share] -= n; t.shareBytes[share] == 0 {
@@ -172,9 +227,7 @@ func (w *recordWriter) writeIdempotencyRecords(table *btree.Map[uint64, *record]
 	p := &wire.IdempotencyRecord{Call: &wire.KeyedCall{}, Reply: &wire.Reply{}}
 	rec := &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_IdempotencyRecord{IdempotencyRecord: p}}
 	table.Scan(func(_ uint64, v *record) bool {
-		p.Position, p.FirstEpoch, p.UntilUs = v.position, v.key.firstEpoch, v.untilUS
-		p.Call.KeyHigh, p.Call.KeyLow, p.Call.Share, p.Call.Digest = v.key.high, v.key.low, v.share, v.digest
-		v.fillReply(p.Reply)
+		v.fillProto(p)
 		return w.writeRecord(rec)
 	})
 }
@@ -183,8 +236,9 @@ func (l *loader) loadIdempotencyRecord(p *wire.IdempotencyRecord) error {
 	if err := l.checkOrder(sectionRecords, "", p.GetPosition()); err != nil {
 		return err
 	}
-	v := newRecord(p.GetFirstEpoch(), p.GetPosition(), p.GetUntilUs(), p.GetCall(), p.GetReply())
-	if _, twice := l.s.records.positions[v.key.indexKey(v.share)]; twice || v.position > l.s.position || v.key.firstEpoch > l.s.epochs {
+	v := recordOf(p)
+	imported := l.s.featureLevel >= wire.CellsLevel // its position and its epoch may then be ahead
+	if _, twice := l.s.records.positions[v.key.indexKey(v.share)]; twice || !imported && (v.position > l.s.position || v.key.firstEpoch > l.s.epochs) {
 		return errContentf("idempotency record %d: its key is repeated, or it is newer than the snapshot", v.position)
 	}
 	if p.GetReply().GetSeq() != 0 || p.GetReply().GetReplayed() {

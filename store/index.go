@@ -183,6 +183,7 @@ func (s *Store) addRowWithoutExpiry(r *row) (id string) {
 	r.hash = s.h.hashRow(r)
 	s.sum ^= r.hash
 	s.used += r.bytes
+	s.cells.sessionsIn[wire.SlotOf(r.id)]++
 	s.addUsage(r, 1, int64(r.bytes), asInt(r.hasAttachedClient()))
 	id = s.storeRow(r)
 	s.indexSession(id, indexKeysOf(r))
@@ -197,6 +198,7 @@ func (s *Store) removeRow(r *row) {
 	}
 	s.sum ^= r.hash
 	s.used -= r.bytes
+	s.cells.sessionsIn[wire.SlotOf(r.id)]--
 	s.addUsage(r, -1, -int64(r.bytes), -asInt(r.hasAttachedClient()))
 	s.sessions.Delete(slot{live: r})
 	keys := indexKeysOf(r)

@@ -60,6 +60,7 @@ const (
 	sectionMessages
 	sectionRecords
 	sectionPastPushes
+	sectionCells
 	sectionKeyWriters
 	sectionKeyHistory
 	sectionKeys
@@ -138,6 +139,9 @@ func (l *loader) loadRecord(rec *wire.SnapshotRecord) error {
 		return l.loadIdempotencyRecord(k.IdempotencyRecord)
 	case *wire.SnapshotRecord_PastPush:
 		return l.loadPastPush(k.PastPush)
+	case *wire.SnapshotRecord_Cell, *wire.SnapshotRecord_RosterRecord, *wire.SnapshotRecord_Exported, *wire.SnapshotRecord_Imported,
+		*wire.SnapshotRecord_OutgoingMessage, *wire.SnapshotRecord_Link:
+		return l.loadCellRecord(rec)
 	case *wire.SnapshotRecord_KeyWriter:
 		if err := l.checkOrder(sectionKeyWriters, "", k.KeyWriter.GetId()); err != nil {
 			return err

@@ -48,3 +48,9 @@ func (s *Store) job(id uint64) *job {
 	seekJobs.Put(key)
 	return j
 }
+
+// hasRow reports whether a session has a row, without unpacking it.
+func (s *Store) hasRow(id string) bool {
+	_, ok := s.sessions.Get(slot{live: rowWithID(id)})
+	return ok
+}

@@ -27,6 +27,7 @@ type message struct {
 	failureText string
 	expiresUS   uint64 // set in the announcement of an expiry, which has no sender
 	traceparent string
+	slot        uint32 // of inbox; set only in an outgoing message
 }
 
 func lessMessage(a, b *message) bool {
@@ -58,6 +59,13 @@ const messageOverheadBytes = 1024
 
 func messageCharge(payload []byte) int { return len(payload) + messageOverheadBytes }
 
+func messageProtos(list []*message) (protos []*wire.Message) {
+	for _, m := range list {
+		protos = append(protos, m.proto())
+	}
+	return protos
+}
+
 // queueKey names a bounded subset of an inbox: the messages of one sender, or one of the subsets below.
 type queueKey struct{ inbox, sender string }
 
@@ -84,23 +92,32 @@ func (q queueSize) plus(o queueSize) queueSize {
 
 func (q queueSize) exceeds(count, bytes int) bool { return q.count > count || q.bytes > bytes }
 
+// queueSizes holds the sizes of the queues that are not empty.
+type queueSizes map[queueKey]queueSize
+
+// resize adds m to its queues if sign is 1, and removes it if sign is -1.
+func (sizes queueSizes) resize(m *message, sign int) {
+	for _, key := range m.queueKeys() {
+		if sizes[key] = sizes[key].plus(queueSize{sign, sign * len(m.payload)}); sizes[key].count == 0 {
+			delete(sizes, key)
+		}
+	}
+}
+
+// hasRoom reports whether added fits the queues of a sender and a receiver, if the queues in more count too.
+func (sizes queueSizes) hasRoom(from, to string, added queueSize, more queueSizes) bool {
+	total := func(key queueKey) queueSize { return sizes[key].plus(more[key]).plus(added) }
+	return !total(queueKey{to, from}).exceeds(wire.SendsMax, wire.SendBytesMax) && !total(queueKey{to, allSenders}).exceeds(wire.InboxMax, wire.InboxBytesMax)
+}
+
 // messages is the table of waiting messages, with the sizes of its queues.
 type messages struct {
 	table *btree.BTreeG[*message]
-	sizes map[queueKey]queueSize
+	sizes queueSizes
 }
 
 func newMessages() messages {
-	return messages{btree.NewBTreeGOptions(lessMessage, btree.Options{NoLocks: true}), map[queueKey]queueSize{}}
-}
-
-// resize adds m to its queues if sign is 1, and removes it if sign is -1.
-func (t *messages) resize(m *message, sign int) {
-	for _, key := range m.queueKeys() {
-		if t.sizes[key] = t.sizes[key].plus(queueSize{sign, sign * len(m.payload)}); t.sizes[key].count == 0 {
-			delete(t.sizes, key)
-		}
-	}
+	return messages{btree.NewBTreeGOptions(lessMessage, btree.Options{NoLocks: true}), queueSizes{}}
 }
 
 // list returns up to limit messages of an inbox with an id above after, in order.
@@ -117,7 +134,7 @@ func (t *messages) list(inbox string, after uint64, limit int) (list []*message)
 
 // hasRoom reports whether a session may send the messages. A sender must also handle its returned
 // messages before it sends more, because a return is never refused.
-func (t *messages) hasRoom(from string, sends []*wire.Message) bool {
+func (t *messages) hasRoom(from string, sends []*wire.Message, outgoing queueSizes) bool {
 	if len(sends) == 0 {
 		return true
 	}
@@ -125,8 +142,7 @@ func (t *messages) hasRoom(from string, sends []*wire.Message) bool {
 	for _, m := range sends {
 		to := m.GetTo()
 		added[to] = added[to].plus(queueSize{1, len(m.GetPayload())})
-		if t.sizes[queueKey{to, from}].plus(added[to]).exceeds(wire.SendsMax, wire.SendBytesMax) ||
-			t.sizes[queueKey{to, allSenders}].plus(added[to]).exceeds(wire.InboxMax, wire.InboxBytesMax) {
+		if !t.sizes.hasRoom(from, to, added[to], outgoing) {
 			return false
 		}
 	}
@@ -154,14 +170,14 @@ func (s *Store) addMessage(m *message) {
 	s.sum ^= s.h.hashMessage(m)
 	s.used += uint64(messageCharge(m.payload))
 	s.messages.table.Set(m)
-	s.messages.resize(m, 1)
+	s.messages.sizes.resize(m, 1)
 }
 
 func (s *Store) removeMessage(m *message) {
 	s.sum ^= s.h.hashMessage(m)
 	s.used -= uint64(messageCharge(m.payload))
 	s.messages.table.Delete(m)
-	s.messages.resize(m, -1)
+	s.messages.sizes.resize(m, -1)
 }
 
 // enqueueMessage appends m to its inbox.
@@ -176,25 +192,36 @@ func (s *Store) enqueueMessage(m message) {
 func (s *Store) sendMessages(r *row, sends []*wire.Message) {
 	for _, p := range sends {
 		m := message{inbox: p.GetTo(), from: strings.Clone(r.id), fromEpoch: r.firstEpoch, to: p.GetTo(), method: p.GetMethod(), payload: p.GetPayload(), traceparent: p.GetTraceparent()}
-		if _, exists := s.sessions.Get(slot{live: rowWithID(m.to)}); exists {
+		exists, missing := s.hasRow(m.to), wire.Code_OK
+		if !exists {
+			missing = s.missingSessionCode(m.to)
+		}
+		switch {
+		case missing == wire.Code_OTHER_CELL, s.cells.outgoing.sizes[queueKey{m.to, m.from}].count > 0: // it must not overtake
+			s.enqueueOutgoing(m)
+		case exists:
 			s.enqueueMessage(m)
-		} else {
-			s.returnMessage(r, m, s.missingSessionCode(m.to), "the receiver does not exist")
+		default:
+			s.returnMessage(r.owner.worker, m, missing, "the receiver does not exist")
 		}
 	}
 }
 
 // returnMessage enqueues m for its sender, with the reason of its failure. It drops a message that
-// has failed before, or whose sender has ended, and reports that to the owner of the command's session.
-func (s *Store) returnMessage(at *row, m message, failure wire.Code, text string) {
-	switch sender := s.row(m.from); {
-	case m.expiresUS != 0:
-	case m.failure == wire.Code_OK && sender != nil && sender.firstEpoch == m.fromEpoch:
-		m.inbox, m.failure, m.failureText = m.from, failure, truncateNote(text)
+// has failed before, or whose sender has ended, and reports that to the worker reporter.
+func (s *Store) returnMessage(reporter string, m message, failure wire.Code, text string) {
+	if m.expiresUS != 0 {
+		return
+	}
+	first, sender := m.failure == wire.Code_OK, s.row(m.from)
+	m.inbox, m.failure, m.failureText = m.from, cmp.Or(m.failure, failure), cmp.Or(m.failureText, truncateNote(text))
+	switch {
+	case first && sender != nil && sender.firstEpoch == m.fromEpoch:
 		s.enqueueMessage(m)
+	case first && sender == nil && s.missingSessionCode(m.from) == wire.Code_OTHER_CELL:
+		s.enqueueOutgoing(m)
 	default:
-		m.failure, m.failureText = cmp.Or(m.failure, failure), cmp.Or(m.failureText, truncateNote(text))
-		s.emitEvent(Event{Kind: EventMessageDropped, Worker: at.owner.worker, Message: m.proto()})
+		s.emitEvent(Event{Kind: EventMessageDropped, Worker: reporter, Message: m.proto()})
 	}
 }
 
@@ -202,7 +229,7 @@ func (s *Store) returnMessage(at *row, m message, failure wire.Code, text string
 func (s *Store) returnInbox(r *row, why wire.Code) {
 	for _, m := range s.messages.list(r.id, 0, -1) {
 		s.removeMessage(m)
-		s.returnMessage(r, *m, why, "the receiver ended before the delivery")
+		s.returnMessage(r.owner.worker, *m, why, "the receiver ended before the delivery")
 	}
 }
 
@@ -232,7 +259,7 @@ func (s *Store) applyDeliveryWrite(c *wire.Write, res *wire.Result) {
 	}
 	s.removeMessage(first[0])
 	if d.GetFailure() != wire.Code_OK {
-		s.returnMessage(r, *first[0], d.GetFailure(), d.GetFailureText())
+		s.returnMessage(r.owner.worker, *first[0], d.GetFailure(), d.GetFailureText())
 	}
 	if first[0].expiresUS == 0 {
 		return
@@ -284,11 +311,8 @@ func (l *loader) loadMessage(p *wire.Message) error {
 
 // Inbox returns up to limit messages that wait for a session and have an id above after, in the
 // order of delivery.
-func (s *Store) Inbox(session string, after uint64, limit int) (list []*wire.Message) {
-	for _, m := range s.messages.list(session, after, limit) {
-		list = append(list, m.proto())
-	}
-	return list
+func (s *Store) Inbox(session string, after uint64, limit int) []*wire.Message {
+	return messageProtos(s.messages.list(session, after, limit))
 }
 
 // HasMessages reports whether the session belongs to o and a message waits for it.

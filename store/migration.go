@@ -116,7 +116,6 @@ func (s *Store) checkBeginMigration(c *wire.BeginMigration, res *wire.Result) (*
 		return nil, s.missingSessionCode(c.GetSession())
 	}
 	res.Before, res.After = r.change, r.change
-	w := s.worker(target.worker)
 	switch {
 	case !validLabel(string(c.GetNonce())), len(c.GetTokenHash()) > labelBytesMax, wire.CheckMetadata(c.GetMetadata()) != nil:
 		return nil, wire.Code_BAD_REQUEST
@@ -126,14 +125,16 @@ func (s *Store) checkBeginMigration(c *wire.BeginMigration, res *wire.Result) (*
 		return nil, wire.Code_SOURCE_STALE
 	case !s.isValidOwner(source):
 		return nil, wire.Code_NO_OWNER
-	case !s.isValidOwner(target):
-		return nil, wire.Code_TARGET_STALE
-	case w.state == wire.WorkerState_WORKER_STATE_DRAINING:
+	}
+	switch code := s.checkTarget(r, target); {
+	case code != wire.Code_OK && code != wire.Code_STATE_TOO_NEW:
+		return nil, code
+	case s.Cells().AnyWorker(target.worker).GetState() == wire.WorkerState_WORKER_STATE_DRAINING:
 		return nil, wire.Code_TARGET_DRAINING
 	case source.worker == target.worker:
 		return nil, wire.Code_SAME_NODE
-	case !s.canRead(target, r):
-		return nil, wire.Code_STATE_TOO_NEW
+	case code != wire.Code_OK:
+		return nil, code
 	case r.migration != 0:
 		return nil, wire.Code_MIGRATION_ACTIVE
 	case c.GetDeadlineUs() <= s.timeUS:
@@ -145,7 +146,20 @@ func (s *Store) checkBeginMigration(c *wire.BeginMigration, res *wire.Result) (*
 	return r, wire.Code_OK
 }
 
-// applyPivot makes the migration's target the session's owner.
+// checkTarget returns OK if a move may give the session to a worker of this cell or of another one.
+func (s *Store) checkTarget(r *row, to owner) wire.Code {
+	switch {
+	case s.isForeignTarget(to):
+		return s.checkForeignTarget(r, to)
+	case !s.isValidOwner(to):
+		return wire.Code_TARGET_STALE
+	case !s.canRead(to, r):
+		return wire.Code_STATE_TOO_NEW
+	}
+	return wire.Code_OK
+}
+
+// applyPivot makes the migration's target the session's owner, or exports the session to it.
 func (s *Store) applyPivot(c *wire.CommitPivot, res *wire.Result) {
 	m := s.migration(c.GetMigration())
 	if m == nil {
@@ -160,6 +174,10 @@ func (s *Store) applyPivot(c *wire.CommitPivot, res *wire.Result) {
 	switch m.phase {
 	case wire.Phase_PHASE_BEGUN:
 	case wire.Phase_PHASE_PIVOTED, wire.Phase_PHASE_COMPLETED:
+		if p, _ := s.cells.exported.Get(m.session); p.GetRow().GetMigration() == m.id && c.GetDigest() == m.digest {
+			res.Duplicate = true
+			return
+		}
 		if r == nil || r.epoch != m.targetEpoch || c.GetDigest() != m.digest {
 			res.Code = wire.Code_MIGRATION_PIVOTED
 			return
@@ -195,42 +213,44 @@ func (s *Store) checkPivot(m *migration, r *row, c *wire.CommitPivot) wire.Code 
 	// accepted (H1).
 	case s.isValidOwner(m.source) && c.GetAttested() != m.id:
 		return wire.Code_NOT_ATTESTED
-	case !s.isValidOwner(m.target):
-		return wire.Code_TARGET_STALE
-	case c.GetChange() != r.change:
-		return wire.Code_CHANGE_MISMATCH
-	case !s.canRead(m.target, r): // the source has upgraded the session since the migration began
-		return wire.Code_STATE_TOO_NEW
 	}
-	return wire.Code_OK
+	code := s.checkTarget(r, m.target) // the source may have upgraded the session since the migration began
+	if code != wire.Code_TARGET_STALE && c.GetChange() != r.change {
+		return wire.Code_CHANGE_MISMATCH
+	}
+	return code
 }
 
 func (s *Store) pivotToTarget(old *migration, r *row, c *wire.CommitPivot, res *wire.Result) {
-	r, keys := s.beginRowEdit(r)
-	warm := r.warmClients(c.GetWarm())
-	s.assignOwner(r, old.target, ownerChange{
-		reason:    reasonLabel(old.reason),
-		by:        old.by,
-		migration: old.id,
-	})
-	s.detachAllClients(r, 0)
-	for i, client := range warm {
-		s.attachClient(r, client, uint64(i)+1)
-	}
-	r.migration = 0
-	s.markChanged(r, res)
-	s.endRowEdit(r, keys)
-
 	m := *old
+	if s.isForeignTarget(m.target) {
+		if res.Code = s.exportSession(r, m.target, false); res.Code != wire.Code_OK {
+			return
+		}
+	} else {
+		r, keys := s.beginRowEdit(r)
+		s.giveToTarget(r, m.target, ownerChange{reason: reasonLabel(m.reason), by: m.by, migration: m.id}, c.GetWarm())
+		s.markChanged(r, res)
+		s.endRowEdit(r, keys)
+		m.targetEpoch, res.Epoch, res.Row = r.epoch, r.epoch, r.proto()
+	}
 	m.phase = wire.Phase_PHASE_PIVOTED
-	m.targetEpoch = r.epoch
 	m.digest = c.GetDigest()
 	s.setMigration(&m)
 	s.countMove(m.job)
-	res.Epoch = r.epoch
-	res.Row = r.proto()
 	res.Migration = m.proto()
-	s.emitEvent(Event{Kind: EventMigration, Session: r.id, Worker: r.owner.worker, Migration: m.id})
+	s.emitEvent(Event{Kind: EventMigration, Session: m.session, Worker: m.target.worker, Migration: m.id})
+}
+
+// giveToTarget makes the target of a move the owner, and attaches the clients that have connected to it.
+func (s *Store) giveToTarget(r *row, to owner, change ownerChange, warm [][]byte) {
+	clients := r.warmClients(warm)
+	s.assignOwner(r, to, change)
+	s.detachAllClients(r, 0)
+	for i, client := range clients {
+		s.attachClient(r, client, uint64(i)+1)
+	}
+	r.migration = 0
 }
 
 // warmClients returns the clients that a pivot attaches at the target: the clients in warm,

@@ -26,7 +26,14 @@ func (s *Store) applyMoveIdle(c *wire.MoveIdle, res *wire.Result) {
 	change := ownerChange{reason: reasonLabel(wire.Reason_REASON_PLANNED_MAINTENANCE), by: truncateNote(c.GetBy()), migration: s.position}
 	var moved uint64
 	for _, m := range moves {
-		if r, to := s.row(m.session), targets[m.to]; r != nil && r.epoch == m.epoch && s.mayMoveIdle(r, source, to) {
+		r, to := s.row(m.session), targets[m.to]
+		switch {
+		case r == nil || r.epoch != m.epoch || r.owner != source || r.hasAttachedClient() || r.migration != 0:
+		case s.isForeignTarget(to):
+			if s.checkForeignTarget(r, to) == wire.Code_OK {
+				s.exportSession(r, to, true)
+			}
+		case s.mayMoveIdle(r, source, to):
 			r, keys := s.beginRowEdit(r)
 			s.assignOwner(r, to, change)
 			s.detachAllClients(r, 0)
@@ -38,8 +45,7 @@ func (s *Store) applyMoveIdle(c *wire.MoveIdle, res *wire.Result) {
 	s.updateJob(c.GetJob(), func(j *job) { j.moved += moved })
 }
 
-// mayMoveIdle reports whether a MoveIdle of source may give the session to another worker.
+// mayMoveIdle reports whether a MoveIdle of source may give an idle session to a worker of this cell.
 func (s *Store) mayMoveIdle(r *row, source, to owner) bool {
-	return r.owner == source && !r.hasAttachedClient() && r.migration == 0 &&
-		to != source && s.isValidOwner(to) && s.worker(to.worker).state == wire.WorkerState_WORKER_STATE_ACTIVE && s.canRead(to, r)
+	return to != source && s.isValidOwner(to) && s.worker(to.worker).state == wire.WorkerState_WORKER_STATE_ACTIVE && s.canRead(to, r)
 }

@@ -30,7 +30,7 @@ func (s *Store) isWindowOfValidNode(w *window) bool {
 	}
 	i := strings.LastIndexByte(name, ' ')
 	incarnation, _ := strconv.ParseUint(name[i+1:], 10, 64)
-	return s.isValidOwner(owner{name[:max(i, 0)], incarnation})
+	return s.isValidCaller(owner{name[:max(i, 0)], incarnation})
 }
 
 // findRowAndWindow returns the row of a Write and the deduplication window of its client or
@@ -57,8 +57,10 @@ func (s *Store) findRowAndWindow(c *wire.Write, res *wire.Result) (*row, *window
 	case s.isExpiryAnnounced(r):
 		res.Code = wire.Code_SESSION_EXPIRED
 		return nil, nil
-	case !s.isValidOwner(ownerOf(c.GetCaller())):
-		res.Code = wire.Code_CLIENT_GONE
+	case !s.isValidCaller(ownerOf(c.GetCaller())):
+		if res.Code = wire.Code_CLIENT_GONE; s.mayBecomeValidCaller(ownerOf(c.GetCaller())) {
+			res.Code = wire.Code_RETRY
+		}
 		return nil, nil
 	case w == nil:
 		w = &window{client: NodeWindowName(c.GetCaller())}

@@ -28,7 +28,7 @@ type pastPush struct {
 }
 
 func lessPushAge(a, b *pastPush) bool {
-	return cmp.Or(cmp.Compare(a.position, b.position), cmp.Compare(a.seq, b.seq)) < 0
+	return cmp.Or(cmp.Compare(a.position, b.position), cmp.Compare(a.firstEpoch, b.firstEpoch), cmp.Compare(a.seq, b.seq)) < 0
 }
 
 func (p *pastPush) size() uint64 { return uint64(len(p.payload) + wire.PastPushOverheadBytes) }
@@ -94,14 +94,24 @@ func (t *pushHistory) removeOldest(firstEpoch uint64) *pastPush {
 	return p
 }
 
+// replacePushHistory gives an imported session its history. The cell may have an older one from an earlier stay.
+func (s *Store) replacePushHistory(r *row, pushes []*wire.Push) {
+	for s.pushes.byFirstEpoch[r.firstEpoch] != nil {
+		s.sum ^= s.h.hashPastPush(s.pushes.removeOldest(r.firstEpoch))
+	}
+	for i, p := range pushes {
+		s.rememberPush(r, r.pushNext-uint64(len(pushes)-i), p.GetPayload())
+	}
+}
+
 // rememberPush adds the session's next push to the history, and drops older pushes to make room.
-func (s *Store) rememberPush(r *row, payload []byte) {
+func (s *Store) rememberPush(r *row, seq uint64, payload []byte) {
 	t := &s.pushes
 	if n := len(t.pushed); n == 0 || t.pushed[n-1] != r.id {
 		t.pushed = append(t.pushed, r.id)
 	}
 	limit := max(t.bytes, s.byteBudget/wire.PushHistoryDivisor) // the sweep removes the excess over a lowered budget
-	p := &pastPush{firstEpoch: r.firstEpoch, seq: r.pushNext, position: s.position, untilUS: s.EntryTimeUS() + pastPushLifeUS, payload: payload}
+	p := &pastPush{firstEpoch: r.firstEpoch, seq: seq, position: s.position, untilUS: s.EntryTimeUS() + pastPushLifeUS, payload: payload}
 	s.sum ^= s.h.hashPastPush(p)
 	for own := t.add(p); len(own.list) > wire.PastPushesMax || own.payloadBytes > wire.PastPushBytesMax; {
 		s.sum ^= s.h.hashPastPush(t.removeOldest(r.firstEpoch))

@@ -111,11 +111,12 @@ func (s *Store) LookupOpen(session string, nonce []byte) (secretHash []byte, ope
 func (s *Store) Location(id string) *wire.Location {
 	r := s.row(id)
 	if r == nil {
-		return &wire.Location{Gone: s.missingSessionCode(id)}
+		cell, _ := s.Cells().CellOf(id)
+		return &wire.Location{Gone: s.missingSessionCode(id), Cell: cell}
 	}
 	l := &wire.Location{
 		Found: true, SecretHash: r.secretHash, Owner: r.owner.proto(), Epoch: r.epoch, Valid: s.isValidOwner(r.owner),
-		FirstEpoch: r.firstEpoch, SecretVersion: r.secretVersion,
+		FirstEpoch: r.firstEpoch, SecretVersion: r.secretVersion, Cell: s.cells.id(),
 	}
 	if w := s.worker(r.owner.worker); w != nil {
 		l.Endpoint = w.endpoint()

@@ -81,22 +81,31 @@ func (s *Store) RevocationCount() int { return s.revocations.Len() }
 
 func (s *Store) applyRevoke(c *wire.Revoke, res *wire.Result) {
 	v := &revocation{session: c.GetSession(), identity: c.GetIdentity(), issuedUS: c.GetIssuedUs(), by: truncateNote(c.GetBy())}
+	var untilUS uint64
 	if c.GetLifeUs() != 0 {
-		v.untilUS = saturatingAdd(s.timeUS, c.GetLifeUs())
+		untilUS = saturatingAdd(s.timeUS, c.GetLifeUs())
 	}
-	old, exists := s.revocations.Get(v)
+	_, exists := s.revocations.Get(v)
 	switch {
 	case v.session == "" && v.identity == "", v.session != "" && checkSessionID(v.session) != wire.Code_OK,
 		len(v.identity) > wire.IdentityBytesMax, v.issuedUS <= 0:
 		res.Code = wire.Code_BAD_REQUEST
-		return
 	case v.identity == "" && s.row(v.session) == nil:
 		res.Code = s.missingSessionCode(v.session)
-		return
+	case v.session != "" && s.checkHome(v.session) != wire.Code_OK:
+		res.Code = wire.Code_OTHER_CELL
 	case !exists && s.revocations.Len() >= wire.RevocationsMax:
 		res.Code = wire.Code_TOO_MANY
-		return
-	case exists:
+	default:
+		s.mergeRevocation(v, untilUS)
+	}
+}
+
+// mergeRevocation adds v, which lasts until the log time untilUS, or for ever if that is 0. It never weakens an
+// existing record.
+func (s *Store) mergeRevocation(v *revocation, untilUS uint64) {
+	v.untilUS = untilUS
+	if old, exists := s.revocations.Get(v); exists {
 		v.issuedUS = max(v.issuedUS, old.issuedUS)
 		if old.untilUS == 0 || v.untilUS != 0 && v.untilUS < old.untilUS {
 			v.untilUS = old.untilUS
@@ -107,9 +116,24 @@ func (s *Store) applyRevoke(c *wire.Revoke, res *wire.Result) {
 	s.emitEvent(Event{Kind: EventAccess, Session: v.session, Identity: v.identity})
 }
 
+// revocationsOf returns the records that name a session.
+func (s *Store) revocationsOf(session string) (list []*revocation) {
+	s.revocations.Ascend(&revocation{session: session}, func(v *revocation) bool {
+		if v.session == session {
+			list = append(list, v)
+		}
+		return v.session == session
+	})
+	return list
+}
+
 func (s *Store) applyLiftRevocation(c *wire.LiftRevocation, res *wire.Result) {
 	if c.GetSession() == "" && c.GetIdentity() == "" {
 		res.Code = wire.Code_BAD_REQUEST
+		return
+	}
+	if c.GetSession() != "" && s.checkHome(c.GetSession()) != wire.Code_OK {
+		res.Code = wire.Code_OTHER_CELL
 		return
 	}
 	res.Duplicate = !s.liftRevocation(c.GetSession(), c.GetIdentity())

@@ -68,7 +68,7 @@ func (s *Store) applyOpen(c *wire.OpenSession, res *wire.Result) {
 	}
 	if res.Code = s.checkOpen(c); res.Code != wire.Code_OK {
 		if res.Code == wire.Code_OPEN_TOO_LATE {
-			res.TimeUs = s.timeUS
+			res.TimeUs = s.openClockUS()
 		}
 		return
 	}
@@ -88,6 +88,7 @@ func (s *Store) applyOpen(c *wire.OpenSession, res *wire.Result) {
 	r.openDeadlineUS = c.GetDeadlineUs()
 	r.expiresUS = saturatingAdd(s.timeUS, r.ttlUS) // a new session counts as detached (S8)
 	r.chargeBytes(len(id) + len(r.identity) + len(r.address))
+	s.skipToOwnFirstEpoch()
 	s.assignOwner(r, ownerOf(c.GetOwner()), ownerChange{reason: reasonOpened, by: truncateNote(c.GetBy())})
 	r.firstEpoch, r.stateVersion = r.epoch, s.worker(r.owner.worker).stateVersion
 	s.markChanged(r, res)
@@ -111,11 +112,13 @@ func (s *Store) checkOpen(c *wire.OpenSession) wire.Code {
 		return wire.Code_BAD_REQUEST
 	case c.GetTtlUs() < uint64(wire.TTLMin/time.Microsecond), c.GetTtlUs() > uint64(wire.TTLMax/time.Microsecond):
 		return wire.Code_BAD_REQUEST
-	case s.timeUS > c.GetDeadlineUs():
+	case s.checkHome(id) != wire.Code_OK:
+		return wire.Code_OTHER_CELL
+	case s.openClockUS() > c.GetDeadlineUs():
 		return wire.Code_OPEN_TOO_LATE
 	case s.row(id) != nil:
 		return wire.Code_SESSION_EXISTS
-	case s.awaitsFormerClusterLeases():
+	case s.awaitsFormerClusterLeases(), s.holdsOpen(id):
 		return wire.Code_RETRY
 	case !s.isValidOwner(ownerOf(c.GetOwner())):
 		return wire.Code_STALE_INCARNATION

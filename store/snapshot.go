@@ -26,6 +26,7 @@ type Snapshot struct {
 	messages    *btree.BTreeG[*message]
 	records     *btree.Map[uint64, *record]
 	pushes      *btree.BTreeG[*pastPush]
+	cells       cellSnapshot
 	space       *keyspace.Table
 
 	singleUse, written bool
@@ -57,6 +58,7 @@ func (s *Store) Snapshot() *Snapshot {
 		messages:    s.messages.table.Copy(),
 		records:     s.records.byPosition.Copy(),
 		pushes:      s.pushes.byAge.Copy(),
+		cells:       s.snapshotCells(),
 		space:       s.space.Snapshot(),
 	}
 }
@@ -66,7 +68,7 @@ func (p *Snapshot) Index() uint64 { return p.index }
 
 // WriteRecords streams the snapshot as encoded wire.SnapshotRecords: the cluster; then
 // workers, sessions, migrations, closed records, jobs, revocations and messages, each sorted by
-// key; then idempotency records and the push history, oldest first;
+// key; then idempotency records and the push history, oldest first; then the state of cells;
 // then the keyspace's writers, history and keys; then SnapshotEnd. It stops at
 // write's first error and returns it. A record is valid until write returns.
 func (p *Snapshot) WriteRecords(write func(record []byte) error) error {
@@ -106,6 +108,7 @@ func (p *Snapshot) WriteRecords(write func(record []byte) error) error {
 	p.pushes.Scan(func(q *pastPush) bool {
 		return w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_PastPush{PastPush: q.proto()}})
 	})
+	w.writeCells(p.cells)
 	for k := range p.space.Writers() {
 		w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_KeyWriter{KeyWriter: k}})
 	}

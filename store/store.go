@@ -75,6 +75,7 @@ type Store struct {
 	messages    messages
 	records     recordTable
 	pushes      pushHistory
+	cells       cellState
 	// space holds the keys of Redis clients. It keeps its own hash and byte count,
 	// which are not part of sum or used.
 	space    *keyspace.Table
@@ -112,8 +113,12 @@ func New() *Store {
 		messages:    newMessages(),
 		records:     newRecordTable(),
 		pushes:      newPushHistory(),
-		space:       keyspace.New(),
-		indexes:     newIndexes(),
+		cells: cellState{
+			roster: roster{records: map[uint32]*wire.CellRecord{}, workers: map[string]foreignWorker{}},
+			links:  map[uint32]*wire.CellLink{}, outgoing: newOutgoingMessages(),
+		},
+		space:   keyspace.New(),
+		indexes: newIndexes(),
 	}
 }
 
@@ -149,6 +154,12 @@ const (
 	EventTimeJumped
 	// EventAPITokens: an API token was created or revoked, or has expired.
 	EventAPITokens
+	// EventCells: this cell's record or the roster changed.
+	EventCells
+	// EventForeignWorker: a worker of another cell changed or was removed.
+	EventForeignWorker
+	// EventOutgoingMessage: a message waits to leave this cell.
+	EventOutgoingMessage
 )
 
 // Event notifies subscribers that part of the state changed and should be read again.
@@ -217,6 +228,22 @@ var appliers = map[reflect.Type]applier{
 	commandType(&wire.Command_MoveIdle{}): newApplier((*wire.Command).GetMoveIdle, (*Store).applyMoveIdle),
 
 	commandType(&wire.Command_RaiseLevel{}): newApplier((*wire.Command).GetRaiseLevel, (*Store).applyRaiseLevel),
+
+	commandType(&wire.Command_AddCell{}):          newApplier((*wire.Command).GetAddCell, (*Store).applyAddCell),
+	commandType(&wire.Command_SetCellState{}):     newApplier((*wire.Command).GetSetCellState, (*Store).applySetCellState),
+	commandType(&wire.Command_PauseHandoffs{}):    newApplier((*wire.Command).GetPauseHandoffs, (*Store).applyPauseHandoffs),
+	commandType(&wire.Command_RetireCell{}):       newApplier((*wire.Command).GetRetireCell, (*Store).applyRetireCell),
+	commandType(&wire.Command_RemoveCell{}):       newApplier((*wire.Command).GetRemoveCell, (*Store).applyRemoveCell),
+	commandType(&wire.Command_CopyRoster{}):       newApplier((*wire.Command).GetCopyRoster, (*Store).applyCopyRoster),
+	commandType(&wire.Command_ExpectSlots{}):      newApplier((*wire.Command).GetExpectSlots, (*Store).applyExpectSlots),
+	commandType(&wire.Command_OfferSlots{}):       newApplier((*wire.Command).GetOfferSlots, (*Store).applyOfferSlots),
+	commandType(&wire.Command_ImportSessions{}):   newApplier((*wire.Command).GetImportSessions, (*Store).applyImportSessions),
+	commandType(&wire.Command_CedeSlots{}):        newApplier((*wire.Command).GetCedeSlots, (*Store).applyCedeSlots),
+	commandType(&wire.Command_OwnSlots{}):         newApplier((*wire.Command).GetOwnSlots, (*Store).applyOwnSlots),
+	commandType(&wire.Command_ForgetSlots{}):      newApplier((*wire.Command).GetForgetSlots, (*Store).applyForgetSlots),
+	commandType(&wire.Command_DispatchMessages{}): newApplier((*wire.Command).GetDispatchMessages, (*Store).applyDispatchMessages),
+	commandType(&wire.Command_DeliverMessages{}):  newApplier((*wire.Command).GetDeliverMessages, (*Store).applyDeliverMessages),
+	commandType(&wire.Command_SettleMessages{}):   newApplier((*wire.Command).GetSettleMessages, (*Store).applySettleMessages),
 }
 
 func commandType(k any) reflect.Type { return reflect.TypeOf(k) }
@@ -287,6 +314,9 @@ func (s *Store) applyCommand(c *wire.Command, res *wire.Result) {
 		s.activity.recordWrite(actor{sessions: true}, s.timeUS)
 	}
 	apply(s, c, res)
+	if res.Code == wire.Code_OTHER_CELL && c.Session() != "" {
+		res.Cell, _ = s.cells.otherHomeOf(c.Session(), wire.SlotOf(c.Session()))
+	}
 }
 
 // needsInitCluster reports whether c requires a prior InitCluster.
@@ -298,7 +328,14 @@ func needsInitCluster(c *wire.Command) bool {
 	return true
 }
 
-func (s *Store) emitEvent(e Event) { s.events = append(s.events, e) }
+// emitEvent reports a change. If it shows in this cell's record, it also raises the record's version.
+func (s *Store) emitEvent(e Event) {
+	s.events = append(s.events, e)
+	switch e.Kind {
+	case EventWorker, EventCluster, EventKeys, EventAPITokens:
+		s.publishRecord(nil)
+	}
+}
 
 // allocateEpoch returns the next value of the counter that epochs and incarnations share
 // (S1).
@@ -312,7 +349,7 @@ func (s *Store) applyInitCluster(c *wire.InitCluster, res *wire.Result) {
 	case len(s.clusterID) != 0:
 		res.Code = wire.Code_ALREADY_INITIALISED
 		return
-	case len(c.GetClusterId()) == 0 || len(c.GetClusterId()) > labelBytesMax:
+	case len(c.GetClusterId()) == 0 || len(c.GetClusterId()) > labelBytesMax, c.GetCell() != nil && c.GetCell().GetId() == wire.FirstCell:
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	}
@@ -323,6 +360,9 @@ func (s *Store) applyInitCluster(c *wire.InitCluster, res *wire.Result) {
 	}
 	s.featureLevel = c.GetFeatureLevel()
 	s.leaseUS = clampLease(c.GetLeaseUs())
+	if c.GetCell() != nil {
+		s.beginAsCell(c.GetCell())
+	}
 	s.emitEvent(Event{Kind: EventCluster})
 }
 

@@ -13,7 +13,7 @@ import (
 
 // isDue reports whether the alarm's handler may run.
 func (s *Store) isDue(a *alarm) bool {
-	return a.dueUS <= s.timeUS || a.token != 0 && !s.isValidOwner(a.runner)
+	return a.dueUS <= s.timeUS || a.token != 0 && !s.isValidCaller(a.runner)
 }
 
 // isCurrentAttempt reports whether ref names the running attempt of a task.
@@ -57,7 +57,7 @@ func (x runnerIndex) update(id string, old, now []owner) {
 // has ended.
 func (s *Store) LostTasks(o *wire.Owner) (ids []string) {
 	for runner, sessions := range s.runners {
-		if s.isValidOwner(runner) {
+		if s.isValidCaller(runner) {
 			continue
 		}
 		for id := range sessions {

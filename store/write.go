@@ -124,7 +124,7 @@ func (s *Store) applyWrite(c *wire.Write, res *wire.Result) {
 	w.pushAck = max(w.pushAck, min(c.GetPushAck(), r.pushNext-1-uint64(len(c.GetPushes()))))
 	s.recordResult(r, w, p.ack, p.reply, res)
 	if c.GetRecord() != nil {
-		s.addRecord(newRecord(r.firstEpoch, s.position, s.EntryTimeUS()+recordLifeUS, c.GetRecord(), c.GetReply()))
+		s.recordReply(r, c)
 	}
 	if c.GetRenew() && r.expiresUS != 0 {
 		r.expiresUS = max(r.expiresUS, saturatingAdd(s.timeUS, r.ttlUS))
@@ -206,7 +206,7 @@ func (s *Store) applyEffects(r *row, p *writePlan, c *wire.Write) {
 	}
 	r.trimOutbox(p.floor)
 	for _, payload := range c.GetPushes() {
-		s.rememberPush(r, payload)
+		s.rememberPush(r, r.pushNext, payload)
 		r.addPush(&s.h, payload)
 	}
 }
@@ -316,7 +316,7 @@ func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (writePlan, wir
 	if c.GetFollows() && r.change != s.position-1 || c.GetSeen() != 0 && c.GetSeen() != r.change {
 		return p, wire.Code_SEQ_MISMATCH
 	}
-	if !s.messages.hasRoom(r.id, c.GetSends()) {
+	if !s.messages.hasRoom(r.id, c.GetSends(), s.cells.outgoing.sizes) {
 		return p, wire.Code_INBOX_FULL
 	}
 	state := r.stateGrowth(p.changes)

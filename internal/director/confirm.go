@@ -118,7 +118,7 @@ func (r *run) sendConfirms() {
 	for _, b := range batches {
 		var source, target *wire.WorkerRow
 		r.cfg.View(func(s *store.Store) {
-			source, target = s.Worker(b.source.GetWorker()), s.Worker(b.target.GetWorker())
+			source, target = s.Worker(b.source.GetWorker()), s.Cells().AnyWorker(b.target.GetWorker())
 		})
 		req := &wire.ConfirmReq{}
 		for _, m := range b.moves {

@@ -100,6 +100,24 @@ func (d *idleDrain) finishBatch(r *run, j *jobRun, b *idleBatch) {
 	}
 }
 
+// MoveIdle moves sessions of one owner, sorted by id, to the targets of the same index, in one command that belongs
+// to no job. It returns the ids of the sessions that need a migration. Other sessions may have stayed too.
+func (d *Director) MoveIdle(ctx context.Context, sessions []store.Summary, targets []*wire.Owner, by string) (notIdle []string, err error) {
+	r := d.cur.Load()
+	if r == nil {
+		return nil, errNotLeader()
+	}
+	b := &idleBatch{priority: migrate.PriorityDefault, cmd: &wire.MoveIdle{Source: sessions[0].Owner, By: by}}
+	d.cfg.View(func(s *store.Store) {
+		b.source = s.Worker(b.cmd.Source.GetWorker())
+		for i := range sessions {
+			b.add(s, &sessions[i], targets[i])
+		}
+	})
+	b.send(ctx, r)
+	return b.notIdle, b.err
+}
+
 // idleBatch is one MoveIdle command and its outcome.
 type idleBatch struct {
 	cmd      *wire.MoveIdle
@@ -126,7 +144,7 @@ func (b *idleBatch) add(s *store.Store, sum *store.Summary, to *wire.Owner) {
 		if i = len(b.targets); i == wire.JobTargetsMax {
 			return
 		}
-		b.targets, b.cmd.Targets = append(b.targets, s.Worker(to.GetWorker())), append(b.cmd.Targets, to)
+		b.targets, b.cmd.Targets = append(b.targets, s.Cells().AnyWorker(to.GetWorker())), append(b.cmd.Targets, to)
 	}
 	b.cmd.Moves = append(b.cmd.Moves, &wire.PlannedMove{Session: sum.ID, Epoch: sum.Epoch, To: uint32(i)})
 }

@@ -240,7 +240,7 @@ func (r *run) callWorkerAsync(m *move, a migrate.Action) {
 	mig := m.machine.Migration()
 	var source, target *wire.WorkerRow
 	r.cfg.View(func(s *store.Store) {
-		source, target = s.Worker(mig.GetSource().GetWorker()), s.Worker(mig.GetTarget().GetWorker())
+		source, target = s.Worker(mig.GetSource().GetWorker()), s.Cells().AnyWorker(mig.GetTarget().GetWorker())
 	})
 	ctx := r.moveContext(m, a.Within)
 	in := migrate.Input{Kind: migrate.ResponseKind(a.Kind)}
@@ -264,12 +264,12 @@ func (r *run) callWorkerAsync(m *move, a migrate.Action) {
 		case migrate.ActAwaitWarm:
 			var resp *wire.WarmResp
 			resp, in.Err = r.cfg.Call.AwaitWarm(ctx, target, &wire.WarmReq{
-				Migration: mig.GetId(), Clients: a.Clients, PartialAfterUs: uint64((a.Within / 2).Microseconds()),
+				Migration: mig.GetId(), Session: mig.GetSession(), Clients: a.Clients, PartialAfterUs: uint64((a.Within / 2).Microseconds()),
 			})
 			in.Clients = resp.GetClients()
 		case migrate.ActSendSession:
 			in.Sent, in.Err = r.cfg.Call.SendSession(ctx, source, &wire.SendSessionReq{
-				Migration: mig, TargetAddr: target.GetEndpoint().MgmtAddr(), Warm: a.Clients,
+				Migration: mig, TargetAddr: target.GetEndpoint().MgmtAddr(), Warm: a.Clients, Disconnect: m.req.Disconnect,
 			})
 		}
 		return func() { r.handleResponse(m, in) }
@@ -373,7 +373,7 @@ func (r *run) resolveTarget(m *move, s *store.Store, sum *store.Summary) (*wire.
 		}
 		return nil, wire.Errorf(wire.Code_NO_TARGET, "no other worker is active and alive; start one, or end a drain")
 	}
-	w := s.Worker(m.req.Target)
+	w := s.Cells().AnyWorker(m.req.Target) // only a handoff names a worker of another cell
 	if w == nil {
 		for _, o := range s.Workers() {
 			if o.GetName() == m.req.Target && (w == nil || w.GetState() == wire.WorkerState_WORKER_STATE_FENCED) {

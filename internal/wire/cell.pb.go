@@ -22,7 +22,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// CellCall wraps each request to another cell. A node of any other cell refuses it with OTHER_CELL,
+// CellCall wraps each request to another cell. A node of any other cell refuses it with UNAVAILABLE,
 // because an address may have passed to another node.
 type CellCall struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -309,6 +309,54 @@ func (x *MigrationReq) GetMigration() uint64 {
 	return 0
 }
 
+// MissingImports lists sessions of a handoff. The target's response has those that it has not imported.
+type MissingImports struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Handoff       *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
+	Sessions      []string               `protobuf:"bytes,2,rep,name=sessions,proto3" json:"sessions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MissingImports) Reset() {
+	*x = MissingImports{}
+	mi := &file_wire_cell_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MissingImports) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MissingImports) ProtoMessage() {}
+
+func (x *MissingImports) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_cell_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *MissingImports) GetHandoff() *Handoff {
+	if x != nil {
+		return x.Handoff
+	}
+	return nil
+}
+
+func (x *MissingImports) GetSessions() []string {
+	if x != nil {
+		return x.Sessions
+	}
+	return nil
+}
+
 var File_wire_cell_proto protoreflect.FileDescriptor
 
 const file_wire_cell_proto_rawDesc = "" +
@@ -333,9 +381,12 @@ const file_wire_cell_proto_rawDesc = "" +
 	"\x06result\x18\x01 \x01(\v2\x15.baton.wire.v1.ResultR\x06result\x125\n" +
 	"\x06import\x18\x02 \x01(\v2\x1d.baton.wire.v1.ImportSessionsR\x06import\",\n" +
 	"\fMigrationReq\x12\x1c\n" +
-	"\tmigration\x18\x01 \x01(\x04R\tmigrationB.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
+	"\tmigration\x18\x01 \x01(\x04R\tmigration\"^\n" +
+	"\x0eMissingImports\x120\n" +
+	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12\x1a\n" +
+	"\bsessions\x18\x02 \x03(\tR\bsessionsB.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
-var file_wire_cell_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_wire_cell_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_wire_cell_proto_goTypes = []any{
 	(*CellCall)(nil),       // 0: baton.wire.v1.CellCall
 	(*RosterReq)(nil),      // 1: baton.wire.v1.RosterReq
@@ -343,26 +394,29 @@ var file_wire_cell_proto_goTypes = []any{
 	(*ExportReq)(nil),      // 3: baton.wire.v1.ExportReq
 	(*ExportResp)(nil),     // 4: baton.wire.v1.ExportResp
 	(*MigrationReq)(nil),   // 5: baton.wire.v1.MigrationReq
-	(*CellVersion)(nil),    // 6: baton.wire.v1.CellVersion
-	(*CopyRoster)(nil),     // 7: baton.wire.v1.CopyRoster
-	(*CommitPivot)(nil),    // 8: baton.wire.v1.CommitPivot
-	(*Result)(nil),         // 9: baton.wire.v1.Result
-	(*ImportSessions)(nil), // 10: baton.wire.v1.ImportSessions
+	(*MissingImports)(nil), // 6: baton.wire.v1.MissingImports
+	(*CellVersion)(nil),    // 7: baton.wire.v1.CellVersion
+	(*CopyRoster)(nil),     // 8: baton.wire.v1.CopyRoster
+	(*CommitPivot)(nil),    // 9: baton.wire.v1.CommitPivot
+	(*Result)(nil),         // 10: baton.wire.v1.Result
+	(*ImportSessions)(nil), // 11: baton.wire.v1.ImportSessions
+	(*Handoff)(nil),        // 12: baton.wire.v1.Handoff
 }
 var file_wire_cell_proto_depIdxs = []int32{
-	6,  // 0: baton.wire.v1.RosterReq.versions:type_name -> baton.wire.v1.CellVersion
-	7,  // 1: baton.wire.v1.RosterReq.copy:type_name -> baton.wire.v1.CopyRoster
-	6,  // 2: baton.wire.v1.RosterResp.versions:type_name -> baton.wire.v1.CellVersion
-	7,  // 3: baton.wire.v1.RosterResp.copy:type_name -> baton.wire.v1.CopyRoster
-	8,  // 4: baton.wire.v1.ExportReq.pivot:type_name -> baton.wire.v1.CommitPivot
-	6,  // 5: baton.wire.v1.ExportReq.roster:type_name -> baton.wire.v1.CellVersion
-	9,  // 6: baton.wire.v1.ExportResp.result:type_name -> baton.wire.v1.Result
-	10, // 7: baton.wire.v1.ExportResp.import:type_name -> baton.wire.v1.ImportSessions
-	8,  // [8:8] is the sub-list for method output_type
-	8,  // [8:8] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	7,  // 0: baton.wire.v1.RosterReq.versions:type_name -> baton.wire.v1.CellVersion
+	8,  // 1: baton.wire.v1.RosterReq.copy:type_name -> baton.wire.v1.CopyRoster
+	7,  // 2: baton.wire.v1.RosterResp.versions:type_name -> baton.wire.v1.CellVersion
+	8,  // 3: baton.wire.v1.RosterResp.copy:type_name -> baton.wire.v1.CopyRoster
+	9,  // 4: baton.wire.v1.ExportReq.pivot:type_name -> baton.wire.v1.CommitPivot
+	7,  // 5: baton.wire.v1.ExportReq.roster:type_name -> baton.wire.v1.CellVersion
+	10, // 6: baton.wire.v1.ExportResp.result:type_name -> baton.wire.v1.Result
+	11, // 7: baton.wire.v1.ExportResp.import:type_name -> baton.wire.v1.ImportSessions
+	12, // 8: baton.wire.v1.MissingImports.handoff:type_name -> baton.wire.v1.Handoff
+	9,  // [9:9] is the sub-list for method output_type
+	9,  // [9:9] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_wire_cell_proto_init() }
@@ -377,7 +431,7 @@ func file_wire_cell_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_cell_proto_rawDesc), len(file_wire_cell_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

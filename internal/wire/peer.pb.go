@@ -1319,6 +1319,7 @@ type SendSessionReq struct {
 	Migration     *Migration             `protobuf:"bytes,1,opt,name=migration,proto3" json:"migration,omitempty"`
 	TargetAddr    string                 `protobuf:"bytes,2,opt,name=target_addr,json=targetAddr,proto3" json:"target_addr,omitempty"` // management address
 	Warm          [][]byte               `protobuf:"bytes,3,rep,name=warm,proto3" json:"warm,omitempty"`
+	Disconnect    bool                   `protobuf:"varint,500,opt,name=disconnect,proto3" json:"disconnect,omitempty"` // freeze the session even if none of its clients is warm
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1367,6 +1368,13 @@ func (x *SendSessionReq) GetWarm() [][]byte {
 		return x.Warm
 	}
 	return nil
+}
+
+func (x *SendSessionReq) GetDisconnect() bool {
+	if x != nil {
+		return x.Disconnect
+	}
+	return false
 }
 
 type SendSessionResp struct {
@@ -4165,12 +4173,15 @@ const file_wire_peer_proto_rawDesc = "" +
 	"targetName\"&\n" +
 	"\n" +
 	"InviteResp\x12\x18\n" +
-	"\aclients\x18\x01 \x03(\fR\aclients\"}\n" +
+	"\aclients\x18\x01 \x03(\fR\aclients\"\x9e\x01\n" +
 	"\x0eSendSessionReq\x126\n" +
 	"\tmigration\x18\x01 \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12\x1f\n" +
 	"\vtarget_addr\x18\x02 \x01(\tR\n" +
 	"targetAddr\x12\x12\n" +
-	"\x04warm\x18\x03 \x03(\fR\x04warm\"\xfc\x01\n" +
+	"\x04warm\x18\x03 \x03(\fR\x04warm\x12\x1f\n" +
+	"\n" +
+	"disconnect\x18\xf4\x03 \x01(\bR\n" +
+	"disconnect\"\xfc\x01\n" +
 	"\x0fSendSessionResp\x126\n" +
 	"\tmigration\x18\x01 \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12\x1b\n" +
 	"\tfreeze_us\x18\x02 \x01(\x04R\bfreezeUs\x12\x1f\n" +

@@ -77,3 +77,14 @@ func CheckCellName(name string) error {
 	}
 	return nil
 }
+
+// Session returns the id of the session that the command names, or "".
+func (c *Command) Session() string {
+	m := c.ProtoReflect()
+	if f := m.WhichOneof(m.Descriptor().Oneofs().ByName("kind")); f != nil {
+		if named, ok := m.Get(f).Message().Interface().(interface{ GetSession() string }); ok {
+			return named.GetSession()
+		}
+	}
+	return ""
+}

@@ -1,0 +1,278 @@
+// Package cells connects a cell to the other cells of its cluster: it sends them requests, exchanges
+// roster records, hands off slots, and carries messages between sessions. DESIGN.md describes the protocol, and
+// package store has its rules.
+package cells
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	methodPropose = "cell.propose"
+	// attemptTimeout bounds the wait for one node, which may be cut off although it is not fenced.
+	attemptTimeout = 3 * time.Second
+	// hopsMax bounds the cells that Follow tries: a stale home, a handoff's source and its target, and one more.
+	hopsMax = 4
+)
+
+// Log is this cell's Raft group.
+type Log interface {
+	ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error)
+	IsLeader() bool
+	// Leader returns the leader's id and management address, or empty strings.
+	Leader() (id, addr string)
+	LogTimeUS() uint64
+}
+
+// Config holds the dependencies of a Client. All fields are required.
+type Config struct {
+	Log      Log
+	View     func(func(*store.Store))
+	Peers    *peer.Peers
+	Services *peer.Services
+	Clock    env.Clock
+	Logger   *slog.Logger
+}
+
+// Client sends requests to a cell, whichever of its nodes serves them. A request may be sent to several nodes
+// in turn, so it must be idempotent.
+type Client struct {
+	cfg Config
+
+	mu       sync.Mutex
+	contacts map[uint32]*contact
+}
+
+// contact is this node's experience with a cell.
+type contact struct {
+	addr    string // of the node to try first
+	failing error  // of the last call, if no node served it
+}
+
+// NewClient returns a Client, and serves the proposals of other cells.
+func NewClient(cfg Config) *Client {
+	c := &Client{cfg: cfg, contacts: map[uint32]*contact{}}
+	RegisterOnLeader(c, methodPropose, func(ctx context.Context, req *wire.ProposeReq) (*wire.ProposeResp, error) {
+		results, err := cfg.Log.ProposeWait(ctx, req.GetCommands()...)
+		return &wire.ProposeResp{Results: results}, asUnavailable(err)
+	})
+	return c
+}
+
+// asUnavailable gives an untyped error, such as that of a context, the code UNAVAILABLE.
+func asUnavailable(err error) error {
+	if err != nil && wire.CodeOf(err) == wire.Code_INTERNAL {
+		return wire.Errorf(wire.Code_UNAVAILABLE, "%w", err)
+	}
+	return err
+}
+
+// Register serves a method for Client.Call on this node.
+func Register[Req any, P interface {
+	*Req
+	proto.Message
+}, Resp proto.Message](c *Client, method string, fn func(context.Context, P) (Resp, error)) {
+	peer.RegisterFunc(c.cfg.Services, method, func(ctx context.Context, call *wire.CellCall) (resp Resp, err error) {
+		var served bool
+		c.read(func(cells store.Cells) { served = cells.Enabled() && cells.ID() == call.GetCell() })
+		if !served {
+			return resp, wire.Errorf(wire.Code_UNAVAILABLE, "this node does not serve cell %d", call.GetCell())
+		}
+		req := P(new(Req))
+		if err := unmarshal.Unmarshal(call.GetBody(), req); err != nil {
+			return resp, wire.Errorf(wire.Code_BAD_REQUEST, "the body of a call of %q cannot be read: %v", method, err)
+		}
+		return fn(ctx, req)
+	})
+}
+
+// unmarshal drops the fields of newer builds. They must not enter this cell's log, because the state's hash would
+// include them only after an upgrade.
+var unmarshal = proto.UnmarshalOptions{DiscardUnknown: true}
+
+// RegisterOnLeader is Register for a method that only the leader serves.
+func RegisterOnLeader[Req any, P interface {
+	*Req
+	proto.Message
+}, Resp proto.Message](c *Client, method string, fn func(context.Context, P) (Resp, error)) {
+	Register(c, method, func(ctx context.Context, req P) (resp Resp, err error) {
+		if !c.cfg.Log.IsLeader() {
+			_, addr := c.cfg.Log.Leader()
+			return resp, &wire.Error{Code: wire.Code_NOT_LEADER, Message: "this node is not the leader of its cell", Leader: addr}
+		}
+		return fn(ctx, req)
+	})
+}
+
+func (c *Client) read(fn func(store.Cells)) { c.cfg.View(func(st *store.Store) { fn(st.Cells()) }) }
+
+// ID returns the id of this node's cell.
+func (c *Client) ID() (id uint32) {
+	c.read(func(cells store.Cells) { id = cells.ID() })
+	return id
+}
+
+// Name returns a cell's name, or its id as text if the cell is unknown.
+func (c *Client) Name(cell uint32) (name string) {
+	c.read(func(cells store.Cells) { name = cells.List().Member(cell).GetName() })
+	return cmp.Or(name, strconv.FormatUint(uint64(cell), 10))
+}
+
+// Call sends a request to a cell, which may be this node's, and tries each of its nodes at most once. If none of
+// them serves the request, it fails with RETRY, and the request may still take effect. Other errors come from
+// the method.
+func (c *Client) Call(ctx context.Context, cell uint32, method string, req, resp proto.Message) error {
+	body, err := proto.Marshal(req)
+	if err != nil {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the request to %q cannot be encoded: %v", method, err)
+	}
+	call, err := proto.Marshal(&wire.CellCall{Cell: cell, Body: body})
+	if err != nil {
+		return err
+	}
+	addrs := c.addrsOf(cell)
+	err = wire.Errorf(wire.Code_UNAVAILABLE, "the roster has no address of it")
+	for i := 0; i < len(addrs) && ctx.Err() == nil; i++ {
+		if body, err = c.callNode(ctx, addrs[i], method, call); !isNodeFailure(err) {
+			c.recordContact(cell, addrs[i], nil)
+			if err != nil {
+				return err
+			}
+			return unmarshal.Unmarshal(body, resp)
+		}
+		if leader := wire.AsError(err).Leader; leader != "" && !slices.Contains(addrs[:i+1], leader) {
+			addrs = slices.Insert(slices.DeleteFunc(addrs, func(a string) bool { return a == leader }), i+1, leader)
+		}
+		c.recordContact(cell, addrs[(i+1)%len(addrs)], err)
+	}
+	return wire.Errorf(wire.Code_RETRY, "cell %s is unavailable (%s): retry", c.Name(cell), wire.AsError(err).Message)
+}
+
+func (c *Client) callNode(ctx context.Context, addr, method string, call []byte) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	return c.cfg.Peers.Call(ctx, addr, method, call)
+}
+
+// isNodeFailure reports whether another node of the same cell might serve a request that failed with err.
+func isNodeFailure(err error) bool {
+	switch wire.CodeOf(err) {
+	case wire.Code_UNAVAILABLE, wire.Code_NOT_LEADER, wire.Code_DEADLINE_EXCEEDED, wire.Code_SHUTTING_DOWN,
+		wire.Code_UNKNOWN_METHOD, wire.Code_WRONG_CLUSTER, wire.Code_NOT_AUTHORISED: // it starts, or its address has changed hands
+		return true
+	}
+	return false
+}
+
+// addrsOf returns the management addresses of a cell's nodes, in the order in which to try them.
+func (c *Client) addrsOf(cell uint32) (addrs []string) {
+	var fenced []string
+	c.read(func(cells store.Cells) {
+		for _, w := range cells.Record(cell).GetWorkers() {
+			if w.GetState() == wire.WorkerState_WORKER_STATE_FENCED {
+				fenced = append(fenced, w.GetEndpoint().MgmtAddr())
+			} else {
+				addrs = append(addrs, w.GetEndpoint().MgmtAddr())
+			}
+		}
+	})
+	addrs = append(addrs, fenced...)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if known := c.contacts[cell]; known != nil {
+		if i := slices.Index(addrs, known.addr); i >= 0 {
+			return append(addrs[i:], addrs[:i]...)
+		}
+		if known.failing == nil { // a leader that has not registered yet
+			return append([]string{known.addr}, addrs...)
+		}
+	}
+	return addrs
+}
+
+func (c *Client) recordContact(cell uint32, next string, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.contacts[cell] = &contact{addr: next, failing: err}
+}
+
+// Propose commits commands in a cell's log, which may be this node's, and returns their results. After an error
+// they may still take effect.
+func (c *Client) Propose(ctx context.Context, cell uint32, cmds ...*wire.Command) ([]*wire.Result, error) {
+	if cell == c.ID() {
+		results, err := c.cfg.Log.ProposeWait(ctx, cmds...)
+		return results, asUnavailable(err)
+	}
+	resp := &wire.ProposeResp{}
+	if err := c.Call(ctx, cell, methodPropose, &wire.ProposeReq{Commands: cmds}, resp); err != nil {
+		return nil, err
+	}
+	if len(resp.GetResults()) != len(cmds) {
+		return nil, wire.Errorf(wire.Code_INTERNAL, "%d commands got %d results", len(cmds), len(resp.GetResults()))
+	}
+	return resp.GetResults(), nil
+}
+
+// commit is Propose for one command, whose refusal it returns as an error.
+func (c *Client) commit(ctx context.Context, cell uint32, cmd *wire.Command) (*wire.Result, error) {
+	results, err := c.Propose(ctx, cell, cmd)
+	if err != nil {
+		return nil, err
+	}
+	if code := results[0].GetCode(); code != wire.Code_OK {
+		m := cmd.ProtoReflect()
+		return results[0], wire.Errorf(code, "cell %s has refused %s", c.Name(cell), m.WhichOneof(m.Descriptor().Oneofs().Get(0)).Name())
+	}
+	return results[0], nil
+}
+
+// Follow finds the cell that answers for a session. It calls try with the likeliest cell, which may be this node's, and
+// again with the cell next for as long as try reports that the session is elsewhere. It returns the first error of try,
+// or RETRY if the session is between two cells.
+func (c *Client) Follow(session string, try func(cell uint32) (next uint32, elsewhere bool, err error)) error {
+	var cell uint32
+	c.read(func(cells store.Cells) { cell, _ = cells.CellOf(session) })
+	for range hopsMax {
+		next, elsewhere, err := try(cell)
+		if err != nil || !elsewhere {
+			return err
+		}
+		cell = next
+	}
+	return wire.Errorf(wire.Code_RETRY, "session %q is moving to another cell: retry", session)
+}
+
+// ProposeForSession commits a command that names a session in the cell that answers for that session. The
+// result's code is never OTHER_CELL, and its cell is the cell that applied the command.
+func (c *Client) ProposeForSession(ctx context.Context, cmd *wire.Command) (res *wire.Result, err error) {
+	err = c.Follow(cmd.Session(), func(cell uint32) (uint32, bool, error) {
+		results, err := c.Propose(ctx, cell, cmd)
+		if err != nil {
+			return 0, false, err
+		}
+		res = proto.CloneOf(results[0]) // a local result is shared
+		next := res.GetCell()
+		res.Cell = cell
+		if loc := res.GetLocation(); loc.GetGone() == wire.Code_OTHER_CELL {
+			return loc.GetCell(), true, nil
+		}
+		return next, res.GetCode() == wire.Code_OTHER_CELL, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return res, nil
+}

@@ -1,0 +1,247 @@
+package cells
+
+import (
+	"context"
+	"encoding/binary"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	methodRoster = "cell.roster"
+	// compareEvery is the interval at which a leader compares its roster with one other cell's, and at which it sends
+	// its record again to a cell that has not accepted it.
+	compareEvery = time.Second
+	// copyBytesMax bounds the records in one command, unless there is only one.
+	copyBytesMax = 1 << 20
+)
+
+// exchange keeps the rosters of all cells up to date. It sends this cell's record to all cells when it changes,
+// and repairs losses by anti-entropy (Demers et al., "Epidemic algorithms for replicated database maintenance", 1987).
+type exchange struct {
+	client          *Client
+	wake            signal
+	requests, bytes atomic.Uint64
+
+	mu    sync.Mutex
+	cells map[uint32]*exchangeState
+}
+
+// exchangeState is the leader's progress with one other cell.
+type exchangeState struct {
+	accepted uint64 // version of this cell's record that the other cell has
+	busy     bool
+	retryAt  time.Duration
+	err      error // of the last exchange
+}
+
+func newExchange(c *Client) *exchange {
+	e := &exchange{client: c, wake: newSignal()}
+	RegisterOnLeader(c, methodRoster, e.serve)
+	return e
+}
+
+func (e *exchange) run(ctx context.Context) {
+	var wg sync.WaitGroup
+	e.setStates(map[uint32]*exchangeState{})
+	defer e.setStates(nil)
+	defer wg.Wait()
+	clock := e.client.cfg.Clock
+	var compareAt time.Duration
+	for turn := 0; ; {
+		var own *wire.CellRecord
+		var others []*wire.CellRecord
+		var removed bool
+		e.client.read(func(cells store.Cells) {
+			own, others, removed = cells.Record(cells.ID()), cells.Others(), cells.List().HasRemoved(cells.ID())
+		})
+		now, timeout, compared := clock.Now(), time.Duration(0), -1
+		if len(others) > 0 {
+			if now >= compareAt { // each cell begins its round elsewhere
+				turn, compareAt = turn+1, now+compareEvery
+				compared = (int(own.GetId()) + turn) % len(others)
+			}
+			timeout = compareAt - now
+		}
+		e.mu.Lock()
+		maps.DeleteFunc(e.cells, func(id uint32, _ *exchangeState) bool {
+			return !slices.ContainsFunc(others, func(r *wire.CellRecord) bool { return r.GetId() == id })
+		})
+		for i, other := range others {
+			id := other.GetId()
+			if e.cells[id] == nil {
+				e.cells[id] = &exchangeState{}
+			}
+			state := e.cells[id]
+			behind := state.accepted < own.GetVersion() && !removed
+			if !state.busy && (behind && now >= state.retryAt || i == compared) {
+				state.busy = true
+				wg.Go(func() { e.visit(ctx, id, state, own, behind) })
+			}
+		}
+		e.mu.Unlock()
+		if !e.wake.wait(ctx, clock, timeout) {
+			return
+		}
+	}
+}
+
+func (e *exchange) setStates(cells map[uint32]*exchangeState) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.cells = cells
+}
+
+// visit sends own to a cell that is behind, or else compares the two rosters.
+func (e *exchange) visit(ctx context.Context, cell uint32, state *exchangeState, own *wire.CellRecord, behind bool) {
+	var err error
+	if behind {
+		_, err = e.call(ctx, cell, &wire.RosterReq{Copy: &wire.CopyRoster{Records: []*wire.CellRecord{own}}})
+	} else {
+		err = e.compare(ctx, cell)
+	}
+	e.mu.Lock()
+	was := state.err
+	state.busy, state.err = false, err
+	if err != nil {
+		state.retryAt = e.client.cfg.Clock.Now() + compareEvery
+	} else if behind {
+		state.accepted = own.GetVersion()
+		e.wake.notify() // the record may have changed meanwhile
+	}
+	e.mu.Unlock()
+	switch log := e.client.cfg.Logger; {
+	case ctx.Err() != nil:
+	case err != nil && was == nil:
+		log.Warn("a cell does not respond", "cell", e.client.Name(cell), "err", err)
+	case err == nil && was != nil:
+		log.Info("a cell responds again", "cell", e.client.Name(cell))
+	}
+}
+
+func (e *exchange) unreachableCells() map[uint32]string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	errs := map[uint32]string{}
+	for id, state := range e.cells {
+		if state.err != nil {
+			errs[id] = wire.AsError(state.err).Message
+		}
+	}
+	return errs
+}
+
+// compare calls sync if a cell's roster differs from this one.
+func (e *exchange) compare(ctx context.Context, cell uint32) error {
+	resp, err := e.call(ctx, cell, &wire.RosterReq{Digest: digestOf(e.versions())})
+	if err != nil || len(resp.GetVersions()) == 0 {
+		return err
+	}
+	return e.sync(ctx, cell)
+}
+
+// sync implements Leader.Sync.
+func (e *exchange) sync(ctx context.Context, cell uint32) error {
+	resp, err := e.call(ctx, cell, &wire.RosterReq{Versions: e.versions()})
+	if err != nil {
+		return err
+	}
+	if err := e.commitCopy(ctx, resp.GetCopy()); err != nil {
+		return err
+	}
+	if theirs := e.newerThan(resp.GetVersions(), cell); len(theirs.GetRecords()) > 0 {
+		_, err = e.call(ctx, cell, &wire.RosterReq{Copy: theirs})
+	}
+	return err
+}
+
+func (e *exchange) call(ctx context.Context, cell uint32, req *wire.RosterReq) (*wire.RosterResp, error) {
+	resp := &wire.RosterResp{}
+	err := e.client.Call(ctx, cell, methodRoster, req, resp)
+	e.requests.Add(1)
+	e.bytes.Add(uint64(proto.Size(req) + proto.Size(resp)))
+	return resp, err
+}
+
+func (e *exchange) serve(ctx context.Context, req *wire.RosterReq) (*wire.RosterResp, error) {
+	switch versions := e.versions(); {
+	case req.GetCopy() != nil:
+		return &wire.RosterResp{}, e.commitCopy(ctx, req.GetCopy())
+	case len(req.GetVersions()) > 0:
+		return &wire.RosterResp{Versions: versions, Copy: e.newerThan(req.GetVersions(), noCell)}, nil
+	case req.GetDigest() != digestOf(versions):
+		return &wire.RosterResp{Versions: versions}, nil
+	}
+	return &wire.RosterResp{}, nil
+}
+
+// noCell is an id that no cell has.
+const noCell = 1<<32 - 1
+
+func (e *exchange) versions() (list []*wire.CellVersion) {
+	e.client.read(func(cells store.Cells) { list = cells.Versions() })
+	return list
+}
+
+func digestOf(versions []*wire.CellVersion) uint64 {
+	var buf []byte
+	for _, v := range versions {
+		buf = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(buf, v.GetCell()), v.GetVersion())
+	}
+	return xxhash.Sum64(buf)
+}
+
+func versionMap(versions []*wire.CellVersion) map[uint32]uint64 {
+	m := make(map[uint32]uint64, len(versions))
+	for _, v := range versions {
+		m[v.GetCell()] = v.GetVersion()
+	}
+	return m
+}
+
+// newerThan returns the records that are newer here than in versions, except the record of the cell except.
+func (e *exchange) newerThan(versions []*wire.CellVersion, except uint32) *wire.CopyRoster {
+	theirs, newer := versionMap(versions), &wire.CopyRoster{ClockUs: e.client.cfg.Log.LogTimeUS()}
+	e.client.read(func(cells store.Cells) {
+		newer.ClockUs += cells.OpenClockOffsetUS()
+		for _, v := range cells.Versions() {
+			if id := v.GetCell(); v.GetVersion() > theirs[id] && id != except && !cells.List().HasRemoved(id) {
+				newer.Records = append(newer.Records, cells.Record(id))
+			}
+		}
+	})
+	return newer
+}
+
+// commitCopy commits the records that are newer than the roster's.
+func (e *exchange) commitCopy(ctx context.Context, from *wire.CopyRoster) error {
+	var cmds []*wire.Command
+	e.client.read(func(cells store.Cells) {
+		var last *wire.CopyRoster
+		for _, r := range from.GetRecords() {
+			if id := r.GetId(); id == cells.ID() || r.GetVersion() <= cells.Record(id).GetVersion() || cells.List().HasRemoved(id) {
+				continue
+			}
+			if last == nil || proto.Size(last)+proto.Size(r) > copyBytesMax {
+				last = &wire.CopyRoster{ClockUs: from.GetClockUs()}
+				cmds = append(cmds, &wire.Command{Kind: &wire.Command_CopyRoster{CopyRoster: last}})
+			}
+			last.Records = append(last.Records, r)
+		}
+	})
+	for _, cmd := range cmds {
+		if _, err := e.client.commit(ctx, e.client.ID(), cmd); err != nil {
+			return err
+		}
+	}
+	return nil
+}

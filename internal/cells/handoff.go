@@ -1,0 +1,225 @@
+package cells
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/migrate"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	// movesMax bounds a handoff's concurrent live moves, like the transfers of a drain.
+	movesMax = 16
+	// idleBatchMax and idleBatchBytesMax bound a batch of idle sessions, all of which wait until it is imported.
+	idleBatchMax      = 256
+	idleBatchBytesMax = 4 << 20
+	// holdAtMost is the number of remaining sessions from which the slots refuse Opens, each time for holdFor.
+	holdAtMost = 256
+	holdFor    = 2 * time.Second
+	// stuckFailures is the number of failed moves after which a session counts as stuck. Opens are not held for it.
+	stuckFailures = 3
+	// forceAfter is how long a session may resist its move. Then the application is not asked, and clients that
+	// do not follow are disconnected.
+	forceAfter = 30 * time.Second
+	// importGrace is how long the target of a live move has for the import, before the session is imported without it.
+	importGrace = 2 * time.Second
+)
+
+// Director moves the sessions of this cell. The targets are workers of another cell.
+type Director interface {
+	Migrate(ctx context.Context, req migrate.Request) (migrate.Report, error)
+	// MoveIdle moves sessions of one owner, sorted by id, to the targets of the same index, in one command. It returns
+	// the ids of the sessions that need a migration.
+	MoveIdle(ctx context.Context, sessions []store.Summary, targets []*wire.Owner, by string) (notIdle []string, err error)
+}
+
+// handoff is a leader's progress in the outgoing handoff.
+type handoff struct {
+	*mover
+	id     *wire.Handoff
+	passes int
+
+	mu       sync.Mutex
+	imported map[string]bool     // the parcels that the target is known to have
+	failures map[string]*failure // of sessions that have not moved
+}
+
+// failure records the failed moves of a session.
+type failure struct {
+	count int
+	since time.Duration
+	err   error
+}
+
+func newHandoff(m *mover, id *wire.Handoff) *handoff {
+	return &handoff{mover: m, id: id, imported: map[string]bool{}, failures: map[string]*failure{}}
+}
+
+// advance takes the next step of the handoff.
+func (h *handoff) advance(ctx context.Context) error {
+	var ceded *wire.OwnSlots
+	var left int
+	h.client.read(func(cells store.Cells) { ceded, left = cells.Row().GetCeded(), cells.SessionsIn(h.id) })
+	switch {
+	case ceded != nil:
+		return h.finish(ctx, ceded)
+	case left > 0:
+		return h.exportSessions(ctx, left)
+	}
+	if err := h.checkTarget(ctx); err != nil { // ceded slots open no session, so they must not wait for the target
+		return err
+	}
+	_, err := h.client.commit(ctx, h.id.GetSource(), &wire.Command{Kind: &wire.Command_CedeSlots{CedeSlots: &wire.CedeSlots{Handoff: h.id}}})
+	if wire.CodeOf(err) == wire.Code_SESSIONS_LEFT {
+		return nil // a session was opened meanwhile
+	}
+	return err
+}
+
+// checkTarget returns nil if the target has this cell's record and all parcels, and can commit.
+func (h *handoff) checkTarget(ctx context.Context) error {
+	if err := h.exchange.sync(ctx, h.id.GetTarget()); err != nil {
+		return err
+	}
+	if _, err := h.client.commit(ctx, h.id.GetTarget(), &wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}}); err != nil {
+		return err
+	}
+	return h.importAll(ctx)
+}
+
+// finish gives ceded slots to the target, and forgets them.
+func (h *handoff) finish(ctx context.Context, ceded *wire.OwnSlots) error {
+	err := h.importAll(ctx)
+	if err == nil {
+		err = h.sendRecordsWithoutRow(ctx, h.id)
+	}
+	if err == nil {
+		_, err = h.client.commit(ctx, h.id.GetTarget(), &wire.Command{Kind: &wire.Command_OwnSlots{OwnSlots: ceded}})
+	}
+	if err != nil && wire.CodeOf(err) != wire.Code_HANDOFF_ENDED { // otherwise the target owns the slots already
+		clear(h.imported)
+		return err
+	}
+	if err := h.exchange.sync(ctx, h.id.GetTarget()); err != nil {
+		return err
+	}
+	if _, err := h.client.commit(ctx, h.id.GetSource(), &wire.Command{Kind: &wire.Command_ForgetSlots{ForgetSlots: &wire.ForgetSlots{Handoff: h.id}}}); err != nil {
+		return err
+	}
+	h.handoffs.Add(1)
+	h.client.cfg.Logger.Info("slots have moved to another cell", "cell", h.client.Name(h.id.GetTarget()), "first", h.id.GetFirst(), "count", h.id.GetCount(), "sessions", ceded.GetExported())
+	return nil
+}
+
+// importAll imports the parcels that the target may lack.
+func (h *handoff) importAll(ctx context.Context) error {
+	for after := ""; ; {
+		var ids []string
+		h.client.read(func(cells store.Cells) { ids = cells.ExportedAfter(after, wire.IdleBatchMax) })
+		if len(ids) == 0 {
+			return nil
+		}
+		if err := h.importMissing(ctx, ids, 0); err != nil {
+			return err
+		}
+		after = ids[len(ids)-1]
+	}
+}
+
+// importMissing imports those of the sessions that are exported, and that the target still lacks after grace.
+func (h *handoff) importMissing(ctx context.Context, sessions []string, grace time.Duration) (err error) {
+	var ids []string
+	h.mu.Lock()
+	h.client.read(func(cells store.Cells) {
+		for _, id := range sessions {
+			if !h.imported[id] && cells.HasExported(id) {
+				ids = append(ids, id)
+			}
+		}
+	})
+	h.mu.Unlock()
+	clock := h.client.cfg.Clock
+	missing, until := ids, clock.Now()+grace
+	for pause := retryMin; len(missing) > 0; pause *= 2 {
+		if missing, err = h.findMissing(ctx, h.id, missing); err != nil {
+			return err
+		}
+		if len(missing) == 0 || clock.Now() >= until || env.Sleep(ctx, clock, min(pause, until-clock.Now())) != nil {
+			break
+		}
+	}
+	if err := h.sendParcels(ctx, h.id, missing); err != nil {
+		return err
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, id := range ids {
+		h.imported[id] = true
+	}
+	return nil
+}
+
+// exportSessions tries once to move each session of the slots. left is their number.
+func (h *handoff) exportSessions(ctx context.Context, left int) error {
+	if err := h.checkTarget(ctx); err != nil {
+		return err
+	}
+	if h.passes++; h.passes > 1 && left <= holdAtMost && h.worstFailure(stuckFailures) == nil {
+		hold := &wire.OfferSlots{Handoff: h.id, HoldUs: uint64(holdFor.Microseconds())}
+		if _, err := h.client.commit(ctx, h.id.GetSource(), &wire.Command{Kind: &wire.Command_OfferSlots{OfferSlots: hold}}); err != nil {
+			return err
+		}
+	}
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	p := &pass{handoff: h, ctx: ctx, stop: stop, slots: make(chan struct{}, movesMax), idle: map[string]*idleBatch{}}
+	p.run()
+	return cmp.Or(context.Cause(ctx), h.worstFailure(1))
+}
+
+// recordFailure records that a session has not moved.
+func (h *handoff) recordFailure(session string, err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.failures[session] == nil {
+		h.failures[session] = &failure{since: h.client.cfg.Clock.Now()}
+	}
+	f := h.failures[session]
+	f.count, f.err = f.count+1, err
+}
+
+// failureOf returns the failures of a session so far.
+func (h *handoff) failureOf(session string) failure {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if f := h.failures[session]; f != nil {
+		return *f
+	}
+	return failure{}
+}
+
+// worstFailure returns the error of the remaining session that has failed most often, if at least atLeast times.
+func (h *handoff) worstFailure(atLeast int) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var worst string
+	h.client.cfg.View(func(st *store.Store) {
+		for id, f := range h.failures {
+			if _, remains := st.Session(id); !remains {
+				delete(h.failures, id)
+			} else if w := h.failures[worst]; w == nil || cmp.Or(cmp.Compare(f.count, w.count), cmp.Compare(worst, id)) > 0 {
+				worst = id
+			}
+		}
+	})
+	if f := h.failures[worst]; f != nil && f.count >= atLeast {
+		return fmt.Errorf("session %q does not move: %w", worst, f.err)
+	}
+	return nil
+}

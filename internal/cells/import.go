@@ -1,0 +1,206 @@
+package cells
+
+import (
+	"context"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	methodExport    = "cell.export"
+	methodMigration = "cell.migration"
+	methodMissing   = "cell.missing"
+	// pageBytes is the size from which an ImportSessions gets no further content. With one more record it
+	// still leaves room for the largest parcel.
+	pageBytes = 128 << 10
+)
+
+// importPages collects the content of ImportSessions commands, and commits them one after the other.
+type importPages struct {
+	*mover
+	ctx     context.Context
+	handoff *wire.Handoff
+	page    *wire.ImportSessions
+	bytes   int
+	err     error // of the first commit that failed; later content is dropped
+}
+
+func (m *mover) newImportPages(ctx context.Context, h *wire.Handoff) *importPages {
+	return &importPages{mover: m, ctx: ctx, handoff: h, page: &wire.ImportSessions{}}
+}
+
+// added accounts for content that the caller has added to the page, and commits the page if it is full.
+func (p *importPages) added(content proto.Message) {
+	if p.bytes += proto.Size(content); p.bytes >= pageBytes {
+		p.flush()
+	}
+}
+
+func (p *importPages) addRecords(records []*wire.IdempotencyRecord) {
+	for _, r := range records {
+		p.page.Records = append(p.page.Records, r)
+		p.added(r)
+	}
+}
+
+// take returns the page as a command, and begins the next page.
+func (p *importPages) take() *wire.ImportSessions {
+	page := p.page
+	page.Handoff = p.handoff
+	p.client.read(func(cells store.Cells) { page.Roster, page.ClockUs = cells.Versions(), cells.OpenClockUS() })
+	p.page, p.bytes = &wire.ImportSessions{}, 0
+	return page
+}
+
+// flush commits the page, unless it is empty, and returns the first error so far.
+func (p *importPages) flush() error {
+	if p.bytes == 0 {
+		return p.err
+	}
+	cmd := &wire.Command{Kind: &wire.Command_ImportSessions{ImportSessions: p.take()}}
+	if p.err != nil {
+		return p.err
+	}
+	res, err := p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)
+	if res.GetCode() == wire.Code_RETRY { // the target's roster is behind (C8)
+		if err = p.exchange.sync(p.ctx, p.handoff.GetTarget()); err == nil {
+			_, err = p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)
+		}
+	}
+	p.err = err
+	return err
+}
+
+// addParcel adds an exported session and its idempotency records, and returns the parcel or nil. The caller
+// must call added or take next.
+func (p *importPages) addParcel(session string) (parcel *wire.Parcel) {
+	var records []*wire.IdempotencyRecord
+	p.client.read(func(cells store.Cells) {
+		if proto.Equal(cells.Row().GetRecord().GetOutgoing(), p.handoff) {
+			parcel, records = cells.Parcel(session)
+		}
+	})
+	if parcel != nil {
+		if p.addRecords(records); p.bytes+proto.Size(parcel) > wire.ParcelBytesMax {
+			p.flush()
+		}
+		p.page.Parcels = append(p.page.Parcels, parcel)
+	}
+	return parcel
+}
+
+// sendParcels imports exported sessions.
+func (m *mover) sendParcels(ctx context.Context, h *wire.Handoff, sessions []string) error {
+	pages := m.newImportPages(ctx, h)
+	for _, id := range sessions {
+		if parcel := pages.addParcel(id); parcel != nil {
+			pages.added(parcel)
+		}
+	}
+	return pages.flush()
+}
+
+// sendRecords sends the target of h the idempotency records that store.Cells.ScanRecords finds for slots.
+func (m *mover) sendRecords(ctx context.Context, h, slots *wire.Handoff) error {
+	pages := m.newImportPages(ctx, h)
+	for after := uint64(0); pages.err == nil; {
+		var found []*wire.IdempotencyRecord
+		m.client.read(func(cells store.Cells) { found, after = cells.ScanRecords(slots, after) })
+		if pages.addRecords(found); after == 0 {
+			break
+		}
+	}
+	return pages.flush()
+}
+
+// sendRecordsWithoutRow sends the records of ceded slots that no parcel has carried. No command changes them any more.
+func (m *mover) sendRecordsWithoutRow(ctx context.Context, h *wire.Handoff) error {
+	pages := m.newImportPages(ctx, h)
+	for c := range scan(m.client, h, store.Cells.ScanClosed) {
+		pages.page.Closed = append(pages.page.Closed, c)
+		pages.added(c)
+	}
+	for v := range scan(m.client, h, store.Cells.ScanRevocations) {
+		pages.page.Revocations = append(pages.page.Revocations, v)
+		pages.added(v)
+	}
+	if err := pages.flush(); err != nil {
+		return err
+	}
+	return m.sendRecords(ctx, h, h)
+}
+
+// findMissing returns the sessions that the target of h has not imported, as far as its leader has applied.
+func (m *mover) findMissing(ctx context.Context, h *wire.Handoff, sessions []string) ([]string, error) {
+	resp := &wire.MissingImports{}
+	err := m.client.Call(ctx, h.GetTarget(), methodMissing, &wire.MissingImports{Handoff: h, Sessions: sessions}, resp)
+	return resp.GetSessions(), err
+}
+
+func (m *mover) serveMissing(_ context.Context, req *wire.MissingImports) (*wire.MissingImports, error) {
+	m.client.read(func(cells store.Cells) {
+		if proto.Equal(cells.Row().GetRecord().GetIncoming(), req.GetHandoff()) {
+			req.Sessions = slices.DeleteFunc(req.Sessions, cells.HasImported)
+		}
+	})
+	return req, nil
+}
+
+// Export commits the pivot of a move from another cell in that cell's log. If it succeeds, the response has the
+// import, which this cell's roster is new enough for. A repeat gets the same outcome.
+func (c *Client) Export(ctx context.Context, source uint32, pivot *wire.CommitPivot) (*wire.ExportResp, error) {
+	req, resp := &wire.ExportReq{Pivot: pivot}, &wire.ExportResp{}
+	c.read(func(cells store.Cells) { req.Roster = cells.Versions() })
+	return resp, c.Call(ctx, source, methodExport, req, resp)
+}
+
+func (m *mover) serveExport(ctx context.Context, req *wire.ExportReq) (*wire.ExportResp, error) {
+	results, err := m.client.Propose(ctx, m.client.ID(), &wire.Command{Kind: &wire.Command_Pivot{Pivot: req.GetPivot()}})
+	if err != nil {
+		return nil, err
+	}
+	resp := &wire.ExportResp{Result: results[0]}
+	if resp.Result.GetCode() != wire.Code_OK {
+		return resp, nil
+	}
+	var h *wire.Handoff
+	m.client.read(func(cells store.Cells) { h = cells.Row().GetRecord().GetOutgoing() })
+	pages := m.newImportPages(ctx, h)
+	if parcel := pages.addParcel(resp.Result.GetMigration().GetSession()); parcel.GetRow().GetMigration() != req.GetPivot().GetMigration() {
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "this node does not have the parcel")
+	}
+	if pages.err != nil {
+		return nil, pages.err
+	}
+	resp.Import = pages.take()
+	resp.Import.Live, resp.Import.Warm = true, req.GetPivot().GetWarm()
+	theirs := versionMap(req.GetRoster())
+	if slices.ContainsFunc(resp.Import.GetRoster(), func(v *wire.CellVersion) bool { return v.GetVersion() > theirs[v.GetCell()] }) {
+		err = m.exchange.sync(ctx, h.GetTarget())
+	}
+	return resp, err
+}
+
+// Migration returns a migration of another cell, as one of its nodes has applied it. It fails with UNKNOWN_MIGRATION
+// if the migration ended long ago.
+func (c *Client) Migration(ctx context.Context, source uint32, id uint64) (*wire.Migration, error) {
+	resp := &wire.Migration{}
+	return resp, c.Call(ctx, source, methodMigration, &wire.MigrationReq{Migration: id}, resp)
+}
+
+func (m *mover) serveMigration(_ context.Context, req *wire.MigrationReq) (found *wire.Migration, err error) {
+	m.client.cfg.View(func(st *store.Store) {
+		switch found = st.Migration(req.GetMigration()); {
+		case found != nil:
+		case st.Index() < req.GetMigration()>>store.PositionBits:
+			err = wire.Errorf(wire.Code_UNAVAILABLE, "this node has not applied the migration yet")
+		default:
+			err = wire.Errorf(wire.Code_UNKNOWN_MIGRATION, "the migration ended long ago")
+		}
+	})
+	return found, err
+}

@@ -1,0 +1,164 @@
+package cells
+
+import (
+	"context"
+	"iter"
+	"maps"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/migrate"
+	"github.com/baton-cluster/baton/store"
+)
+
+// moveTimeout bounds one move, and one batch of idle sessions.
+const moveTimeout = 10 * time.Second
+
+// pass is one attempt to move each session of a handoff.
+type pass struct {
+	*handoff
+	// stop ends the pass when the target does not import, so that no further session has to wait for it.
+	ctx   context.Context
+	stop  context.CancelCauseFunc
+	slots chan struct{} // holds one element for each live move
+	moves sync.WaitGroup
+	idle  map[string]*idleBatch // by owner
+}
+
+// idleBatch holds sessions of one owner that have no client.
+type idleBatch struct {
+	sessions []store.Summary
+	targets  []*wire.Owner
+	bytes    uint64
+}
+
+// scan returns all that a Scan method of store.Cells finds for h. It holds the state's lock for a part at a time.
+func scan[T any](c *Client, h *wire.Handoff, next func(store.Cells, *wire.Handoff, string) ([]T, string)) iter.Seq[T] {
+	return func(yield func(T) bool) {
+		for after := ""; ; {
+			var found []T
+			c.read(func(cells store.Cells) { found, after = next(cells, h, after) })
+			if slices.ContainsFunc(found, func(v T) bool { return !yield(v) }) || after == "" {
+				return
+			}
+		}
+	}
+}
+
+func (p *pass) run() {
+	defer p.moves.Wait()
+	for sum := range scan(p.client, p.id, store.Cells.ScanSessions) {
+		if p.ctx.Err() != nil {
+			return
+		}
+		switch to := p.chooseTarget(&sum); {
+		case !sum.Valid:
+			p.recordFailure(sum.ID, wire.Errorf(wire.Code_NO_OWNER, "it waits for an owner"))
+		case to == nil:
+			p.recordFailure(sum.ID, wire.Errorf(wire.Code_NO_TARGET, "cell %s has no active node that reads state version %d", p.client.Name(p.id.GetTarget()), sum.StateVersion))
+		case sum.Attached > 0 || p.failureOf(sum.ID).count > 0:
+			p.startMove(sum.ID, to)
+		default:
+			p.addIdle(sum, to)
+		}
+	}
+	for _, owner := range slices.Sorted(maps.Keys(p.idle)) {
+		p.moveIdle(owner)
+	}
+}
+
+// chooseTarget returns a worker of the target's cell, or nil. After a failure it may return another one.
+func (p *pass) chooseTarget(sum *store.Summary) *wire.Owner {
+	var workers []*wire.WorkerRow
+	p.client.read(func(cells store.Cells) { workers = cells.Record(p.id.GetTarget()).GetWorkers() })
+	candidates := make([]migrate.Candidate, len(workers))
+	for i, w := range workers {
+		candidates[i] = migrate.Candidate{
+			ID: w.GetId(), Capacity: w.GetCapacity(),
+			Eligible: w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE && w.GetStateVersion() >= sum.StateVersion,
+		}
+	}
+	i, ok := migrate.Place(sum.ID+strconv.Itoa(p.failureOf(sum.ID).count), candidates, migrate.PlacementFactor)
+	if !ok {
+		return nil
+	}
+	return &wire.Owner{Worker: workers[i].GetId(), Incarnation: workers[i].GetIncarnation()}
+}
+
+func (p *pass) requester() string { return "handoff to cell " + p.client.Name(p.id.GetTarget()) }
+
+func (p *pass) addIdle(sum store.Summary, to *wire.Owner) {
+	owner := sum.Owner.GetWorker()
+	if p.idle[owner] == nil {
+		p.idle[owner] = &idleBatch{}
+	}
+	b := p.idle[owner]
+	b.sessions, b.targets, b.bytes = append(b.sessions, sum), append(b.targets, to), b.bytes+sum.Bytes
+	if len(b.sessions) == idleBatchMax || b.bytes >= idleBatchBytesMax {
+		p.moveIdle(owner)
+	}
+}
+
+// moveIdle exports and imports an owner's batch. It starts a migration for each session that is not idle after all.
+func (p *pass) moveIdle(owner string) {
+	b := p.idle[owner]
+	delete(p.idle, owner)
+	if p.ctx.Err() != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(p.ctx, moveTimeout)
+	notIdle, err := p.director.MoveIdle(ctx, b.sessions, b.targets, p.requester())
+	cancel()
+	ids := make([]string, len(b.sessions))
+	for i := range b.sessions {
+		ids[i] = b.sessions[i].ID
+	}
+	if err := p.importMissing(p.ctx, ids, 0); err != nil {
+		p.stop(err)
+		return
+	}
+	if err != nil {
+		p.stop(err) // a node does not respond; its sessions are still idle in the next pass
+		return
+	}
+	for i, id := range ids {
+		var stays bool
+		p.client.cfg.View(func(st *store.Store) { _, stays = st.Session(id) })
+		if stays && slices.Contains(notIdle, id) {
+			p.startMove(id, b.targets[i])
+		} else if stays {
+			p.recordFailure(id, wire.Errorf(wire.Code_RETRY, "it was left out of a batch")) // a migration will show why
+		}
+	}
+}
+
+// startMove begins a live move, once fewer than movesMax are running.
+func (p *pass) startMove(session string, to *wire.Owner) {
+	select {
+	case p.slots <- struct{}{}:
+	case <-p.ctx.Done():
+		return
+	}
+	req := migrate.Request{Session: session, Target: to.GetWorker(), Reason: wire.Reason_REASON_LOAD_BALANCING, Deadline: moveTimeout, By: p.requester()}
+	if f := p.failureOf(session); f.count >= stuckFailures && p.client.cfg.Clock.Now()-f.since >= forceAfter && isResistance(f.err) {
+		req.Reason, req.Disconnect = wire.Reason_REASON_EMERGENCY, wire.CodeOf(f.err) == wire.Code_CLIENT_CANNOT_REACH
+	}
+	p.moves.Go(func() {
+		defer func() { <-p.slots }()
+		if _, err := p.director.Migrate(p.ctx, req); err != nil {
+			p.recordFailure(session, err)
+		}
+		if err := p.importMissing(p.ctx, []string{session}, importGrace); err != nil {
+			p.stop(err)
+		}
+	})
+}
+
+// isResistance reports whether a move has failed because of the session's clients or of the application.
+func isResistance(err error) bool {
+	code := wire.CodeOf(err)
+	return code == wire.Code_CLIENT_CANNOT_REACH || code == wire.Code_MOVE_REJECTED || code == wire.Code_MOVE_DEFERRED
+}

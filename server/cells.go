@@ -1,0 +1,15 @@
+package server
+
+import (
+	"context"
+
+	"github.com/baton-cluster/baton/internal/cells"
+)
+
+// openCellClient connects the node to the other cells of its cluster, if there are any.
+func (n *Node) openCellClient(context.Context) error {
+	n.cells = cells.NewClient(cells.Config{
+		Log: n.cluster, View: n.cluster.FSM().View, Peers: n.peers, Services: n.services, Clock: n.cfg.Clock, Logger: n.cfg.Log,
+	})
+	return nil
+}
