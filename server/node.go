@@ -349,7 +349,7 @@ func (n *Node) openWorker(context.Context) error {
 	})
 	n.onClose.add(n.tasks.Close)
 	n.worker = worker.New(worker.Config{
-		Tasks: n.tasks, HandlerTimeout: n.cfg.HandlerTimeout, Meter: n.meter, Tracer: n.cfg.tracer(),
+		Tasks: n.tasks, SourceCells: n.cells, HandlerTimeout: n.cfg.HandlerTimeout, Meter: n.meter, Tracer: n.cfg.tracer(),
 		ID: n.id, Self: n.nodeInfo, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
 		App: handlers, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, Alive: n.liveness.alive,

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
@@ -239,7 +241,11 @@ func (r *run) reportForLeavingCaller(m *move) (rep migrate.Report, ended bool) {
 func (r *run) callWorkerAsync(m *move, a migrate.Action) {
 	mig := m.machine.Migration()
 	var source, target *wire.WorkerRow
+	var sourceCell *uint32
 	r.cfg.View(func(s *store.Store) {
+		if foreign, _ := s.Cells().ForeignWorker(mig.GetTarget().GetWorker()); foreign != nil {
+			sourceCell = proto.Uint32(s.Cells().ID())
+		}
 		source, target = s.Worker(mig.GetSource().GetWorker()), s.Cells().AnyWorker(mig.GetTarget().GetWorker())
 	})
 	ctx := r.moveContext(m, a.Within)
@@ -254,7 +260,7 @@ func (r *run) callWorkerAsync(m *move, a migrate.Action) {
 	r.runAsync(func() func() {
 		switch a.Kind {
 		case migrate.ActPrepare:
-			in.Err = r.cfg.Call.Prepare(ctx, target, &wire.PrepareReq{Migration: mig, Attached: attached})
+			in.Err = r.cfg.Call.Prepare(ctx, target, &wire.PrepareReq{Migration: mig, Attached: attached, SourceCell: sourceCell})
 		case migrate.ActInvite:
 			var resp *wire.InviteResp
 			resp, in.Err = r.cfg.Call.Invite(ctx, source, &wire.InviteReq{

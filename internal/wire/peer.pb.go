@@ -1029,7 +1029,8 @@ type PrepareReq struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Migration *Migration             `protobuf:"bytes,1,opt,name=migration,proto3" json:"migration,omitempty"`
 	// True if a client is attached, so that the target should expect a warm stream.
-	Attached      bool `protobuf:"varint,2,opt,name=attached,proto3" json:"attached,omitempty"`
+	Attached      bool    `protobuf:"varint,2,opt,name=attached,proto3" json:"attached,omitempty"`
+	SourceCell    *uint32 `protobuf:"varint,500,opt,name=source_cell,json=sourceCell,proto3,oneof" json:"source_cell,omitempty"` // set if that is not the target's cell
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1071,6 +1072,13 @@ func (x *PrepareReq) GetAttached() bool {
 		return x.Attached
 	}
 	return false
+}
+
+func (x *PrepareReq) GetSourceCell() uint32 {
+	if x != nil && x.SourceCell != nil {
+		return *x.SourceCell
+	}
+	return 0
 }
 
 type PrepareResp struct {
@@ -4152,11 +4160,14 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x05level\x18\xac\x02 \x01(\rR\x05level\")\n" +
 	"\bJoinResp\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\fR\tclusterId\"`\n" +
+	"cluster_id\x18\x01 \x01(\fR\tclusterId\"\x97\x01\n" +
 	"\n" +
 	"PrepareReq\x126\n" +
 	"\tmigration\x18\x01 \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12\x1a\n" +
-	"\battached\x18\x02 \x01(\bR\battached\"\r\n" +
+	"\battached\x18\x02 \x01(\bR\battached\x12%\n" +
+	"\vsource_cell\x18\xf4\x03 \x01(\rH\x00R\n" +
+	"sourceCell\x88\x01\x01B\x0e\n" +
+	"\f_source_cell\"\r\n" +
 	"\vPrepareResp\"\x86\x01\n" +
 	"\aWarmReq\x12\x1c\n" +
 	"\tmigration\x18\x01 \x01(\x04R\tmigration\x12\x18\n" +
@@ -4554,6 +4565,7 @@ func file_wire_peer_proto_init() {
 		(*PeerFrame_Answer)(nil),
 		(*PeerFrame_Cancel)(nil),
 	}
+	file_wire_peer_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

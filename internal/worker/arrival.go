@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
@@ -9,7 +10,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
 )
 
 // The target's side of a transfer ("Life of a move", steps 6 and 7): it
@@ -59,14 +59,14 @@ func (a *arrival) hasOutcome() bool {
 // the outcome; so does a retry of it. The pivot continues when ctx ends,
 // because the log decides it.
 func (t *Target) Transfer(ctx context.Context, req *wire.TransferReq) (*wire.TransferResp, error) {
-	in := t.findOrRegisterIncoming(req.GetMigration())
+	in := t.findOrRegisterIncoming(req.GetMigration(), req.GetSession())
 	if in == nil {
-		return t.respondToUnexpectedTransfer(req.GetMigration())
+		return t.respondToUnexpectedTransfer(req)
 	}
 	a, received, whole, err := t.receiveChunk(in, req)
 	switch {
 	case err == errMoveEnded:
-		return t.respondToUnexpectedTransfer(req.GetMigration())
+		return t.respondToUnexpectedTransfer(req)
 	case err != nil:
 		return nil, err
 	case a == nil:
@@ -90,9 +90,8 @@ var errMoveEnded = wire.Errorf(wire.Code_MIGRATION_ENDED, "the move has ended at
 
 // respondToUnexpectedTransfer returns the response for a migration that this incarnation
 // does not expect: it has been decided, or it names another target.
-func (t *Target) respondToUnexpectedTransfer(id uint64) (*wire.TransferResp, error) {
-	var m *wire.Migration
-	t.w.cfg.View(func(st *store.Store) { m = st.Migration(id) })
+func (t *Target) respondToUnexpectedTransfer(req *wire.TransferReq) (*wire.TransferResp, error) {
+	m := t.localMigration(req.GetMigration(), req.GetSession())
 	switch m.GetPhase() {
 	case wire.Phase_PHASE_PIVOTED, wire.Phase_PHASE_COMPLETED:
 		return &wire.TransferResp{Migration: m}, nil
@@ -176,7 +175,7 @@ func (t *Target) finishArrival(in *incoming, a *arrival, resp *wire.TransferResp
 	t.arriving.release(a.bytes)
 	a.bytes = 0
 	in.mu.Unlock()
-	t.rejectIfMigrationEnded(in.m.GetId())
+	t.rejectIfMigrationEnded(in.key)
 }
 
 // hasPivotInFlight reports whether the result of a pivot has yet to be handled.
@@ -197,28 +196,36 @@ func (t *Target) proposePivot(ctx context.Context, in *incoming, a *arrival, who
 		t.finishArrival(in, a, nil, err)
 		return
 	}
+	pivot := &wire.CommitPivot{Migration: in.m.GetId(), Change: state.GetChange(), Digest: digest, Attested: state.GetMigration(), Warm: warm}
+	cmd := &wire.Command{Kind: &wire.Command_Pivot{Pivot: pivot}}
+	var exported *wire.Migration // set if the pivot is committed in another cell, and cmd is the import
 	var with carried
 	var proposed, settled time.Duration
+	if in.sourceCell != nil {
+		proposed = t.w.cfg.Clock.Now()
+		if cmd, exported = t.exportFromOtherCell(in, a, pivot); cmd == nil {
+			return
+		}
+	}
 	t.w.withSession(in.m.GetSession(), func(s *session) {
 		s.enqueueOp(op{
 			// Wait out a freeze: this node may still be the source of an earlier move.
 			park: true,
 			build: func(*session) []*wire.Command {
-				if len(warm) > 0 && !in.isAnyClientWarm(warm) {
-					t.finishArrival(in, a, &wire.TransferResp{Code: wire.Code_CLIENT_CANNOT_REACH}, nil)
+				if exported != nil {
+					return []*wire.Command{cmd}
+				}
+				if t.refuseIfNoClientWarm(in, a, warm) {
 					return nil
 				}
 				proposed = t.w.cfg.Clock.Now()
-				return []*wire.Command{{Kind: &wire.Command_Pivot{Pivot: &wire.CommitPivot{
-					Migration: in.m.GetId(), Change: state.GetChange(), Digest: digest,
-					Attested: state.GetMigration(), Warm: warm,
-				}}}}
+				return []*wire.Command{cmd}
 			},
 			before: func(s *session, res []*wire.Result) {
 				settled = t.w.cfg.Clock.Now()
 				// H4: the live state is that of the snapshot which the commit names.
 				if r := res[0]; r.GetCode() == wire.Code_OK && r.GetRow() != nil {
-					committed := r.GetMigration().GetDigest() == digest
+					committed := cmp.Or(exported, r.GetMigration()).GetDigest() == digest
 					with.gap = s.w.live.beginEpoch(r, state.GetLive(), state.GetHasLive() && committed)
 					if committed {
 						s.w.streams.installMovedStreams(r, state.GetStreams())
@@ -228,11 +235,43 @@ func (t *Target) proposePivot(ctx context.Context, in *incoming, a *arrival, who
 			},
 			done: func(s *session, res []*wire.Result, err error) {
 				resp := in.handlePivotResult(s, res, err, with)
+				resp.Migration = cmp.Or(exported, resp.Migration)
 				resp.CommitUs = uint64(max(settled-proposed, 0).Microseconds())
 				t.finishArrival(in, a, resp, nil)
 			},
 		})
 	})
+}
+
+// refuseIfNoClientWarm settles the arrival, and reports true, if all clients that the source counts on have left.
+func (t *Target) refuseIfNoClientWarm(in *incoming, a *arrival, warm [][]byte) bool {
+	refused := len(warm) > 0 && !in.isAnyClientWarm(warm)
+	if refused {
+		t.finishArrival(in, a, &wire.TransferResp{Code: wire.Code_CLIENT_CANNOT_REACH}, nil)
+	}
+	return refused
+}
+
+// exportFromOtherCell commits the pivot in the source's cell, and returns the import and the migration. If it
+// returns nil, it has settled the arrival.
+func (t *Target) exportFromOtherCell(in *incoming, a *arrival, pivot *wire.CommitPivot) (*wire.Command, *wire.Migration) {
+	if t.refuseIfNoClientWarm(in, a, pivot.GetWarm()) {
+		return nil, nil
+	}
+	resp, err := foreignMove{t, in, *in.sourceCell}.export(pivot)
+	switch res := resp.GetResult(); {
+	case err != nil:
+		t.rejectIncoming(in, wire.Code_RETRY)
+		t.finishArrival(in, a, nil, err)
+	case res.GetCode() != wire.Code_OK:
+		if res.GetCode() != wire.Code_CHANGE_MISMATCH { // otherwise the source captures the state again
+			t.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
+		}
+		t.finishArrival(in, a, &wire.TransferResp{Code: res.GetCode(), Migration: res.GetMigration()}, nil)
+	default:
+		return &wire.Command{Kind: &wire.Command_ImportSessions{ImportSessions: resp.GetImport()}}, res.GetMigration()
+	}
+	return nil, nil
 }
 
 // unsealSnapshot verifies and decrypts a complete snapshot.

@@ -102,6 +102,8 @@ func (l *holdings) findEndReason(session string, h *holding) (why EndReason) {
 				why = EndClosed
 			case wire.Code_SESSION_EXPIRED:
 				why = EndExpired
+			case wire.Code_OTHER_CELL:
+				why = EndMoved
 			default:
 				why = EndLost
 			}

@@ -101,7 +101,7 @@ func (src *Source) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire
 	if err := src.w.streams.stopHandlers(m); err != nil {
 		return nil, err
 	}
-	s, f, err := src.freezeSession(m, req.GetWarm())
+	s, f, err := src.freezeSession(req)
 	if err != nil {
 		src.w.streams.restartHandlers(m)
 		return nil, err
@@ -161,15 +161,16 @@ func (src *Source) awaitMigrationBegun(ctx context.Context, m *wire.Migration) e
 	}
 }
 
-// freezeSession stops the session for migration m, and has its clients send later requests to
+// freezeSession stops the session for a migration, and has its clients send later requests to
 // the target.
-func (src *Source) freezeSession(m *wire.Migration, warm [][]byte) (s *session, f *freeze, err error) {
+func (src *Source) freezeSession(req *wire.SendSessionReq) (s *session, f *freeze, err error) {
+	m, warm := req.GetMigration(), req.GetWarm()
 	if m.GetSource().GetWorker() != src.w.cfg.ID || m.GetSource().GetIncarnation() != src.w.Incarnation() {
 		return nil, nil, wire.Errorf(wire.Code_SOURCE_STALE, "this is not the incarnation that the migration names")
 	}
 	src.w.withSession(m.GetSession(), func(found *session) {
 		s = found
-		if err = s.checkCanFreeze(m, warm); err != nil {
+		if err = s.checkCanFreeze(req); err != nil {
 			s.removeIfIdle()
 			return
 		}
@@ -191,7 +192,8 @@ func (src *Source) freezeSession(m *wire.Migration, warm [][]byte) (s *session, 
 	return s, f, err
 }
 
-func (s *session) checkCanFreeze(m *wire.Migration, warm [][]byte) error {
+func (s *session) checkCanFreeze(req *wire.SendSessionReq) error {
+	m := req.GetMigration()
 	if s.freeze != nil {
 		return wire.Errorf(wire.Code_FROZEN, "the session is frozen for migration %d", s.freeze.migration)
 	}
@@ -200,7 +202,7 @@ func (s *session) checkCanFreeze(m *wire.Migration, warm [][]byte) error {
 	}
 	var err error
 	for client := range s.members() {
-		if isWarm(warm, client) {
+		if req.GetDisconnect() || isWarm(req.GetWarm(), client) {
 			return nil
 		}
 		err = wire.Errorf(wire.Code_CLIENT_CANNOT_REACH, "no attached client is warm at the target")

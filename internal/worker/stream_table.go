@@ -385,7 +385,10 @@ func (t *streams) endIfEpochOver(id string, view func(func(*store.Store))) {
 		switch {
 		case found && sum.Epoch > e.epoch:
 			why = errStreamLost
-		case !found && e.first>>store.PositionBits <= st.Index():
+		case found || e.first>>store.PositionBits > st.Index():
+		case st.Location(id).GetGone() == wire.Code_OTHER_CELL:
+			why = errStreamLost
+		default:
 			why = streamEndError(st.Location(id).GetGone(), "the session has ended")
 		}
 	})

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -20,8 +21,8 @@ type Target struct {
 	w        *Worker
 	arriving arrivalBudget
 
-	mu       sync.RWMutex         // no other mutex is locked while this one is held
-	incoming map[uint64]*incoming // migrations to this node, by id
+	mu       sync.RWMutex              // no other mutex is locked while this one is held
+	incoming map[incomingKey]*incoming // migrations to this node
 }
 
 // Target returns the part of the worker that receives sessions from other nodes.
@@ -35,9 +36,17 @@ const (
 	parkedBytesMax = 4 << 20
 )
 
+// incomingKey names a migration. Ids are unique only within a cell, so session is set for a migration from another cell.
+type incomingKey struct {
+	id      uint64
+	session string
+}
+
 // incoming is a migration to this node that has not been decided.
 type incoming struct {
-	m *wire.Migration
+	m          *wire.Migration
+	key        incomingKey
+	sourceCell *uint32 // nil if the source is in this cell
 
 	mu sync.Mutex
 	// Invariant: once closed, nothing is parked any more: session is the session
@@ -68,7 +77,7 @@ func (t *Target) Prepare(req *wire.PrepareReq) error {
 	if t.w.closed.Load() || t.w.Stalled() {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the target cannot serve now")
 	}
-	if t.registerIncoming(m).isClosed() {
+	if t.registerIncoming(m, req.SourceCell).isClosed() {
 		return wire.Errorf(wire.Code_MIGRATION_ENDED, "the migration is over")
 	}
 	return nil
@@ -76,35 +85,52 @@ func (t *Target) Prepare(req *wire.PrepareReq) error {
 
 // registerIncoming adds a migration to the table of incoming migrations, unless
 // it is there already, and returns its entry.
-func (t *Target) registerIncoming(m *wire.Migration) *incoming {
+func (t *Target) registerIncoming(m *wire.Migration, sourceCell *uint32) *incoming {
+	key := incomingKey{id: m.GetId()}
+	if sourceCell != nil {
+		key.session = m.GetSession()
+	}
 	t.mu.Lock()
-	in := t.incoming[m.GetId()]
-	if in == nil {
-		in = &incoming{m: m, warm: make(map[string]*warmClient), changed: newBroadcast()}
-		t.incoming[m.GetId()] = in
+	in := t.incoming[key]
+	isNew := in == nil
+	if isNew {
+		in = &incoming{m: m, key: key, sourceCell: sourceCell, warm: make(map[string]*warmClient), changed: newBroadcast()}
+		t.incoming[key] = in
 	}
 	t.mu.Unlock()
+	if isNew && sourceCell != nil {
+		t.w.spawn(foreignMove{t, in, *sourceCell}.watch)
+	}
 	// The migration's end may have been applied already, and then no event would
 	// remove it.
-	t.rejectIfMigrationEnded(m.GetId())
+	t.rejectIfMigrationEnded(key)
 	return in
 }
 
 // findOrRegisterIncoming returns an undecided migration to this incarnation, known from the
-// director or from the log, or nil.
-func (t *Target) findOrRegisterIncoming(id uint64) *incoming {
+// director or from the log, or nil. session is empty in requests of release 0.1.
+func (t *Target) findOrRegisterIncoming(id uint64, session string) *incoming {
 	t.mu.RLock()
-	in := t.incoming[id]
+	in := cmp.Or(t.incoming[incomingKey{id, session}], t.incoming[incomingKey{id: id}])
 	t.mu.RUnlock()
-	if in != nil {
+	if in != nil && (session == "" || session == in.m.GetSession()) {
 		return in
 	}
-	var m *wire.Migration
-	t.w.cfg.View(func(st *store.Store) { m = st.Migration(id) })
+	m := t.localMigration(id, session)
 	if m.GetPhase() != wire.Phase_PHASE_BEGUN || !proto.Equal(m.GetTarget(), t.w.selfAsOwner()) {
 		return nil
 	}
-	return t.registerIncoming(m)
+	return t.registerIncoming(m, nil)
+}
+
+// localMigration returns a migration from the local state machine, unless it concerns another session: a request
+// may refer to a migration of another cell.
+func (t *Target) localMigration(id uint64, session string) (m *wire.Migration) {
+	t.w.cfg.View(func(st *store.Store) { m = st.Migration(id) })
+	if session != "" && session != m.GetSession() {
+		return nil
+	}
+	return m
 }
 
 // serveWarmClient serves a client that authenticates with the migration's token, and
@@ -154,14 +180,16 @@ func (t *Target) serveWarmClient(link Link, f *wire.AttachReq) {
 }
 
 func (t *Target) checkMigrationToken(f *wire.AttachReq) (*incoming, error) {
-	in := t.findOrRegisterIncoming(f.GetMigration())
+	in := cmp.Or(t.findOrRegisterIncoming(f.GetMigration(), f.GetSession()), t.findOrRegisterIncoming(f.GetMigration(), ""))
 	var m *wire.Migration
 	var now uint64
 	t.w.cfg.View(func(st *store.Store) {
 		m = st.Migration(f.GetMigration())
 		now = st.TimeUS()
 	})
-	if m == nil && in != nil {
+	if in != nil && in.sourceCell != nil {
+		m, now = in.m, 0 // its deadline refers to another log
+	} else if m == nil && in != nil {
 		m = in.m // the local state machine lags, so use the migration that the director sent
 	}
 	var tok migrate.Token
@@ -269,7 +297,7 @@ func (in *incoming) isClosed() bool {
 // AwaitWarm returns the warm clients when all invited clients are warm, when the request's
 // partial_after_us has passed and one of them is, or when ctx ends.
 func (t *Target) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmResp, error) {
-	in := t.findOrRegisterIncoming(req.GetMigration())
+	in := t.findOrRegisterIncoming(req.GetMigration(), req.GetSession())
 	if in == nil {
 		return nil, wire.Errorf(wire.Code_UNKNOWN_MIGRATION, "this node expects no such migration")
 	}
@@ -313,8 +341,10 @@ func (in *incoming) handlePivotResult(s *session, res []*wire.Result, err error,
 	switch {
 	case r.GetCode() == wire.Code_CHANGE_MISMATCH:
 		// The source is still frozen and captures the state again.
+	case r.GetCode() == wire.Code_HANDOFF_ENDED: // clients do not know this code
+		s.w.target.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
 	case r.GetCode() != wire.Code_OK || r.GetRow() == nil:
-		s.w.target.rejectIncoming(in, r.GetCode())
+		s.w.target.rejectIncoming(in, cmp.Or(r.GetCode(), wire.Code_RETRY))
 	case s.freeze != nil, r.GetRow().GetOwner().GetIncarnation() != s.w.Incarnation():
 		// Nothing is activated under a freeze for the next move (H1), nor for an
 		// incarnation that is over.
@@ -329,8 +359,8 @@ func (in *incoming) handlePivotResult(s *session, res []*wire.Result, err error,
 func (t *Target) removeIncoming(in *incoming) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.incoming[in.m.GetId()] == in {
-		delete(t.incoming, in.m.GetId())
+	if t.incoming[in.key] == in {
+		delete(t.incoming, in.key)
 	}
 }
 
@@ -438,11 +468,11 @@ func (t *Target) allIncoming() []*incoming {
 // ended a migration to this node. That includes a pivoted migration, unless its
 // pivot has yet to activate the session here: a duplicate or late call must not
 // leave this node expecting a finished migration forever.
-func (t *Target) rejectIfMigrationEnded(id uint64) {
+func (t *Target) rejectIfMigrationEnded(key incomingKey) {
 	t.mu.RLock()
-	in := t.incoming[id]
+	in, id := t.incoming[key], key.id
 	t.mu.RUnlock()
-	if in == nil {
+	if in == nil || in.sourceCell != nil { // foreignMove.watch does this for a move from another cell
 		return
 	}
 	var m *wire.Migration

@@ -123,6 +123,7 @@ func (t *outgoingTransfer) fillWindow() {
 		if req == nil {
 			return
 		}
+		req.Session = t.m.GetSession()
 		t.underway++
 		t.w.spawn(func() {
 			ctx, cancel := context.WithTimeout(t.ctx, transferTimeout)

@@ -99,6 +99,8 @@ type Config struct {
 	Tracer trace.Tracer
 	// Meter, if set, counts the runs of handlers and the pauses of clients.
 	Meter *meter.Meter
+	// SourceCells is required if sessions arrive from other cells.
+	SourceCells SourceCells
 	// Tasks, if set, runs the application's tasks.
 	Tasks TaskRunner
 	// Lease returns how long the worker's lease for incarnation still lasts. While ok,
@@ -210,7 +212,7 @@ func New(cfg Config) *Worker {
 	w.numbers.Store(attachmentFirst)
 	w.source.w, w.standbys.w, w.relays.w, w.lookups.w = w, w, w, w
 	w.successors.w, w.access.w, w.markers.w, w.live.w, w.wakeups.w = w, w, w, w, w
-	w.target = Target{w: w, incoming: make(map[uint64]*incoming)}
+	w.target = Target{w: w, incoming: make(map[incomingKey]*incoming)}
 	w.streams = streams{w: w, of: make(map[string]*sessionStreams)}
 	w.spawn(w.watchProgress)
 	w.wakeups.start()
@@ -303,7 +305,7 @@ func (w *Worker) Observe(events []store.Event) {
 		case store.EventMessage:
 			w.wakeups.wakeForMessages(e.Session)
 		case store.EventMigration:
-			w.target.rejectIfMigrationEnded(e.Migration)
+			w.target.rejectIfMigrationEnded(incomingKey{id: e.Migration})
 		case store.EventWorker:
 			w.successors.invalidateWorkers()
 			w.successors.announceToClients()
@@ -363,7 +365,7 @@ func (w *Worker) handleRestore() {
 		w.live.endIfEpochOver(id)
 	}
 	for _, in := range w.target.allIncoming() {
-		w.target.rejectIfMigrationEnded(in.m.GetId())
+		w.target.rejectIfMigrationEnded(in.key)
 	}
 	w.fenceIfIncarnationEnded(w.Incarnation())
 }
@@ -402,7 +404,7 @@ func (w *Worker) deactivateIfEpochOver(id string) {
 	var sum store.Summary
 	var found bool
 	var index uint64
-	gone := wire.Code_RETRY
+	gone, why := wire.Code_RETRY, "the session has ended"
 	w.cfg.View(func(st *store.Store) {
 		sum, found = st.Session(id)
 		index = st.Index()
@@ -413,6 +415,8 @@ func (w *Worker) deactivateIfEpochOver(id string) {
 			// The session's end is committed and newer than the activation, so its code can be
 			// reported without consulting the leader.
 			gone = code
+		} else if code == wire.Code_OTHER_CELL {
+			gone, why = wire.Code_MOVED, "the session has moved to another cell"
 		}
 	})
 	s.mu.Lock()
@@ -423,7 +427,7 @@ func (w *Worker) deactivateIfEpochOver(id string) {
 	if found && sum.Epoch > s.act.epoch {
 		s.deactivate(wire.Code_MOVED, "the session has another owner now")
 	} else if !found && s.act.first>>store.PositionBits <= index && s.act.change>>store.PositionBits <= index {
-		s.deactivate(gone, "the session has ended")
+		s.deactivate(gone, why)
 	}
 }
 
