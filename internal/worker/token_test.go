@@ -84,7 +84,7 @@ func TestTokenRefusals(t *testing.T) {
 				t.Fatalf("%v, want %v", f, tc.want)
 			}
 			w.log.flush()
-			in := w.workers[node].target.findOrRegisterIncoming(mv.m.GetId())
+			in := w.workers[node].target.findOrRegisterIncoming(mv.m.GetId(), "")
 			if clients, _ := in.warmClients(); len(clients) != 0 {
 				t.Error("a client without the token counts as warm")
 			}

@@ -389,7 +389,7 @@ func TestSealRotatedInMidTransfer(t *testing.T) {
 		})
 		ch := mv.sendSession(warm)
 		eventually(t, "the whole has arrived", func() bool {
-			in := mv.to.target.findOrRegisterIncoming(mv.m.GetId())
+			in := mv.to.target.findOrRegisterIncoming(mv.m.GetId(), "")
 			in.mu.Lock()
 			defer in.mu.Unlock()
 			return in.pivots == 1

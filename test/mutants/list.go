@@ -372,7 +372,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "expects-what-is-over", Fault: "a target waits forever for a move that ended while it learned of it", Package: "internal/worker", Tests: "TestExpectedAsItEnds",
-		Edits: []Edit{{"internal/worker/target.go", "	// The migration's end may have been applied already, and then no event would\n\t// remove it.\n	t.rejectIfMigrationEnded(m.GetId())\n", ""}},
+		Edits: []Edit{{"internal/worker/target.go", "	// The migration's end may have been applied already, and then no event would\n\t// remove it.\n	t.rejectIfMigrationEnded(key)\n", ""}},
 	},
 	{
 		Name: "open-by-a-stale-clock", Fault: "the first session of a cluster that was idle is refused as too late", Package: "internal/worker", Tests: "TestOpenByAStaleClock",
