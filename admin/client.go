@@ -39,7 +39,8 @@ type Client struct {
 	cfg  Config
 	id   *pki.Identity
 	http *peer.HTTPClient
-	last atomic.Value // the address that responded last, a string
+	last *atomic.Value // the address that responded last, a string
+	cell string        // see InCell
 }
 
 // Dial loads the operator's certificate and returns a Client. It connects to no node, so it
@@ -63,7 +64,7 @@ func Dial(_ context.Context, cfg Config) (*Client, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = env.OSClock{}
 	}
-	return &Client{cfg: cfg, id: id, http: peer.NewHTTPClient(cfg.Network, cfg.Clock, id.PeerClient(rpcnet.ALPNAdmin))}, nil
+	return &Client{cfg: cfg, id: id, last: new(atomic.Value), http: peer.NewHTTPClient(cfg.Network, cfg.Clock, id.PeerClient(rpcnet.ALPNAdmin))}, nil
 }
 
 // Close closes the connections, and fails pending calls.
@@ -141,7 +142,7 @@ func call[Req, Resp any](ctx context.Context, a *Client, m Method[Req, Resp], re
 	var out bytes.Buffer
 	err = a.tryNodes(ctx, func(addr string) (repeatable bool, err error) {
 		out.Reset()
-		return !m.Once, a.http.Post(ctx, addr, m.Path, body, &out)
+		return !m.Once, a.http.Post(ctx, addr, a.pathOf(m.Path), body, &out)
 	})
 	if err == nil {
 		err = json.Unmarshal(out.Bytes(), &resp)

@@ -18,6 +18,10 @@ type Method[Req, Resp any] struct {
 	Once bool
 }
 
+// CellPathPrefix, followed by the name of a cell and a method's Path, is the path of that method for one
+// cell. See [Client.InCell].
+const CellPathPrefix = "/cells/"
+
 // The cluster as a whole.
 var (
 	MethodStatus             = Method[struct{}, Status]{Path: "/v1/status"}
@@ -77,6 +81,14 @@ var (
 	MethodPromote        = Method[NodeRef, ServerChange]{Path: "/v1/raft/promote", Leader: true, Once: true}
 	MethodReplace        = Method[ReplaceRequest, ServerChange]{Path: "/v1/raft/replace", Leader: true, Once: true}
 	MethodRemoveServer   = Method[RemoveRequest, ServerChange]{Path: "/v1/raft/remove", Leader: true, Once: true}
+)
+
+// Cells.
+var (
+	MethodCells         = Method[struct{}, CellsStatus]{Path: "/v1/cells"}
+	MethodBalanceCells  = Method[struct{}, struct{}]{Path: "/v1/cells/balance", Leader: true}
+	MethodRemoveCell    = Method[CellRef, struct{}]{Path: "/v1/cells/remove", Leader: true}
+	MethodPauseHandoffs = Method[HandoffPause, struct{}]{Path: "/v1/cells/pause", Leader: true}
 )
 
 // Keys and tokens.

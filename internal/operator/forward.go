@@ -19,40 +19,52 @@ const (
 	leaderPoll = 50 * time.Millisecond
 )
 
-// ForwardingMethod returns the call between nodes that carries m to the leader. m.Leader must be set.
+// errNoLeader is the error of an attempt that has found no leader.
+var errNoLeader = wire.Errorf(wire.Code_NOT_LEADER, "no leader is known")
+
+// ForwardingMethod returns the call between nodes that makes the receiver execute m itself.
 func ForwardingMethod[Req, Resp any](m admin.Method[Req, Resp]) peer.JSONMethod[Req, Resp] {
 	return peer.JSONMethod[Req, Resp]("admin.forward" + m.Path)
 }
 
 // viaLeader returns a handler that calls local if this node leads, and otherwise forwards the
-// request. It retries after NOT_LEADER, which means that nothing was executed, and returns that
-// code after leaderWait.
+// request to the leader of this node's cell.
 func viaLeader[Req, Resp any](o *Operator, m admin.Method[Req, Resp], local handler[Req, Resp]) handler[Req, Resp] {
-	attempt := func(ctx context.Context, req Req) (resp Resp, err error) {
-		if o.cfg.Group.IsLeader() {
-			return local(ctx, req)
-		}
-		_, addr := o.cfg.Group.Leader()
-		if addr == "" {
-			return resp, wire.Errorf(wire.Code_NOT_LEADER, "no leader is known")
-		}
-		resp, err = ForwardingMethod(m).Call(ctx, o.cfg.Roster.Peers, addr, req)
-		if peer.WasNeverSent(err) && wire.CodeOf(err) == wire.Code_UNAVAILABLE {
-			err = wire.Errorf(wire.Code_NOT_LEADER, "cannot reach the last known leader: %v", err)
-		}
-		return resp, err
-	}
 	return func(ctx context.Context, req Req) (Resp, error) {
-		ctx, cancel := withForwardTimeout(ctx)
-		defer cancel()
-		for until := o.cfg.Clock.Now() + leaderWait; ; {
-			resp, err := attempt(ctx, req)
-			if wire.CodeOf(err) != wire.Code_NOT_LEADER {
-				return resp, err
+		return retryWhileNotLeader(ctx, o.cfg.Clock, func(ctx context.Context) (resp Resp, err error) {
+			if o.cfg.Group.IsLeader() {
+				return local(ctx, req)
 			}
-			if o.cfg.Clock.Now() >= until || env.Sleep(ctx, o.cfg.Clock, leaderPoll) != nil {
-				return resp, wire.Errorf(wire.Code_NOT_LEADER, "the cluster has no leader at the moment: retry")
+			_, addr := o.cfg.Group.Leader()
+			if addr == "" {
+				return resp, errNoLeader
 			}
+			return forward(ctx, o.cfg.Roster.Peers, addr, m, req)
+		})
+	}
+}
+
+// forward makes the node at addr execute m. It returns NOT_LEADER if the request could not be sent.
+func forward[Req, Resp any](ctx context.Context, peers *peer.Peers, addr string, m admin.Method[Req, Resp], req Req) (Resp, error) {
+	resp, err := ForwardingMethod(m).Call(ctx, peers, addr, req)
+	if peer.WasNeverSent(err) && wire.CodeOf(err) == wire.Code_UNAVAILABLE {
+		err = wire.Errorf(wire.Code_NOT_LEADER, "cannot reach the last known leader: %v", err)
+	}
+	return resp, err
+}
+
+// retryWhileNotLeader repeats attempt after NOT_LEADER, which means that nothing was executed. It returns that
+// code after leaderWait.
+func retryWhileNotLeader[Resp any](ctx context.Context, clock env.Clock, attempt func(context.Context) (Resp, error)) (Resp, error) {
+	ctx, cancel := withForwardTimeout(ctx)
+	defer cancel()
+	for until := clock.Now() + leaderWait; ; {
+		resp, err := attempt(ctx)
+		if wire.CodeOf(err) != wire.Code_NOT_LEADER {
+			return resp, err
+		}
+		if clock.Now() >= until || env.Sleep(ctx, clock, leaderPoll) != nil {
+			return resp, wire.Errorf(wire.Code_NOT_LEADER, "the cluster has no leader at the moment: retry")
 		}
 	}
 }

@@ -1,6 +1,6 @@
 // Package operator is the server side of the admin API, whose methods package admin declares.
 // routes.go binds each method to its handler. Any node accepts any request, and forwards it to
-// the leader if the method requires that.
+// the leader, or to another cell (routing.go), if the method requires that.
 //
 // It does not authenticate: the management port admits only the certificates of operators and
 // nodes, and both may call every method.
@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/internal/cells"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/journal"
@@ -118,6 +119,9 @@ type Config struct {
 	Journals *journal.Reader
 	Local    Local
 	Roster   *roster.Roster
+	// Cells and CellStats connect this node to the other cells.
+	Cells     *cells.Client
+	CellStats func() cells.Stats
 	// Members and Alive return the opinion of gossip.
 	Members func() []membership.Member
 	Alive   func(id string) (alive, known bool)
@@ -134,12 +138,16 @@ type Operator struct {
 	cfg      Config
 	routes   map[string]route // by path
 	handlers map[string]any   // by path: the typed handlers of addRoute, for Viewer
-	backups  chan struct{}    // semaphore
+	// cellHandlers holds, by path, the typed handlers that cover this node's cell.
+	cellHandlers map[string]any
+	cells        cellDirectory
+	backups      chan struct{} // semaphore
 }
 
 // New returns an Operator, and registers its calls in cfg.Services. It starts no goroutine.
 func New(cfg Config) *Operator {
-	o := &Operator{cfg: cfg, routes: map[string]route{}, handlers: map[string]any{}, backups: make(chan struct{}, backupsMax)}
+	o := &Operator{cfg: cfg, routes: map[string]route{}, handlers: map[string]any{}, cellHandlers: map[string]any{}, backups: make(chan struct{}, backupsMax)}
+	o.cells = cellDirectory{&o.cfg}
 	o.addRoutes()
 	o.registerPeerCalls()
 	return o

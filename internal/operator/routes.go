@@ -3,6 +3,7 @@ package operator
 import (
 	"context"
 	"net/http"
+	"strings"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/peer"
@@ -41,6 +42,8 @@ func (o *Operator) addRoutes() {
 	addRoute(o, admin.MethodLiftRevocation, access.LiftRevocation)
 	addRoute(o, admin.MethodConnections, o.listConnections)
 	addRoute(o, admin.MethodMigrateConnection, o.migrateConnection)
+
+	o.addCellRoutes()
 
 	addRoute(o, admin.MethodMigrate, o.migrateSession)
 	addRoute(o, admin.MethodMigrations, o.listMigrations)
@@ -110,8 +113,13 @@ type handler[Req, Resp any] = func(context.Context, Req) (Resp, error)
 
 // ServeHTTP implements http.Handler.
 func (o *Operator) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	path := r.URL.Path
+	if rest, ok := strings.CutPrefix(path, admin.CellPathPrefix); ok {
+		cell, method, _ := strings.Cut(rest, "/")
+		path, r = "/"+method, r.WithContext(context.WithValue(r.Context(), namedCellKey{}, cell))
+	}
 	var err error
-	switch serve := o.routes[r.URL.Path]; {
+	switch serve := o.routes[path]; {
 	case serve == nil:
 		err = wire.Errorf(wire.Code_UNKNOWN_METHOD, "the admin API of this node has no method %q", r.URL.Path)
 	case r.Method != http.MethodPost:
@@ -122,16 +130,6 @@ func (o *Operator) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		peer.WriteError(w, err)
 	}
-}
-
-// addRoute makes fn the handler of m.
-func addRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp]) {
-	if m.Leader {
-		ForwardingMethod(m).Register(o.cfg.Services, fn)
-		fn = viaLeader(o, m, fn)
-	}
-	fn = whenReady(o, fn)
-	o.routes[m.Path], o.handlers[m.Path] = jsonRoute(fn), fn
 }
 
 // jsonRoute returns a route that decodes the request, calls fn and encodes its response.

@@ -1,0 +1,296 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// The handler of a method covers one cell, and runs on a node of that cell. The function that adds its route
+// decides which cell gets a request. In a cluster of one cell, all of these functions are equivalent.
+
+// addRoute makes fn the handler of m. A request goes to the cell that its path names, or else to this node's.
+func addRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp]) {
+	addClusterRoute(o, m, fn, nil)
+}
+
+// addClusterRoute is addRoute, but whole serves the requests whose path names no cell, typically with
+// callAllCells. whole may be nil.
+func addClusterRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn, whole handler[Req, Resp]) {
+	addRouteVia(o, m, fn, func(ctx context.Context, req Req) (resp Resp, err error) {
+		name := namedCell(ctx)
+		if name == "" && whole != nil {
+			return whole(ctx, req)
+		}
+		cell, err := o.cells.findID(name)
+		if err != nil {
+			return resp, err
+		}
+		return callCell(ctx, o, cell, m, req)
+	})
+}
+
+// addFirstCellRoute makes fn the handler of m. All requests go to the first cell.
+func addFirstCellRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp]) {
+	addRouteVia(o, m, fn, func(ctx context.Context, req Req) (Resp, error) { return callCell(ctx, o, wire.FirstCell, m, req) })
+}
+
+// addNodeRoute makes fn the handler of m. A request goes to the cell that its path names, or else to the cell of
+// the node whose name or id node returns.
+func addNodeRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp], node func(Req) string) {
+	addClusterRoute(o, m, fn, func(ctx context.Context, req Req) (Resp, error) { return callNodeCell(ctx, o, node(req), m, req) })
+}
+
+// addSessionRoute makes fn the handler of m. A request goes to the cell of the session whose id session returns.
+// If that session is in another cell, fn must fail with OTHER_CELL or UNKNOWN_SESSION, and have no effect.
+func addSessionRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp], session func(Req) string) {
+	addRouteVia(o, m, func(ctx context.Context, req Req) (Resp, error) {
+		resp, err := fn(ctx, req)
+		if wire.CodeOf(err) == wire.Code_UNKNOWN_SESSION {
+			if cell, here := o.cells.ofSession(session(req)); !here {
+				err = wire.Errorf(wire.Code_OTHER_CELL, "session %q belongs to cell %s", session(req), o.cfg.Cells.Name(cell))
+			}
+		}
+		return resp, err
+	}, func(ctx context.Context, req Req) (Resp, error) { return callSessionCell(ctx, o, session(req), m, req) })
+}
+
+// addRouteVia makes fn the handler of m within a cell, and via its handler in a cluster of several cells.
+func addRouteVia[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn, via handler[Req, Resp]) {
+	inCell := addCellMethod(o, m, fn)
+	serve := whenReady(o, func(ctx context.Context, req Req) (resp Resp, err error) {
+		if o.cells.enabled() {
+			return via(ctx, req)
+		}
+		if _, err := o.cells.findID(namedCell(ctx)); err != nil {
+			return resp, err
+		}
+		return inCell(ctx, req)
+	})
+	o.routes[m.Path], o.handlers[m.Path] = jsonRoute(serve), serve
+}
+
+// addCellMethod makes fn the handler of m for callCell, without adding a route. It returns the function that
+// executes m in this node's cell.
+func addCellMethod[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp]) handler[Req, Resp] {
+	if m.Leader {
+		ForwardingMethod(m).Register(o.cfg.Services, fn)
+		fn = viaLeader(o, m, fn)
+	} else {
+		ForwardingMethod(m).Register(o.cfg.Services, whenReady(o, fn))
+	}
+	o.cellHandlers[m.Path] = fn
+	return fn
+}
+
+// namedCellKey is the context key of the cell that a request's path names.
+type namedCellKey struct{}
+
+// namedCell returns the name of the cell in the request's path, or "".
+func namedCell(ctx context.Context) string {
+	name, _ := ctx.Value(namedCellKey{}).(string)
+	return name
+}
+
+// callCell executes m in a cell, which may be this node's; on its leader if m.Leader is set. If another cell is
+// down or has no leader, it returns RETRY, and nothing was executed.
+func callCell[Req, Resp any](ctx context.Context, o *Operator, cell uint32, m admin.Method[Req, Resp], req Req) (Resp, error) {
+	if cell == o.cells.id() {
+		return o.cellHandlers[m.Path].(handler[Req, Resp])(ctx, req)
+	}
+	resp, err := retryWhileNotLeader(ctx, o.cfg.Clock, func(ctx context.Context) (resp Resp, err error) {
+		addr, leads, err := o.cells.findNode(ctx, cell)
+		if err != nil {
+			return resp, err
+		}
+		if m.Leader && !leads {
+			return resp, errNoLeader
+		}
+		return forward(ctx, o.cfg.Roster.Peers, addr, m, req)
+	})
+	if wire.CodeOf(err) == wire.Code_NOT_LEADER {
+		err = wire.Errorf(wire.Code_RETRY, "cell %s has no leader at the moment: retry", o.cfg.Cells.Name(cell))
+	}
+	return resp, err
+}
+
+// callNodeCell executes m in the cell of the node with the given name or id. If no cell has that node, it uses
+// this node's cell.
+func callNodeCell[Req, Resp any](ctx context.Context, o *Operator, node string, m admin.Method[Req, Resp], req Req) (resp Resp, err error) {
+	cell, err := o.cells.ofNode(node)
+	if err != nil {
+		return resp, err
+	}
+	return callCell(ctx, o, cell, m, req)
+}
+
+// methodNextCell returns the cell to try next for a session, after a cell has responded with OTHER_CELL.
+var methodNextCell = admin.Method[admin.SessionRef, uint32]{Path: "/next-cell"}
+
+// callSessionCell executes m in the cell that answers for a session. m must have been added with addSessionRoute.
+func callSessionCell[Req, Resp any](ctx context.Context, o *Operator, session string, m admin.Method[Req, Resp], req Req) (resp Resp, err error) {
+	err = o.cfg.Cells.Follow(session, func(cell uint32) (next uint32, elsewhere bool, err error) {
+		if resp, err = callCell(ctx, o, cell, m, req); wire.CodeOf(err) != wire.Code_OTHER_CELL {
+			return 0, false, err
+		}
+		next, err = callCell(ctx, o, cell, methodNextCell, admin.SessionRef{ID: session})
+		return next, true, err
+	})
+	return resp, err
+}
+
+// cellResult is the outcome of a request in one cell.
+type cellResult[Resp any] struct {
+	cell *wire.CellMember
+	resp Resp
+	err  error
+}
+
+// callAllCells executes m in all cells concurrently, and returns the results in the order of the cells' ids.
+func callAllCells[Req, Resp any](ctx context.Context, o *Operator, m admin.Method[Req, Resp], req Req) []cellResult[Resp] {
+	return forEachCell(o.cells.members(), func(cell uint32) (Resp, error) { return callCell(ctx, o, cell, m, req) })
+}
+
+// forEachCell calls fn for all of cells concurrently.
+func forEachCell[Resp any](cells []*wire.CellMember, fn func(cell uint32) (Resp, error)) []cellResult[Resp] {
+	results := make([]cellResult[Resp], len(cells))
+	var wg sync.WaitGroup
+	for i, cell := range cells {
+		wg.Go(func() {
+			resp, err := fn(cell.GetId())
+			results[i] = cellResult[Resp]{cell, resp, err}
+		})
+	}
+	wg.Wait()
+	return results
+}
+
+// cellDirectory finds cells and their nodes in this node's copy of the roster.
+type cellDirectory struct{ cfg *Config }
+
+func (d cellDirectory) read(fn func(store.Cells)) {
+	d.cfg.State.View(func(st *store.Store) { fn(st.Cells()) })
+}
+
+// enabled reports whether the cluster has ever had a second cell.
+func (d cellDirectory) enabled() (yes bool) {
+	d.read(func(cells store.Cells) { yes = cells.Enabled() })
+	return yes
+}
+
+// id returns the id of this node's cell.
+func (d cellDirectory) id() (id uint32) {
+	d.read(func(cells store.Cells) { id = cells.ID() })
+	return id
+}
+
+// members returns all cells, sorted by id.
+func (d cellDirectory) members() (list []*wire.CellMember) {
+	d.read(func(cells store.Cells) { list = membersOf(cells) })
+	return list
+}
+
+// membersOf returns all cells, sorted by id. Without a list of cells it returns the first cell and this one.
+func membersOf(cells store.Cells) []*wire.CellMember {
+	if list := cells.List(); list != nil {
+		return list.GetMembers()
+	}
+	list := []*wire.CellMember{{Name: wire.FirstCellName, State: wire.CellState_CELL_STATE_ACTIVE}}
+	if own := cells.Row().GetRecord(); own != nil {
+		list = append(list, &wire.CellMember{Id: own.GetId(), Name: own.GetName(), State: wire.CellState_CELL_STATE_NEW})
+	}
+	return list
+}
+
+// findID returns the id of the cell with the given name, or of this node's cell for "".
+func (d cellDirectory) findID(name string) (uint32, error) {
+	if name == "" {
+		return d.id(), nil
+	}
+	for _, m := range d.members() {
+		if m.GetName() == name {
+			return m.GetId(), nil
+		}
+	}
+	return 0, wire.Errorf(wire.Code_UNKNOWN_CELL, "the cluster has no cell %q: `baton cells list` lists them", name)
+}
+
+// ofSession is store.Cells.CellOf.
+func (d cellDirectory) ofSession(session string) (cell uint32, here bool) {
+	d.read(func(cells store.Cells) { cell, here = cells.CellOf(session) })
+	return cell, here
+}
+
+// ofNode returns the cell of the node with the given name or id, or this node's cell if there is none.
+func (d cellDirectory) ofNode(node string) (cell uint32, err error) {
+	d.read(func(cells store.Cells) {
+		var found *wire.CellMember
+		for _, m := range membersOf(cells) {
+			if !slices.ContainsFunc(cells.Record(m.GetId()).GetWorkers(), func(w *wire.WorkerRow) bool { return w.GetName() == node || w.GetId() == node }) {
+				continue
+			}
+			if found != nil {
+				err = wire.Errorf(wire.Code_BAD_REQUEST, "the cells %s and %s both have a node %q: use its id, which `baton status` shows", found.GetName(), m.GetName(), node)
+			}
+			found = m
+		}
+		if cell = cells.ID(); found != nil {
+			cell = found.GetId()
+		}
+	})
+	return cell, err
+}
+
+// callLeads returns whether a node leads the given cell. It fails on a node of any other cell.
+const callLeads peer.JSONMethod[uint32, bool] = "node.leads"
+
+func (d cellDirectory) serveLeads(_ context.Context, cell uint32) (bool, error) {
+	if cell != d.id() {
+		return false, wire.Errorf(wire.Code_UNAVAILABLE, "this node does not serve cell %d", cell)
+	}
+	return d.cfg.Group.IsLeader(), nil
+}
+
+// findTimeout bounds the search for a node of a cell.
+const findTimeout = 2 * time.Second
+
+// findNode returns the management address of a cell's leader, or else of any of its nodes that responds. It
+// returns RETRY if none does. It queries all nodes at once, so that a node that is cut off causes no delay.
+func (d cellDirectory) findNode(ctx context.Context, cell uint32) (addr string, leads bool, err error) {
+	var workers []*wire.WorkerRow
+	d.read(func(cells store.Cells) { workers = cells.Record(cell).GetWorkers() })
+	ctx, cancel := context.WithTimeout(ctx, findTimeout)
+	defer cancel()
+	type response struct {
+		addr  string // empty after an error
+		leads bool
+	}
+	responses := make(chan response, len(workers))
+	for _, w := range workers {
+		go func() {
+			var r response
+			if leads, err := callLeads.Call(ctx, d.cfg.Roster.Peers, mgmtAddr(w), cell); err == nil {
+				r = response{mgmtAddr(w), leads}
+			}
+			responses <- r
+		}()
+	}
+	for range workers {
+		r := <-responses
+		if r.leads {
+			return r.addr, true, nil
+		}
+		addr = cmp.Or(addr, r.addr)
+	}
+	if addr == "" {
+		return "", false, wire.Errorf(wire.Code_RETRY, "cell %s is unavailable, because none of its nodes responds: retry", d.cfg.Cells.Name(cell))
+	}
+	return addr, false, nil
+}
