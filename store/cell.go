@@ -66,6 +66,9 @@ func (s *Store) publishRecord(change func(*wire.CellRecord)) {
 		if row.Record.Version++; change != nil {
 			change(row.Record)
 		}
+		if row.Record.Id == wire.FirstCell {
+			row.Record.UnixOffsetUs = s.unixOffsetUS()
+		}
 	})
 	if change != nil {
 		s.cells.roster.rebuildClaims(s.cells.record())

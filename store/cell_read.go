@@ -55,6 +55,9 @@ func (c Cells) Record(id uint32) *wire.CellRecord {
 			r.Released = append(r.Released, other.GetId())
 		}
 	}
+	if id == wire.FirstCell {
+		r.Settings = c.s.settings()
+	}
 	if r.Retired {
 		r.Epochs = c.s.epochs
 	}

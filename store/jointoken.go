@@ -115,7 +115,7 @@ func (s *Store) applyRevokeJoinToken(c *wire.RevokeJoinToken, res *wire.Result) 
 	}
 }
 
-// nameTaken reports whether an unfenced worker has the name, or an unexpired token was
+// nameTaken reports whether an unfenced worker of any cell has the name, or an unexpired token was
 // used for it. A second certificate for the name could impersonate that node. The name
 // of a fenced worker is free, so that a lost node can be replaced.
 func (s *Store) nameTaken(name string) bool {
@@ -126,6 +126,9 @@ func (s *Store) nameTaken(name string) bool {
 		taken = taken || w.name == name && w.state != wire.WorkerState_WORKER_STATE_FENCED
 		return !taken
 	})
+	for _, w := range s.cells.roster.workers { // a disjunction: order does not matter
+		taken = taken || w.row.GetName() == name && w.row.GetState() != wire.WorkerState_WORKER_STATE_FENCED
+	}
 	return taken
 }
 

@@ -177,6 +177,7 @@ func (s *Store) addRevocation(v *revocation) {
 	v.hash = s.h.hashRevocation(v)
 	s.sum ^= v.hash
 	s.revocations.Set(v)
+	s.identityRevocations.toggle(v)
 	if v.untilUS != 0 {
 		s.lapsing.Set(v)
 	}
@@ -185,6 +186,7 @@ func (s *Store) addRevocation(v *revocation) {
 func (s *Store) removeRevocation(v *revocation) {
 	s.sum ^= v.hash
 	s.revocations.Delete(v)
+	s.identityRevocations.toggle(v)
 	s.lapsing.Delete(v)
 }
 

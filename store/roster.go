@@ -54,15 +54,20 @@ func (r *roster) rebuildClaims(own *wire.CellRecord) {
 	}
 }
 
-// isValidRecord reports whether all slots that a record names exist.
+// isValidRecord reports whether all slots that a record names exist, and its settings are valid.
 func isValidRecord(r *wire.CellRecord) bool {
 	return !slices.ContainsFunc(r.GetSlots(), func(run *wire.SlotRange) bool { return !isValidRun(run.GetFirst(), run.GetCount()) }) &&
-		(r.GetOutgoing() == nil || isValidHandoff(r.GetOutgoing())) && (r.GetIncoming() == nil || isValidHandoff(r.GetIncoming()))
+		(r.GetOutgoing() == nil || isValidHandoff(r.GetOutgoing())) && (r.GetIncoming() == nil || isValidHandoff(r.GetIncoming())) &&
+		isValidSettings(r.GetSettings())
 }
 
 func (s *Store) applyCopyRoster(c *wire.CopyRoster, res *wire.Result) {
 	if s.cells.row == nil || slices.ContainsFunc(c.GetRecords(), func(r *wire.CellRecord) bool { return !isValidRecord(r) }) {
 		res.Code = wire.Code_BAD_REQUEST
+		return
+	}
+	if c.GetRevocationsVersion() != 0 {
+		s.copyRevocations(c, res)
 		return
 	}
 	s.raiseOpenClock(c.GetClockUs())
@@ -74,6 +79,7 @@ func (s *Store) applyCopyRoster(c *wire.CopyRoster, res *wire.Result) {
 		}
 		res.Duplicate = false
 		s.replaceRecord(old, r)
+		s.adoptSettings(r)
 		if r.GetRetired() != old.GetRetired() {
 			s.publishRecord(nil) // it may have released that cell
 		}

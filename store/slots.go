@@ -102,7 +102,7 @@ func (s *Store) applyExpectSlots(c *wire.ExpectSlots, res *wire.Result) {
 		res.Code = wire.Code_HANDOFF_ENDED
 	case own.GetRetired():
 		res.Code = wire.Code_TARGET_DRAINING
-	case own.GetIncoming() != nil || countSlotsIn(own.GetSlots(), h) > 0:
+	case own.GetIncoming() != nil || countSlotsIn(own.GetSlots(), h) > 0, !s.Cells().HasRevocationsOfRoster():
 		res.Code = wire.Code_RETRY
 	case c.GetFeatureLevel() > s.featureLevel:
 		res.Code = wire.Code_UPGRADE_NOT_FINAL

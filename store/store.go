@@ -71,11 +71,12 @@ type Store struct {
 	closed     *btree.BTreeG[*closed]
 	jobs       *btree.BTreeG[*job]
 	// revocations are not charged to the byte budget: a full cluster must be able to revoke.
-	revocations *btree.BTreeG[*revocation]
-	messages    messages
-	records     recordTable
-	pushes      pushHistory
-	cells       cellState
+	revocations         *btree.BTreeG[*revocation]
+	identityRevocations identityRevocations
+	messages            messages
+	records             recordTable
+	pushes              pushHistory
+	cells               cellState
 	// space holds the keys of Redis clients. It keeps its own hash and byte count,
 	// which are not part of sum or used.
 	space    *keyspace.Table
@@ -119,6 +120,8 @@ func New() *Store {
 		},
 		space:   keyspace.New(),
 		indexes: newIndexes(),
+
+		identityRevocations: newIdentityRevocations(),
 	}
 }
 
@@ -276,6 +279,7 @@ func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
 	s.timeUS = max(s.timeUS, saturatingAdd(e.GetTimeUs(), s.JumpedUS()))
 	s.wallUS = e.GetWallUs()
 	s.events = nil
+	revoked := s.identityRevocations.sum
 	s.sweepClosed()
 	s.sweepKeyring()
 	s.sweepJoinTokens()
@@ -291,6 +295,9 @@ func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
 		res := &wire.Result{Position: s.position}
 		s.applyCommand(c, res)
 		results[place] = res
+	}
+	if s.identityRevocations.sum != revoked && s.cells.id() == wire.FirstCell {
+		s.publishRecord(nil)
 	}
 	events := s.events
 	s.events = nil
@@ -308,6 +315,10 @@ func (s *Store) applyCommand(c *wire.Command, res *wire.Result) {
 	}
 	if len(s.clusterID) == 0 && needsInitCluster(c) {
 		res.Code = wire.Code_NOT_INITIALISED
+		return
+	}
+	if s.cells.id() != wire.FirstCell && changesSettings(c) {
+		res.Code, res.Cell = wire.Code_OTHER_CELL, wire.FirstCell
 		return
 	}
 	if c.GetWrite() != nil {

@@ -61,6 +61,12 @@ func Open(cfg Config) (*Keyring, error) {
 // Ring returns the current keys.
 func (k *Keyring) Ring() *pki.Ring { return k.ring.Load() }
 
+// cell returns the id of this node's cell.
+func (k *Keyring) cell() (id uint32) {
+	k.cfg.View(func(st *store.Store) { id = st.Cells().ID() })
+	return id
+}
+
 // Calls between nodes.
 const (
 	callKeyState peer.JSONMethod[struct{}, keyState] = "node.keys"
@@ -115,7 +121,14 @@ func (k *Keyring) Reload() error {
 	defer k.mu.Unlock()
 	var id []byte
 	var keys []*wire.KeyGeneration
-	k.cfg.View(func(st *store.Store) { id, keys = st.Cluster().GetClusterId(), st.Keyring() })
+	k.cfg.View(func(st *store.Store) {
+		id, keys = st.Cluster().GetClusterId(), st.Keyring()
+		for _, g := range keys {
+			if g.ReplacedUs != 0 { // the ring compares it with the expiries of open tokens
+				g.ReplacedUs += st.Cells().OpenClockOffsetUS()
+			}
+		}
+	})
 	ring, err := k.cfg.Identity.OpenRing(id, keys)
 	if err != nil {
 		return err

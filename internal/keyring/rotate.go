@@ -118,9 +118,10 @@ func (k *Keyring) Rotate(ctx context.Context, req admin.KeyRotation) (admin.KeyR
 }
 
 // RotateAwayFromFormerSecret runs while this node leads. It begins a new generation of keys if
-// the newest is wrapped with a cluster key that `baton pki replace --finish` has retired.
+// the newest is wrapped with a cluster key that `baton pki replace --finish` has retired. Only the
+// first cell does so.
 func (k *Keyring) RotateAwayFromFormerSecret(ctx context.Context) {
-	for {
+	for k.cell() == wire.FirstCell {
 		err := k.Reload() // include the rotations of earlier leaders
 		if err == nil && k.ring.Load().Former() {
 			_, err = k.Rotate(ctx, admin.KeyRotation{By: "a new cluster.key"})

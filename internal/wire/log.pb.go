@@ -10068,21 +10068,23 @@ func (x *CellList) GetPaused() bool {
 
 // CellRecord is the part of a cell's state that the other cells copy into their rosters.
 type CellRecord struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Id         uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Version    uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // rises with each change of the record
-	Name       string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	Slots      []*SlotRange           `protobuf:"bytes,4,rep,name=slots,proto3" json:"slots,omitempty"`            // sorted; includes the slots of outgoing
-	Generation uint64                 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"` // the highest of all handoffs that the cell has offered or completed
-	Outgoing   *Handoff               `protobuf:"bytes,6,opt,name=outgoing,proto3" json:"outgoing,omitempty"`      // from OfferSlots to ForgetSlots
-	Incoming   *Handoff               `protobuf:"bytes,7,opt,name=incoming,proto3" json:"incoming,omitempty"`      // from ExpectSlots to OwnSlots
-	Retired    bool                   `protobuf:"varint,8,opt,name=retired,proto3" json:"retired,omitempty"`       // see RetireCell
-	Cells      *CellList              `protobuf:"bytes,9,opt,name=cells,proto3" json:"cells,omitempty"`            // only in the first cell's record
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Id           uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Version      uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // rises with each change of the record
+	Name         string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Slots        []*SlotRange           `protobuf:"bytes,4,rep,name=slots,proto3" json:"slots,omitempty"`                                          // sorted; includes the slots of outgoing
+	Generation   uint64                 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`                               // the highest of all handoffs that the cell has offered or completed
+	Outgoing     *Handoff               `protobuf:"bytes,6,opt,name=outgoing,proto3" json:"outgoing,omitempty"`                                    // from OfferSlots to ForgetSlots
+	Incoming     *Handoff               `protobuf:"bytes,7,opt,name=incoming,proto3" json:"incoming,omitempty"`                                    // from ExpectSlots to OwnSlots
+	Retired      bool                   `protobuf:"varint,8,opt,name=retired,proto3" json:"retired,omitempty"`                                     // see RetireCell
+	Cells        *CellList              `protobuf:"bytes,9,opt,name=cells,proto3" json:"cells,omitempty"`                                          // only in the first cell's record
+	UnixOffsetUs int64                  `protobuf:"zigzag64,540,opt,name=unix_offset_us,json=unixOffsetUs,proto3" json:"unix_offset_us,omitempty"` // likewise: Unix time minus log time, at the record's last change
 	// A CellRow omits the following fields, because they derive from other tables.
 	Workers       []*WorkerRow `protobuf:"bytes,20,rep,name=workers,proto3" json:"workers,omitempty"` // by id
 	FeatureLevel  uint32       `protobuf:"varint,21,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	Released      []uint32     `protobuf:"varint,22,rep,packed,name=released,proto3" json:"released,omitempty"` // the retired cells from which this cell needs no further response
 	Epochs        uint64       `protobuf:"varint,23,opt,name=epochs,proto3" json:"epochs,omitempty"`            // the epoch counter, only once the cell is retired
+	Settings      *Settings    `protobuf:"bytes,541,opt,name=settings,proto3" json:"settings,omitempty"`        // only in the first cell's record
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10175,6 +10177,13 @@ func (x *CellRecord) GetCells() *CellList {
 	return nil
 }
 
+func (x *CellRecord) GetUnixOffsetUs() int64 {
+	if x != nil {
+		return x.UnixOffsetUs
+	}
+	return 0
+}
+
 func (x *CellRecord) GetWorkers() []*WorkerRow {
 	if x != nil {
 		return x.Workers
@@ -10203,21 +10212,181 @@ func (x *CellRecord) GetEpochs() uint64 {
 	return 0
 }
 
-// CellRow is a cell's own state. It is absent until the cluster has had a second cell.
-type CellRow struct {
+func (x *CellRecord) GetSettings() *Settings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+// Settings holds the values that apply to all cells. Its times are in the first cell's log time.
+type Settings struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Keys           []*KeyGeneration       `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
+	ApiTokens      []*APIToken            `protobuf:"bytes,2,rep,name=api_tokens,json=apiTokens,proto3" json:"api_tokens,omitempty"`
+	ByteBudget     uint64                 `protobuf:"varint,3,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"`
+	LeaseUs        uint64                 `protobuf:"varint,4,opt,name=lease_us,json=leaseUs,proto3" json:"lease_us,omitempty"`
+	IdentityQuota  *Quota                 `protobuf:"bytes,5,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
+	AddressQuota   *Quota                 `protobuf:"bytes,6,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
+	KeyQuotas      []*KeyQuota            `protobuf:"bytes,7,rep,name=key_quotas,json=keyQuotas,proto3" json:"key_quotas,omitempty"`
+	RevocationsSum uint64                 `protobuf:"fixed64,8,opt,name=revocations_sum,json=revocationsSum,proto3" json:"revocations_sum,omitempty"` // digest of the revocations that name no session
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Settings) Reset() {
+	*x = Settings{}
+	mi := &file_wire_log_proto_msgTypes[105]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Settings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Settings) ProtoMessage() {}
+
+func (x *Settings) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[105]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Settings) GetKeys() []*KeyGeneration {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *Settings) GetApiTokens() []*APIToken {
+	if x != nil {
+		return x.ApiTokens
+	}
+	return nil
+}
+
+func (x *Settings) GetByteBudget() uint64 {
+	if x != nil {
+		return x.ByteBudget
+	}
+	return 0
+}
+
+func (x *Settings) GetLeaseUs() uint64 {
+	if x != nil {
+		return x.LeaseUs
+	}
+	return 0
+}
+
+func (x *Settings) GetIdentityQuota() *Quota {
+	if x != nil {
+		return x.IdentityQuota
+	}
+	return nil
+}
+
+func (x *Settings) GetAddressQuota() *Quota {
+	if x != nil {
+		return x.AddressQuota
+	}
+	return nil
+}
+
+func (x *Settings) GetKeyQuotas() []*KeyQuota {
+	if x != nil {
+		return x.KeyQuotas
+	}
+	return nil
+}
+
+func (x *Settings) GetRevocationsSum() uint64 {
+	if x != nil {
+		return x.RevocationsSum
+	}
+	return 0
+}
+
+// RevocationRange holds all revocations without a session whose identities hash to first, last or a value between.
+type RevocationRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Record        *CellRecord            `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
-	LogId         []byte                 `protobuf:"bytes,2,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"`                            // distinguishes this log from the other logs of the cluster; empty in the first cell
-	ClockOffsetUs uint64                 `protobuf:"varint,3,opt,name=clock_offset_us,json=clockOffsetUs,proto3" json:"clock_offset_us,omitempty"` // the open clock minus log time
-	HoldUntilUs   uint64                 `protobuf:"varint,4,opt,name=hold_until_us,json=holdUntilUs,proto3" json:"hold_until_us,omitempty"`       // log time up to which the outgoing slots refuse Opens
-	Ceded         *OwnSlots              `protobuf:"bytes,5,opt,name=ceded,proto3" json:"ceded,omitempty"`                                         // from CedeSlots to ForgetSlots: the command for the target
+	First         uint64                 `protobuf:"fixed64,1,opt,name=first,proto3" json:"first,omitempty"`
+	Last          uint64                 `protobuf:"fixed64,2,opt,name=last,proto3" json:"last,omitempty"`
+	Revocations   []*Revocation          `protobuf:"bytes,3,rep,name=revocations,proto3" json:"revocations,omitempty"` // with identity and issued_us only
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
+func (x *RevocationRange) Reset() {
+	*x = RevocationRange{}
+	mi := &file_wire_log_proto_msgTypes[106]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevocationRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevocationRange) ProtoMessage() {}
+
+func (x *RevocationRange) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[106]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *RevocationRange) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *RevocationRange) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *RevocationRange) GetRevocations() []*Revocation {
+	if x != nil {
+		return x.Revocations
+	}
+	return nil
+}
+
+// CellRow is a cell's own state. It is absent until the cluster has had a second cell.
+type CellRow struct {
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Record             *CellRecord            `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
+	LogId              []byte                 `protobuf:"bytes,2,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"`                                           // distinguishes this log from the other logs of the cluster; empty in the first cell
+	ClockOffsetUs      uint64                 `protobuf:"varint,3,opt,name=clock_offset_us,json=clockOffsetUs,proto3" json:"clock_offset_us,omitempty"`                // the open clock minus log time
+	HoldUntilUs        uint64                 `protobuf:"varint,4,opt,name=hold_until_us,json=holdUntilUs,proto3" json:"hold_until_us,omitempty"`                      // log time up to which the outgoing slots refuse Opens
+	Ceded              *OwnSlots              `protobuf:"bytes,5,opt,name=ceded,proto3" json:"ceded,omitempty"`                                                        // from CedeSlots to ForgetSlots: the command for the target
+	RevocationsVersion uint64                 `protobuf:"varint,540,opt,name=revocations_version,json=revocationsVersion,proto3" json:"revocations_version,omitempty"` // as in the last CopyRoster with revocations
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10229,7 +10398,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10275,6 +10444,13 @@ func (x *CellRow) GetCeded() *OwnSlots {
 	return nil
 }
 
+func (x *CellRow) GetRevocationsVersion() uint64 {
+	if x != nil {
+		return x.RevocationsVersion
+	}
+	return 0
+}
+
 // CellLink is a cell's state towards one other cell, or towards itself.
 type CellLink struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10290,7 +10466,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10302,7 +10478,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10366,7 +10542,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10378,7 +10554,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10416,7 +10592,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10428,7 +10604,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10472,7 +10648,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10484,7 +10660,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10568,7 +10744,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10580,7 +10756,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10618,7 +10794,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10630,7 +10806,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10681,7 +10857,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10693,7 +10869,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10730,7 +10906,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10742,7 +10918,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10777,7 +10953,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10789,7 +10965,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10817,7 +10993,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10829,7 +11005,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10851,7 +11027,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10863,7 +11039,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10883,16 +11059,20 @@ func (x *RemoveCell) GetCell() uint32 {
 
 // CopyRoster replaces the roster's records with newer ones, and ignores the others.
 type CopyRoster struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Records       []*CellRecord          `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"`
-	ClockUs       uint64                 `protobuf:"varint,2,opt,name=clock_us,json=clockUs,proto3" json:"clock_us,omitempty"` // another cell's open clock, to which this cell's is raised
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Records []*CellRecord          `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"`
+	ClockUs uint64                 `protobuf:"varint,2,opt,name=clock_us,json=clockUs,proto3" json:"clock_us,omitempty"` // another cell's open clock, to which this cell's is raised
+	// If revocations_version is set, the command has no records, and replaces ranges of revocations by the first cell's
+	// at that version of its record. It is refused with RETRY if an earlier command had a higher version.
+	RevocationsVersion uint64             `protobuf:"varint,540,opt,name=revocations_version,json=revocationsVersion,proto3" json:"revocations_version,omitempty"`
+	Revocations        []*RevocationRange `protobuf:"bytes,541,rep,name=revocations,proto3" json:"revocations,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10904,7 +11084,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10929,8 +11109,22 @@ func (x *CopyRoster) GetClockUs() uint64 {
 	return 0
 }
 
+func (x *CopyRoster) GetRevocationsVersion() uint64 {
+	if x != nil {
+		return x.RevocationsVersion
+	}
+	return 0
+}
+
+func (x *CopyRoster) GetRevocations() []*RevocationRange {
+	if x != nil {
+		return x.Revocations
+	}
+	return nil
+}
+
 // ExpectSlots makes the slots arrive at the target. Refusals: HANDOFF_ENDED if the generation is not
-// new; RETRY while the target has another incoming handoff or still has some of the slots;
+// new; RETRY while the target has another incoming handoff, still has some of the slots, or lacks revocations;
 // UPGRADE_NOT_FINAL; BUDGET_EXCEEDED; TARGET_DRAINING if it is retired.
 type ExpectSlots struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10943,7 +11137,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10955,7 +11149,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10999,7 +11193,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11011,7 +11205,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11058,7 +11252,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11070,7 +11264,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11154,7 +11348,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11166,7 +11360,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11198,7 +11392,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11210,7 +11404,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11260,7 +11454,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11272,7 +11466,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11303,7 +11497,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11315,7 +11509,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11360,7 +11554,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11372,7 +11566,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11417,7 +11611,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11429,7 +11623,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11471,7 +11665,7 @@ type Presence_Member struct {
 
 func (x *Presence_Member) Reset() {
 	*x = Presence_Member{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11483,7 +11677,7 @@ func (x *Presence_Member) String() string {
 func (*Presence_Member) ProtoMessage() {}
 
 func (x *Presence_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12388,7 +12582,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bCellList\x123\n" +
 	"\amembers\x18\x01 \x03(\v2\x19.baton.wire.v1.CellMemberR\amembers\x12\x17\n" +
 	"\anext_id\x18\x02 \x01(\rR\x06nextId\x12\x16\n" +
-	"\x06paused\x18\x03 \x01(\bR\x06paused\"\xd8\x03\n" +
+	"\x06paused\x18\x03 \x01(\bR\x06paused\"\xb5\x04\n" +
 	"\n" +
 	"CellRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x18\n" +
@@ -12401,17 +12595,36 @@ const file_wire_log_proto_rawDesc = "" +
 	"\boutgoing\x18\x06 \x01(\v2\x16.baton.wire.v1.HandoffR\boutgoing\x122\n" +
 	"\bincoming\x18\a \x01(\v2\x16.baton.wire.v1.HandoffR\bincoming\x12\x18\n" +
 	"\aretired\x18\b \x01(\bR\aretired\x12-\n" +
-	"\x05cells\x18\t \x01(\v2\x17.baton.wire.v1.CellListR\x05cells\x122\n" +
+	"\x05cells\x18\t \x01(\v2\x17.baton.wire.v1.CellListR\x05cells\x12%\n" +
+	"\x0eunix_offset_us\x18\x9c\x04 \x01(\x12R\funixOffsetUs\x122\n" +
 	"\aworkers\x18\x14 \x03(\v2\x18.baton.wire.v1.WorkerRowR\aworkers\x12#\n" +
 	"\rfeature_level\x18\x15 \x01(\rR\ffeatureLevel\x12\x1a\n" +
 	"\breleased\x18\x16 \x03(\rR\breleased\x12\x16\n" +
-	"\x06epochs\x18\x17 \x01(\x04R\x06epochs\"\xce\x01\n" +
+	"\x06epochs\x18\x17 \x01(\x04R\x06epochs\x124\n" +
+	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\x89\x03\n" +
+	"\bSettings\x120\n" +
+	"\x04keys\x18\x01 \x03(\v2\x1c.baton.wire.v1.KeyGenerationR\x04keys\x126\n" +
+	"\n" +
+	"api_tokens\x18\x02 \x03(\v2\x17.baton.wire.v1.APITokenR\tapiTokens\x12\x1f\n" +
+	"\vbyte_budget\x18\x03 \x01(\x04R\n" +
+	"byteBudget\x12\x19\n" +
+	"\blease_us\x18\x04 \x01(\x04R\aleaseUs\x12;\n" +
+	"\x0eidentity_quota\x18\x05 \x01(\v2\x14.baton.wire.v1.QuotaR\ridentityQuota\x129\n" +
+	"\raddress_quota\x18\x06 \x01(\v2\x14.baton.wire.v1.QuotaR\faddressQuota\x126\n" +
+	"\n" +
+	"key_quotas\x18\a \x03(\v2\x17.baton.wire.v1.KeyQuotaR\tkeyQuotas\x12'\n" +
+	"\x0frevocations_sum\x18\b \x01(\x06R\x0erevocationsSum\"x\n" +
+	"\x0fRevocationRange\x12\x14\n" +
+	"\x05first\x18\x01 \x01(\x06R\x05first\x12\x12\n" +
+	"\x04last\x18\x02 \x01(\x06R\x04last\x12;\n" +
+	"\vrevocations\x18\x03 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"\x80\x02\n" +
 	"\aCellRow\x121\n" +
 	"\x06record\x18\x01 \x01(\v2\x19.baton.wire.v1.CellRecordR\x06record\x12\x15\n" +
 	"\x06log_id\x18\x02 \x01(\fR\x05logId\x12&\n" +
 	"\x0fclock_offset_us\x18\x03 \x01(\x04R\rclockOffsetUs\x12\"\n" +
 	"\rhold_until_us\x18\x04 \x01(\x04R\vholdUntilUs\x12-\n" +
-	"\x05ceded\x18\x05 \x01(\v2\x17.baton.wire.v1.OwnSlotsR\x05ceded\"\xcf\x01\n" +
+	"\x05ceded\x18\x05 \x01(\v2\x17.baton.wire.v1.OwnSlotsR\x05ceded\x120\n" +
+	"\x13revocations_version\x18\x9c\x04 \x01(\x04R\x12revocationsVersion\"\xcf\x01\n" +
 	"\bCellLink\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x1a\n" +
 	"\bexpected\x18\x02 \x01(\x04R\bexpected\x12\x12\n" +
@@ -12456,11 +12669,13 @@ const file_wire_log_proto_rawDesc = "" +
 	"RetireCell\" \n" +
 	"\n" +
 	"RemoveCell\x12\x12\n" +
-	"\x04cell\x18\x01 \x01(\rR\x04cell\"\\\n" +
+	"\x04cell\x18\x01 \x01(\rR\x04cell\"\xd1\x01\n" +
 	"\n" +
 	"CopyRoster\x123\n" +
 	"\arecords\x18\x01 \x03(\v2\x19.baton.wire.v1.CellRecordR\arecords\x12\x19\n" +
-	"\bclock_us\x18\x02 \x01(\x04R\aclockUs\"z\n" +
+	"\bclock_us\x18\x02 \x01(\x04R\aclockUs\x120\n" +
+	"\x13revocations_version\x18\x9c\x04 \x01(\x04R\x12revocationsVersion\x12A\n" +
+	"\vrevocations\x18\x9d\x04 \x03(\v2\x1e.baton.wire.v1.RevocationRangeR\vrevocations\"z\n" +
 	"\vExpectSlots\x120\n" +
 	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12#\n" +
@@ -12599,7 +12814,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 128)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 130)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(Reason)(0),               // 1: baton.wire.v1.Reason
@@ -12717,31 +12932,33 @@ var file_wire_log_proto_goTypes = []any{
 	(*CellMember)(nil),        // 113: baton.wire.v1.CellMember
 	(*CellList)(nil),          // 114: baton.wire.v1.CellList
 	(*CellRecord)(nil),        // 115: baton.wire.v1.CellRecord
-	(*CellRow)(nil),           // 116: baton.wire.v1.CellRow
-	(*CellLink)(nil),          // 117: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 118: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 119: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 120: baton.wire.v1.Parcel
-	(*CellVersion)(nil),       // 121: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 122: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 123: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 124: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 125: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 126: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 127: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 128: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 129: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 130: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 131: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 132: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 133: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 134: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 135: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 136: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 137: baton.wire.v1.SettleMessages
-	(*Presence_Member)(nil),   // 138: baton.wire.v1.Presence.Member
-	(Code)(0),                 // 139: baton.wire.v1.Code
-	(Permission)(0),           // 140: baton.wire.v1.Permission
+	(*Settings)(nil),          // 116: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 117: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 118: baton.wire.v1.CellRow
+	(*CellLink)(nil),          // 119: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 120: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 121: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 122: baton.wire.v1.Parcel
+	(*CellVersion)(nil),       // 123: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 124: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 125: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 126: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 127: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 128: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 129: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 130: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 131: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 132: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 133: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 134: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 135: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 136: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 137: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 138: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 139: baton.wire.v1.SettleMessages
+	(*Presence_Member)(nil),   // 140: baton.wire.v1.Presence.Member
+	(Code)(0),                 // 141: baton.wire.v1.Code
+	(Permission)(0),           // 142: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	12,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -12788,33 +13005,33 @@ var file_wire_log_proto_depIdxs = []int32{
 	82,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
 	83,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
 	110, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	123, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	124, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	125, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	126, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	127, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	128, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	129, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	130, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	131, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	132, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	133, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	134, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	135, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	136, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	137, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	139, // 59: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	125, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	126, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	127, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	128, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	129, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	130, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	131, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	132, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	133, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	134, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	135, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	136, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	137, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	138, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	139, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	141, // 59: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	29,  // 60: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
 	102, // 61: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
 	103, // 62: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	14,  // 63: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
 	104, // 64: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
 	70,  // 65: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	119, // 66: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	121, // 66: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	15,  // 67: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	16,  // 68: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	139, // 69: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	122, // 70: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	141, // 69: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	124, // 70: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
 	16,  // 71: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	20,  // 72: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 73: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
@@ -12822,7 +13039,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	15,  // 75: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
 	15,  // 76: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	15,  // 77: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	139, // 78: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	141, // 78: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	30,  // 79: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
 	29,  // 80: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
 	100, // 81: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
@@ -12836,9 +13053,9 @@ var file_wire_log_proto_depIdxs = []int32{
 	34,  // 89: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
 	36,  // 90: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
 	38,  // 91: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
-	139, // 92: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	138, // 93: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
-	139, // 94: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	141, // 92: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	140, // 93: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
+	141, // 94: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
 	15,  // 95: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
 	29,  // 96: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
 	29,  // 97: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
@@ -12867,10 +13084,10 @@ var file_wire_log_proto_depIdxs = []int32{
 	4,   // 120: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
 	58,  // 121: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
 	4,   // 122: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	139, // 123: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	141, // 123: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
 	68,  // 124: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
 	7,   // 125: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	139, // 126: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	141, // 126: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
 	69,  // 127: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
 	69,  // 128: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
 	73,  // 129: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
@@ -12880,7 +13097,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	77,  // 133: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
 	78,  // 134: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
 	8,   // 135: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	140, // 136: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	142, // 136: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
 	81,  // 137: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
 	15,  // 138: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
 	95,  // 139: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
@@ -12916,11 +13133,11 @@ var file_wire_log_proto_depIdxs = []int32{
 	4,   // 169: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
 	58,  // 170: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
 	5,   // 171: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	139, // 172: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	141, // 172: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
 	105, // 173: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
 	59,  // 174: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
 	15,  // 175: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	139, // 176: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	141, // 176: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
 	88,  // 177: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
 	96,  // 178: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
 	102, // 179: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
@@ -12935,10 +13152,10 @@ var file_wire_log_proto_depIdxs = []int32{
 	74,  // 188: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
 	71,  // 189: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
 	72,  // 190: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	116, // 191: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
+	118, // 191: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
 	115, // 192: baton.wire.v1.SnapshotRecord.roster_record:type_name -> baton.wire.v1.CellRecord
-	117, // 193: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
-	120, // 194: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
+	119, // 193: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
+	122, // 194: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
 	34,  // 195: baton.wire.v1.SnapshotRecord.outgoing_message:type_name -> baton.wire.v1.Message
 	10,  // 196: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
 	113, // 197: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
@@ -12947,37 +13164,45 @@ var file_wire_log_proto_depIdxs = []int32{
 	112, // 200: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
 	114, // 201: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
 	96,  // 202: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	115, // 203: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	133, // 204: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	118, // 205: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	119, // 206: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	139, // 207: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	102, // 208: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
-	34,  // 209: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	34,  // 210: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	107, // 211: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	15,  // 212: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	100, // 213: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
-	10,  // 214: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	115, // 215: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	112, // 216: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	112, // 217: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	112, // 218: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	121, // 219: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	120, // 220: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	31,  // 221: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
-	106, // 222: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
-	107, // 223: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	112, // 224: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	112, // 225: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	112, // 226: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	34,  // 227: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	119, // 228: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	229, // [229:229] is the sub-list for method output_type
-	229, // [229:229] is the sub-list for method input_type
-	229, // [229:229] is the sub-list for extension type_name
-	229, // [229:229] is the sub-list for extension extendee
-	0,   // [0:229] is the sub-list for field type_name
+	116, // 203: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	95,  // 204: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	81,  // 205: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	77,  // 206: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	77,  // 207: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	78,  // 208: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	107, // 209: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	115, // 210: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	135, // 211: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	120, // 212: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	121, // 213: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	141, // 214: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	102, // 215: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
+	34,  // 216: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	34,  // 217: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	107, // 218: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	15,  // 219: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	100, // 220: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
+	10,  // 221: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	115, // 222: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	117, // 223: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	112, // 224: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 225: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 226: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	123, // 227: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	122, // 228: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	31,  // 229: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
+	106, // 230: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
+	107, // 231: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	112, // 232: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 233: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 234: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	34,  // 235: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	121, // 236: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	237, // [237:237] is the sub-list for method output_type
+	237, // [237:237] is the sub-list for method input_type
+	237, // [237:237] is the sub-list for extension type_name
+	237, // [237:237] is the sub-list for extension extendee
+	0,   // [0:237] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -13075,7 +13300,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   128,
+			NumMessages:   130,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
