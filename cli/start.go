@@ -17,13 +17,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/auth"
 )
 
 // startFlags are the settings of a node.
 type startFlags struct {
-	name, data, userAddr, mgmtAddr              string
+	name, cell, data, userAddr, mgmtAddr        string
 	advertiseHost, advertiseUser, advertiseMgmt string
 	http, pki, zone, profile, app, logLevel     string
 	join, voterNames                            []string
@@ -93,6 +94,7 @@ func (p *program) newStartCmd() *cobra.Command {
 	f.StringSliceVar(&s.join, "join", nil, "management addresses of the cluster's nodes, this one's may be among them")
 	f.StringVar(&s.joinTokenFile, "join-token-file", "", "file with the token of baton join-token create, for a node whose certificate is not in --pki yet;\n- is standard input (default: BATON_JOIN_TOKEN)")
 	f.IntVar(&s.expect, "bootstrap-expect", 0, "how many empty nodes form a new cluster together (0: only join one)")
+	f.StringVar(&s.cell, "cell", "", "the node's cell, in a cluster that has outgrown one Raft group; --bootstrap-expect empty nodes with a new\nname form a new cell (default: its cell so far, or first)")
 	f.IntVar(&s.targetVoters, "target-voters", 0, "how many servers vote; further ones follow, as spares (0: three, or --bootstrap-expect if that is more)")
 	f.DurationVar(&s.replaceAfter, "replace-dead-after", 0, "how long a node must be dead before a spare gets its vote and the cluster forgets it (0: 5m; negative: never)")
 	f.BoolVar(&s.spread, "spread", true, "while this node leads, move sessions gradually to nodes that have less than their share; set it alike on all nodes")
@@ -170,6 +172,13 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 		errs = append(errs, errors.New("--join is required, or --init for the first node of a new cluster"))
 	case s.expect > 1 && len(s.join) == 0:
 		errs = append(errs, errors.New("--bootstrap-expect above 1 needs --join"))
+	}
+	if s.cell != "" && s.cell != wire.FirstCellName {
+		if err := wire.CheckCellName(s.cell); err != nil {
+			errs = append(errs, fmt.Errorf("--cell: %s", wire.AsError(err).Message))
+		} else if len(s.join) == 0 {
+			errs = append(errs, errors.New("--cell needs --join, because a further cell forms in a running cluster"))
+		}
 	}
 	if !slices.Contains(s.roles, "worker") || slices.ContainsFunc(s.roles, func(r string) bool { return r != "worker" && r != "server" }) {
 		errs = append(errs, fmt.Errorf("--role %q: want server,worker or worker", strings.Join(s.roles, ",")))
@@ -303,7 +312,7 @@ func (p *program) reloadOnHangup(node *server.Node, hangups <-chan os.Signal) {
 // buildConfig converts the flags to a node's configuration, and applies the option Configure.
 func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux, log *slog.Logger) (config server.Config, err error) {
 	config = server.Config{
-		Name: s.name, Data: s.data, UserAddr: s.userAddr, MgmtAddr: s.mgmtAddr,
+		Name: s.name, Cell: s.cell, Data: s.data, UserAddr: s.userAddr, MgmtAddr: s.mgmtAddr,
 		AdvertiseHost: s.advertiseHost, AdvertiseUser: s.advertiseUser, AdvertiseMgmt: s.advertiseMgmt, PKI: s.pki, Zone: s.zone, Profile: s.profile,
 		HTTPAddr: s.http, TargetVoters: s.targetVoters, ReplaceDeadAfter: s.replaceAfter, NoSpreading: !s.spread,
 		Join: s.join, Expect: s.expect, Mux: mux, ByteBudget: s.byteBudget, ConfirmedReads: s.confirmedReads, UserRate: int64(s.userRate),

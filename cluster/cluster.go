@@ -49,6 +49,7 @@ type Cluster struct {
 	forming  sync.Mutex  // allows one bootstrap vote at a time
 	settled  search
 	book     addressBook
+	cell     cellFinder
 }
 
 // Open opens and checks the disk, starts Raft, and then finds, forms or joins
@@ -66,11 +67,16 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+	cfg.Services = cfg.Services.WithinCell()
 	c := &Cluster{cfg: cfg, fsm: fsm.New(cfg.Log)}
 	if c.record = cfg.Record; c.record == nil {
 		if c.record, err = OpenRecord(cfg.Dir); err != nil {
 			return nil, err
 		}
+	}
+	c.cell.c, c.cell.name = c, c.record.Cell()
+	if c.record.isCellRemoved() {
+		return nil, cellRemovedError(c.cell.name, cfg.Dir)
 	}
 	if c.record.hasLeft() {
 		return nil, wire.Errorf(wire.Code_ID_USED,
@@ -95,7 +101,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 		_ = c.Close()
 		return nil, err
 	}
-	c.registerPeerCalls()
+	c.registerPeerCalls(config.Services)
 	peer.RegisterFunc(cfg.Services, methodWallClock, c.timeKeeper.serveWallClock)
 	peer.RegisterFunc(cfg.Services, methodLevel, c.Levels.serveLevel)
 	if probeLevel != nil {
@@ -149,6 +155,11 @@ func (c *Cluster) onApplied(index uint64, events []store.Event) {
 	}
 	c.group.NotifyApplied(index)
 	c.recordVoters(events)
+	if c.cell.name != "" && slices.ContainsFunc(events, func(e store.Event) bool { return e.Kind == store.EventCells || e.Kind == store.EventRestored }) {
+		if err := c.cell.recordRemoval(); err != nil {
+			c.group.StopOnFatalError(err)
+		}
+	}
 	for _, e := range events {
 		if e.Kind == store.EventCluster || e.Kind == store.EventRestored {
 			// This happens once per cluster, or after a restore, so a disk sync is
@@ -181,14 +192,15 @@ func (c *Cluster) recordVoters(events []store.Event) {
 	}
 }
 
-// recordClusterID copies the cluster id and the feature level from the replicated state into the record.
+// recordClusterID copies the ids of cluster and log, and the feature level, from the replicated state into the record.
 func (c *Cluster) recordClusterID() error {
 	var row *wire.ClusterRow
-	c.fsm.View(func(s *store.Store) { row = s.Cluster() })
+	var logID []byte
+	c.fsm.View(func(s *store.Store) { row, logID = s.Cluster(), s.Cells().Row().GetLogId() })
 	if len(row.GetClusterId()) == 0 {
 		return nil
 	}
-	return cmp.Or(c.record.setCluster(row.GetClusterId()), c.Levels.recordApplied())
+	return cmp.Or(c.record.setCluster(row.GetClusterId(), logID), c.Levels.recordApplied())
 }
 
 // initCluster commits InitCluster if the log has none.
@@ -198,20 +210,13 @@ func (c *Cluster) initCluster(commit func([]*wire.Command) ([]*wire.Result, erro
 	if len(row.GetClusterId()) > 0 {
 		return nil
 	}
-	id := make([]byte, wire.IDBytes)
-	if _, err := rand.Read(id); err != nil {
-		return err
+	firstEntry := c.cfg.newClusterEntry
+	if c.cell.name != "" {
+		firstEntry = c.cell.addCell
 	}
-	cmds := []*wire.Command{{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
-		ClusterId: id, ByteBudget: c.cfg.ByteBudget, FeatureLevel: wire.FeatureLevel,
-		LeaseUs: uint64(c.cfg.Lease / time.Microsecond),
-	}}}}
-	if c.cfg.Birth != nil {
-		more, err := c.cfg.Birth(id)
-		if err != nil {
-			return err
-		}
-		cmds = append(cmds, more...)
+	cmds, err := firstEntry()
+	if err != nil {
+		return err
 	}
 	results, err := commit(cmds)
 	if err != nil {
@@ -221,4 +226,21 @@ func (c *Cluster) initCluster(commit func([]*wire.Command) ([]*wire.Result, erro
 		return wire.Errorf(code, "the cluster could not be named")
 	}
 	return nil
+}
+
+// newClusterEntry returns the commands with which the log of a new cluster begins.
+func (c *Config) newClusterEntry() ([]*wire.Command, error) {
+	id := make([]byte, wire.IDBytes)
+	if _, err := rand.Read(id); err != nil {
+		return nil, err
+	}
+	cmds := []*wire.Command{{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
+		ClusterId: id, ByteBudget: c.ByteBudget, FeatureLevel: wire.FeatureLevel,
+		LeaseUs: uint64(c.Lease / time.Microsecond),
+	}}}}
+	if c.Birth == nil {
+		return cmds, nil
+	}
+	more, err := c.Birth(id)
+	return append(cmds, more...), err
 }

@@ -25,7 +25,7 @@ const (
 type Config struct {
 	// ID, Name and Dir come from the locked data directory (LockDir, LoadOrCreateIdentity).
 	ID, Name, Dir string
-	// Record is the record of Dir. If it is nil, Open reads it.
+	// Record is the record of Dir. If it is nil, Open reads it. It names the node's cell; see Record.SetCell.
 	Record *Record
 	// Advertise is the management host:port at which other nodes reach this one.
 	Advertise string
@@ -69,7 +69,7 @@ type Config struct {
 	// it to the replicated state. The default is wire.ByteBudgetDefault.
 	ByteBudget uint64
 	// Birth, if set, returns further commands to commit together with a new
-	// cluster's id.
+	// cluster's id. A further cell does not call it.
 	Birth func(clusterID []byte) ([]*wire.Command, error)
 	// Lease is the duration of workers' leases. The first leader commits it to
 	// the replicated state. 0 selects the default.

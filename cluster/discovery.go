@@ -112,10 +112,11 @@ func (c *Cluster) knowsNoCluster() bool {
 // findClusterOnce queries the peers once, and joins or forms the cluster if their responses
 // allow it.
 func (c *Cluster) findClusterOnce(ctx context.Context) error {
-	answers, silent, refused := c.queryPeers(ctx)
-	if len(answers) == 0 && refused != nil {
-		return refused
+	found := c.cell.survey(ctx)
+	if err := cmp.Or(found.refused, c.cell.checkLogs(found)); err != nil {
+		return err
 	}
+	answers, silent := found.own, found.silent
 	var live *wire.FindResp
 	others := false // another node is in a cluster, which may not have an id yet
 	removed := false
@@ -166,7 +167,7 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 	case !c.knowsNoCluster():
 		return wire.Errorf(wire.Code_UNAVAILABLE, "this node's cluster does not answer: none of %s", strings.Join(c.peerAddrs(), ", "))
 	}
-	return c.formCluster(ctx, answers, silent)
+	return c.formCluster(ctx, found)
 }
 
 // leaderlessError returns the error for a node without a leader, given the addresses that do not
@@ -195,15 +196,15 @@ func (c *Cluster) peerAddrs() []string {
 	return slices.DeleteFunc(out, func(a string) bool { return a == c.cfg.Advertise || a == "" })
 }
 
-// queryPeers sends a FindReq to all peers in parallel. It returns one response for each node, the
+// queryPeers sends a FindReq to peers in parallel. It returns one response for each node, the
 // unresponsive addresses with their errors, and a permanent refusal if there was any.
-func (c *Cluster) queryPeers(ctx context.Context) (answers []*wire.FindResp, silent []string, refused error) {
+func (c *Cluster) queryPeers(ctx context.Context, peers []string) (answers []*wire.FindResp, silent []string, refused error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
 	defer cancel()
 	// Limit DNS lookups to half the timeout, to leave time for the nodes whose
 	// addresses are known.
 	look, stop := context.WithTimeout(ctx, c.cfg.Timings.Call/2)
-	addrs, names := c.resolvePeers(look, c.peerAddrs())
+	addrs, names := c.resolvePeers(look, peers)
 	stop()
 	got, errs := make([]*wire.FindResp, len(addrs)), make([]error, len(addrs))
 	var wg sync.WaitGroup
@@ -261,7 +262,7 @@ func isPermanentRefusal(err error) bool {
 func (c *Cluster) queryPeer(ctx context.Context, addr string) (*wire.FindResp, error) {
 	resp := &wire.FindResp{}
 	err := peer.Invoke(ctx, c.cfg.Peers, addr, methodFind, &wire.FindReq{
-		Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, Expect: uint32(c.cfg.Expect), Empty: c.knowsNoCluster(),
+		Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, Expect: uint32(c.cfg.Expect), Empty: c.knowsNoCluster(), Cell: c.cell.name,
 	}, resp)
 	if err != nil {
 		return nil, err
@@ -272,8 +273,14 @@ func (c *Cluster) queryPeer(ctx context.Context, addr string) (*wire.FindResp, e
 
 // formCluster bootstraps the cluster if this node has the lowest id among at least the expected
 // number of empty nodes, and gets a bootstrap vote from each.
-func (c *Cluster) formCluster(ctx context.Context, answers []*wire.FindResp, silent []string) error {
-	servers, err := selectFounders(c.cfg, answers, silent)
+func (c *Cluster) formCluster(ctx context.Context, found survey) error {
+	if err := c.cell.checkForm(found); err != nil {
+		return err
+	}
+	if c.cell.name != "" && len(found.own) >= c.cfg.Expect-1 {
+		found.silent = nil // the first cell's list shows that none of them has this cell's log
+	}
+	servers, err := selectFounders(c.cfg, found.own, found.silent)
 	if err != nil {
 		return err
 	}
@@ -390,7 +397,7 @@ func (c *Cluster) releaseBootstrapVotes(ctx context.Context, asked []raft.Server
 
 // join requests that the leader of the found cluster add this node.
 func (c *Cluster) join(ctx context.Context, found *wire.FindResp) error {
-	if err := c.Levels.prepare(found.GetLevel()); err != nil {
+	if err := cmp.Or(c.cell.checkJoin(found), c.Levels.prepare(found.GetLevel())); err != nil {
 		return err
 	}
 	addr := cmp.Or(found.GetLeaderAddr(), found.GetAddr())
@@ -406,7 +413,7 @@ func (c *Cluster) join(ctx context.Context, found *wire.FindResp) error {
 	if err != nil {
 		return err
 	}
-	return c.record.setCluster(resp.GetClusterId())
+	return c.record.setCluster(resp.GetClusterId(), resp.GetLogId())
 }
 
 // WaitReady blocks until the cluster has an id, this node is in it, and it knows a leader.
@@ -434,7 +441,7 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 
 // NotReadyReason returns the reason why this node is not ready yet, for example missing nodes.
 func (c *Cluster) NotReadyReason() error {
-	if why := c.settled.lastError(); why != nil {
+	if why := cmp.Or(c.cell.addWait.lastError(), c.settled.lastError()); why != nil {
 		return why
 	}
 	return wire.Errorf(wire.Code_UNAVAILABLE, "no leader was heard; are a majority of the servers running?")

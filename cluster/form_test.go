@@ -200,10 +200,10 @@ func TestRecordKeepsOneCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	one, two := []byte("0123456789abcdef"), []byte("fedcba9876543210")
-	if err := r.setCluster(one); err != nil {
+	if err := r.setCluster(one, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.setCluster(two); wire.CodeOf(err) != wire.Code_WRONG_CLUSTER {
+	if err := r.setCluster(two, nil); wire.CodeOf(err) != wire.Code_WRONG_CLUSTER {
 		t.Errorf("%v", err)
 	}
 	again, err := OpenRecord(dir)

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"encoding/hex"
 	"slices"
 	"sync"
@@ -15,6 +16,12 @@ const recordFile = "cluster.json"
 type recordData struct {
 	// ClusterID in hexadecimal, once known.
 	ClusterID string `json:"cluster_id,omitempty"`
+	// Cell is the name of the node's cell; empty for the first cell.
+	Cell string `json:"cell,omitempty"`
+	// LogID mirrors wire.CellRow.log_id. It is recorded together with ClusterID.
+	LogID []byte `json:"log_id,omitempty"`
+	// CellRemoved: the node's cell has been removed from the cluster.
+	CellRemoved bool `json:"cell_removed,omitempty"`
 	// Member is set once this node has been in a Raft configuration. From then on
 	// an empty log means that the log was lost.
 	Member bool `json:"member,omitempty"`
@@ -79,6 +86,63 @@ func (r *Record) ClusterID() []byte {
 	return r.id
 }
 
+// LogID returns the id that distinguishes the log of this node's cell from the cluster's other logs. It is
+// final once ClusterID has returned an id. The first cell's is empty, unless that cell was recovered.
+func (r *Record) LogID() []byte {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.d.LogID
+}
+
+// GroupID identifies the node's Raft group: it is ClusterID followed by LogID, or nil.
+func (r *Record) GroupID() []byte {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.d.LogID) == 0 {
+		return r.id
+	}
+	return slices.Concat(r.id, r.d.LogID)
+}
+
+// Cell returns the name of the node's cell, or "" for the first cell.
+func (r *Record) Cell() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.d.Cell
+}
+
+// SetCell records the name of the node's cell; "" keeps the recorded name. Call it before Open. It fails with
+// BAD_REQUEST if the node has begun to form or join another cell.
+func (r *Record) SetCell(name string) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	recorded := cmp.Or(r.d.Cell, wire.FirstCellName)
+	if name == "" || name == recorded {
+		return nil
+	}
+	if r.id != nil || r.d.Member || r.d.VoteFor != "" {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the data directory %s belongs to cell %s, not %s: leave out --cell, or use an empty directory", r.dir, recorded, name)
+	}
+	return r.updateAndSync(func(d *recordData) {
+		d.Cell, d.Level = name, wire.CellsLevel // an older build would take the node for one of the first cell
+		if name == wire.FirstCellName {
+			d.Cell, d.Level = "", 0
+		}
+	})
+}
+
+func (r *Record) isCellRemoved() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.d.CellRemoved
+}
+
+func (r *Record) setCellRemoved() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.updateAndSync(func(d *recordData) { d.CellRemoved = true })
+}
+
 // hasFinalID reports whether the cluster id is final: committed, or received from
 // the leader.
 func (r *Record) hasFinalID() bool {
@@ -87,19 +151,22 @@ func (r *Record) hasFinalID() bool {
 	return r.id != nil
 }
 
-// setCluster records the cluster id. It refuses a different id: two clusters must never
+// setCluster records the ids of the cluster and of the log. It refuses different ids: two logs must never
 // share a data directory.
-func (r *Record) setCluster(id []byte) error {
+func (r *Record) setCluster(id, logID []byte) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.id != nil {
 		if !slices.Equal(r.id, id) {
 			return wire.Errorf(wire.Code_WRONG_CLUSTER, "this node belongs to cluster %x but was given the state of %x", r.id, id)
 		}
+		if !slices.Equal(r.d.LogID, logID) {
+			return wire.Errorf(wire.Code_WRONG_CLUSTER, "this node has the log %x but was given the state of %x, another cell's log", r.d.LogID, logID)
+		}
 		return nil
 	}
 	if err := r.updateAndSync(func(d *recordData) {
-		d.ClusterID = hex.EncodeToString(id)
+		d.ClusterID, d.LogID = hex.EncodeToString(id), slices.Clone(logID)
 		d.VoteFor, d.VoteServers = "", nil
 	}); err != nil {
 		return err

@@ -23,9 +23,11 @@ const (
 // serversMax bounds the servers that a bootstrap vote may name.
 const serversMax = 64
 
-// registerPeerCalls registers the handlers of this package's peer calls.
-func (c *Cluster) registerPeerCalls() {
-	peer.Register(c.cfg.Services, methodFind, func() *wire.FindReq { return &wire.FindReq{} }, c.serveFind)
+// registerPeerCalls registers the handlers of this package's peer calls. Those in anyCell also serve
+// the nodes of other cells.
+func (c *Cluster) registerPeerCalls(anyCell *peer.Services) {
+	peer.Register(anyCell, methodFind, func() *wire.FindReq { return &wire.FindReq{} }, c.serveFind)
+	peer.RegisterFunc(anyCell, methodAddCell, c.cell.serveAddCell)
 	peer.Register(c.cfg.Services, methodBootstrapVote, func() *wire.PledgeReq { return &wire.PledgeReq{} }, c.serveBootstrapVote)
 	peer.Register(c.cfg.Services, methodRenew, func() *wire.RenewReq { return &wire.RenewReq{} }, c.serveRenew)
 	peer.Register(c.cfg.Services, methodPromise, func() *wire.PromiseReq { return &wire.PromiseReq{} }, c.servePromise)
@@ -41,13 +43,15 @@ func (c *Cluster) serveFind(_ context.Context, from peer.Caller, req *wire.FindR
 	}
 	_, leader := c.Leader()
 	to, _ := c.record.bootstrapVote()
-	return &wire.FindResp{
+	resp := &wire.FindResp{
 		Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, ClusterId: c.record.ClusterID(),
 		Empty: c.knowsNoCluster(), Expect: uint32(c.cfg.Expect), LeaderAddr: leader, Pledged: to,
 		Votes: c.cfg.Voter && !c.declines.Load(), Last: c.group.LastIndex(), Fresh: !c.hadState && !c.complete.Load(),
 		Removed: c.group.LeaderTerm() != nil && c.isRemoved(req.GetNode()), DiskSlowness: float32(c.group.DiskSlowness()), Level: c.record.level(),
 		Stopping: c.declines.Load(),
-	}, nil
+	}
+	c.cell.describe(req, resp)
+	return resp, nil
 }
 
 // isRemoved reports whether server id is missing from a Raft configuration that
@@ -109,7 +113,7 @@ func (c *Cluster) bootstrapVoteLapsed(ctx context.Context, holder string) bool {
 	if holder == c.cfg.ID {
 		return true // this node runs no round, because the caller holds the lock
 	}
-	answers, _, _ := c.queryPeers(ctx)
+	answers, _, _ := c.queryPeers(ctx, c.peerAddrs())
 	for _, a := range answers {
 		if a.GetNode() == holder {
 			return a.GetEmpty() && a.GetPledged() != holder
@@ -130,7 +134,7 @@ func (c *Cluster) serveJoin(ctx context.Context, _ peer.Caller, req *wire.JoinRe
 	if err := c.checkIDReuse(req); err != nil {
 		return nil, err
 	}
-	done := &wire.JoinResp{ClusterId: c.record.ClusterID()}
+	done := &wire.JoinResp{ClusterId: c.record.ClusterID(), LogId: c.record.LogID()}
 	if s, err := c.group.Server(req.GetNode()); err == nil && s.Addr == req.GetAddr() {
 		return done, nil
 	}
@@ -177,6 +181,11 @@ func (c *Cluster) checkIDReuse(req *wire.JoinReq) error {
 // removeReplacedServer removes a server that a new node replaces (a node whose disk was wiped has a new
 // id), and refuses a name that another live node has.
 func (c *Cluster) removeReplacedServer(ctx context.Context, req *wire.JoinReq) error {
+	var foreign []string
+	c.fsm.View(func(st *store.Store) { foreign = foreignNodeNames(st.Cells()) })
+	if slices.Contains(foreign, req.GetName()) {
+		return nodeNameError(req.GetName())
+	}
 	for _, s := range c.Servers() {
 		if s.ID == req.GetNode() {
 			continue
@@ -224,7 +233,7 @@ func (c *Cluster) resolveServerName(ctx context.Context, s Server, wanted string
 
 // transportMembers returns this node's view of its cluster, for Raft's transport.
 func (c *Cluster) transportMembers() transport.Members {
-	m := transport.Members{Self: c.cfg.ID, ClusterID: c.record.ClusterID(), Servers: map[string][]string{}}
+	m := transport.Members{Self: c.cfg.ID, ClusterID: c.record.GroupID(), Servers: map[string][]string{}}
 	for _, s := range c.Servers() {
 		m.Servers[s.ID] = c.addressesOf(s)
 	}

@@ -115,6 +115,8 @@ type Config struct {
 	// ClusterID returns the cluster's id, or nil while it is unknown. Nodes with
 	// a different id are rejected. It must be quick, and must not call Members.
 	ClusterID func() []byte
+	// Cell is the name of this node's cell; empty for the first cell. Gossip stays within a cell.
+	Cell string
 	// Dial opens a stream to a management port (TLS, with gossip's ALPN).
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// Profile holds the timings. The zero value means LAN.

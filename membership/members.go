@@ -120,7 +120,7 @@ func (m *Members) memberlistConfig() *memberlist.Config {
 	c.Name = m.cfg.ID
 	c.Transport = m.transport
 	c.BindPort, c.AdvertisePort = m.transport.port, m.transport.port
-	c.Label = gossipLabel(m.cfg.Key)
+	c.Label = gossipLabel(append([]byte(m.cfg.Cell), m.cfg.Key...))
 	c.Keyring = m.keys
 	c.GossipVerifyIncoming, c.GossipVerifyOutgoing = true, true
 	// Our messages are small, and this rules out decompression bombs.
@@ -141,7 +141,7 @@ func (m *Members) memberlistConfig() *memberlist.Config {
 	return c
 }
 
-// gossipLabel separates the gossip of different clusters before any packet is
+// gossipLabel separates the gossip of different clusters and cells before any packet is
 // decrypted. It is sent unencrypted, and reveals nothing about the key.
 func gossipLabel(key []byte) string {
 	sum := sha256.Sum256(append([]byte("baton gossip label"), key...))

@@ -19,6 +19,11 @@ func (m *Members) SetPeers(peers func() []string) {
 	m.mu.Lock()
 	m.peers = peers
 	m.mu.Unlock()
+	m.RedialNow()
+}
+
+// RedialNow dials the missing peers without waiting for the next round. It does not block.
+func (m *Members) RedialNow() {
 	select {
 	case m.rejoinNow <- struct{}{}:
 	default:

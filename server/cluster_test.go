@@ -19,7 +19,7 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-// testCluster is three nodes in this process, on loopback, with real disks.
+// testCluster is three nodes in this process, on loopback, with real disks. addCell adds three more.
 type testCluster struct {
 	t     testing.TB
 	pki   string
@@ -27,6 +27,7 @@ type testCluster struct {
 	mgmt  []string
 	user  []string
 	nodes []*server.Node
+	cells map[int]string // the cell of each node that is not in the first
 	mux   func() *server.Mux
 	// network is what a node is on, if not the operating system's.
 	network func(i int) env.Network
@@ -101,7 +102,7 @@ func (c *testCluster) open(i int) error {
 		log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}
 	cfg := server.Config{
-		Name: c.name(i), Data: filepath.Join(c.dir, c.name(i)), PKI: c.pki,
+		Name: c.name(i), Cell: c.cells[i], Data: filepath.Join(c.dir, c.name(i)), PKI: c.pki,
 		UserAddr: c.user[i], MgmtAddr: c.mgmt[i], Join: c.mgmt, Expect: 3, Profile: "local", Mux: c.mux(), Log: log, Authorize: server.Anyone,
 		Network: c.network(i), NoSpreading: true, // tests and benchmarks place their sessions
 	}

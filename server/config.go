@@ -107,6 +107,13 @@ type Config struct {
 	// is above 1, they find each other through Join. With 0 this node only joins
 	// an existing cluster.
 	Expect int
+	// Cell is the name of the node's cell: a Raft group with its own nodes, which holds a part of the
+	// cluster's sessions. A cluster begins with the cell "first". A further name, of up to 63 lower-case
+	// letters, digits and hyphens, forms a new cell in a running cluster once Expect empty nodes have it;
+	// later nodes join that cell. Join may name nodes of any cells; for a new cell it must name the other
+	// founders and a node of the cluster. A node never changes its cell. Empty: the cell that Data was
+	// last used with, or else the first. See docs/scaling.md.
+	Cell string
 	// NonVoter makes this node own sessions without voting in Raft.
 	NonVoter bool
 	// TargetVoters is the number of voters that this node maintains while it
@@ -228,6 +235,8 @@ func (c Config) check() (Config, error) {
 	need(c.AdvertiseMgmt == "" || env.IsHostPort(c.AdvertiseMgmt), "AdvertiseMgmt must be host:port")
 	need(c.Expect > 0 || len(c.Join) > 0, "Expect or Join is needed: to form a cluster, or to find one")
 	need(c.Expect <= 1 || len(c.Join) > 0, "Expect above 1 needs Join")
+	need(c.Cell == "" || wire.CheckCellName(c.Cell) == nil, "Cell must have up to 63 lower-case letters, digits and hyphens, and begin with no hyphen")
+	need(c.Cell == "" || c.Cell == wire.FirstCellName || len(c.Join) > 0, "Cell needs Join: a further cell forms in a running cluster")
 	need(c.TargetVoters >= 0, "TargetVoters must not be negative")
 	need(c.Expect >= 0, "Expect must not be negative")
 	need(c.Lease == 0 || c.Lease >= lease.TMin && c.Lease <= lease.TMax, fmt.Sprintf("Lease must be %v to %v", lease.TMin, lease.TMax))

@@ -203,8 +203,10 @@ func (n *Node) openIdentity(context.Context) (err error) {
 		return err
 	}
 	n.id = who.ID
-	n.record, err = cluster.OpenRecord(n.cfg.Data)
-	return err
+	if n.record, err = cluster.OpenRecord(n.cfg.Data); err != nil {
+		return err
+	}
+	return n.record.SetCell(n.cfg.Cell)
 }
 
 func (n *Node) openManagement(context.Context) (err error) {
@@ -218,7 +220,8 @@ func (n *Node) openManagement(context.Context) (err error) {
 	n.onClose.add(func() { _ = n.mgmt.Close() })
 	n.mgmtAddr = advertisedAddr(n.cfg.AdvertiseMgmt, n.cfg.AdvertiseHost, n.mgmt.Addr())
 	peers := peer.Config{
-		Self: n.id, ClusterID: n.record.ClusterID, Services: n.services, Network: n.cfg.Network, Clock: n.cfg.Clock,
+		Self: n.id, ClusterID: n.record.ClusterID, Cell: n.record.Cell(), LogID: n.record.LogID,
+		Services: n.services, Network: n.cfg.Network, Clock: n.cfg.Clock,
 		TLS: n.identity.PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer, Identify: pki.Identify, Log: n.cfg.Log,
 	}
 	n.peers, n.callPeers = peer.New(peers), peer.New(peers)
@@ -269,7 +272,7 @@ func (n *Node) openMembership(context.Context) error {
 		ID: n.id, Name: n.cfg.Name, Network: n.cfg.Network, Clock: n.cfg.Clock, Packet: n.deaths.InterceptNotices(packet), Advertise: n.mgmtAddr,
 		Key:  n.identity.FirstKey(purposeGossip),
 		Keys: func() [][]byte { return n.identity.ClusterKeys(purposeGossip) }, Dial: tlsDialer(n.cfg.Network, n.identity, rpcnet.ALPNGossip),
-		ClusterID: n.record.ClusterID, Profile: timings, Log: n.cfg.Log, OnChange: n.liveness.notify,
+		ClusterID: n.record.GroupID, Cell: n.record.Cell(), Profile: timings, Log: n.cfg.Log, OnChange: n.liveness.notify,
 	})
 	if err != nil {
 		_ = packet.Close()
@@ -400,8 +403,8 @@ func (n *Node) openKeeper(context.Context) error {
 		id: n.id, name: n.cfg.Name, ctx: n.ctx, cluster: n.cluster, worker: n.worker, keeper: n.keeper, members: n.members,
 		peers: n.peers, alive: n.liveness.alive, propose: n.proposeWithRetry, clock: n.cfg.Clock, log: n.cfg.Log,
 	}
-	n.keeper.RegisterPeerCalls(n.services)
-	n.locator.RegisterPeerCalls(n.services, n.worker, n.members)
+	n.keeper.RegisterPeerCalls(n.services.WithinCell())
+	n.locator.RegisterPeerCalls(n.services.WithinCell(), n.worker, n.members)
 	return nil
 }
 
@@ -503,12 +506,18 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 // to contact.
 func (n *Node) joinCluster(ctx context.Context) error {
 	n.members.SetPeers(func() []string {
-		addrs := append([]string(nil), n.cfg.Join...)
+		var addrs []string
+		n.cluster.FSM().View(func(st *store.Store) {
+			if n.record.Cell() == "" && !st.Cells().Enabled() { // otherwise Join may name the nodes of all cells
+				addrs = append(addrs, n.cfg.Join...)
+			}
+		})
 		for _, s := range n.cluster.Servers() {
 			addrs = append(addrs, s.Addr)
 		}
 		return addrs
 	})
+	defer n.members.RedialNow() // the servers are known then
 	return n.untilStopped(ctx, n.cluster.WaitReady)
 }
 

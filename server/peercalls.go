@@ -48,7 +48,7 @@ func (n *Node) servePeers(s *peer.Services) {
 	peer.RegisterFunc(s, callTransfer, n.worker.Target().Transfer)
 	peer.RegisterFunc(s, callOrder, n.serveOrder)
 	peer.RegisterFunc(s, callMoveIdle, n.worker.Source().MoveIdle)
-	peer.RegisterFunc(s, callAssign, func(ctx context.Context, req *wire.AssignReq) (*wire.Location, error) {
+	peer.RegisterFunc(s.WithinCell(), callAssign, func(ctx context.Context, req *wire.AssignReq) (*wire.Location, error) {
 		if !n.cluster.IsLeader() {
 			_, addr := n.cluster.Leader()
 			return nil, &wire.Error{Code: wire.Code_NOT_LEADER, Message: "this node is not the leader", Leader: addr}

@@ -68,6 +68,10 @@ type Config struct {
 	// ClusterID returns the cluster's id, or nil while it is unknown. A nil
 	// function means always unknown. It must be quick.
 	ClusterID func() []byte
+	// Cell is the name of this node's cell; empty for the first cell. LogID returns the id of that cell's
+	// log, which must be final once ClusterID has returned an id. A nil function means the empty id.
+	Cell  string
+	LogID func() []byte
 	// Services serves inbound calls. If it is nil, no method is served.
 	Services *Services
 	Network  env.Network
@@ -114,6 +118,9 @@ type connSlot struct {
 func New(cfg Config) *Peers {
 	if cfg.ClusterID == nil {
 		cfg.ClusterID = func() []byte { return nil }
+	}
+	if cfg.LogID == nil {
+		cfg.LogID = func() []byte { return nil }
 	}
 	if cfg.Services == nil {
 		cfg.Services = NewServices()
@@ -347,7 +354,12 @@ func dialSecure(ctx context.Context, network env.Network, conf *tls.Config, addr
 }
 
 func (p *Peers) newHello() *wire.PeerHello {
-	return &wire.PeerHello{Version: wire.Version, ClusterId: bytes.Clone(p.cfg.ClusterID()), Node: p.cfg.Self}
+	return &wire.PeerHello{Version: wire.Version, ClusterId: bytes.Clone(p.cfg.ClusterID()), LogId: p.cfg.LogID(), Cell: p.cfg.Cell, Node: p.cfg.Self}
+}
+
+// isOtherCell reports whether a peer's cell has another name or, if both logs are known, another log.
+func (p *Peers) isOtherCell(theirs *wire.PeerHello) bool {
+	return theirs.Cell != p.cfg.Cell || len(theirs.ClusterId) > 0 && len(p.cfg.ClusterID()) > 0 && !bytes.Equal(theirs.LogId, p.cfg.LogID())
 }
 
 // checkHello returns an error if the peer has another version or cluster. Raft

@@ -213,7 +213,9 @@ func (s *serverConn) runHandler(ctx context.Context, fn handlerFunc, call *wire.
 			err = wire.Errorf(wire.Code_INTERNAL, "%q panicked: %v", call.Method, r)
 		}
 	}()
-	return fn(ctx, s.from, call.Body)
+	from := s.from
+	from.otherCell = s.peers.isOtherCell(s.theirs)
+	return fn(ctx, from, call.Body)
 }
 
 // respondError queues an error response.

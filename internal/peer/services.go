@@ -17,6 +17,8 @@ type Caller struct {
 	// Role ("node" or "admin") and Name are from the caller's certificate.
 	Role string
 	Name string
+
+	otherCell bool // the caller does not belong to this node's Raft group
 }
 
 // handlerFunc serves one method. It may keep body.
@@ -26,6 +28,11 @@ type handlerFunc func(ctx context.Context, from Caller, body []byte) ([]byte, er
 // calls arrive, because a node's components start one after another. A call
 // that is too early fails with UNKNOWN_METHOD.
 type Services struct {
+	*methodTable
+	withinCell bool
+}
+
+type methodTable struct {
 	mu      sync.RWMutex
 	methods map[string]handlerFunc
 	limits  map[string]Limit
@@ -36,7 +43,13 @@ type Limit struct{ Calls, Bytes int }
 
 // NewServices returns an empty set.
 func NewServices() *Services {
-	return &Services{methods: map[string]handlerFunc{}, limits: map[string]Limit{}}
+	return &Services{methodTable: &methodTable{methods: map[string]handlerFunc{}, limits: map[string]Limit{}}}
+}
+
+// WithinCell returns a view of s for methods that only the nodes of this node's cell may call. Other nodes get
+// UNAVAILABLE, as if nothing listened: the address that they dialled has passed to a node of another cell.
+func (s *Services) WithinCell() *Services {
+	return &Services{methodTable: s.methodTable, withinCell: true}
 }
 
 // Register adds a method whose bodies are protobuf messages. newReq returns an
@@ -73,6 +86,14 @@ func RegisterRaw(s *Services, method string, fn func(ctx context.Context, from C
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.methods[method] = fn
+	if s.withinCell {
+		s.methods[method] = func(ctx context.Context, from Caller, body []byte) ([]byte, error) {
+			if from.otherCell {
+				return nil, wire.Errorf(wire.Code_UNAVAILABLE, "%q was sent to a node of another cell", method)
+			}
+			return fn(ctx, from, body)
+		}
+	}
 }
 
 // SetLimit replaces the default limit at which calls of a method are refused. Callers must use a

@@ -56,7 +56,7 @@ func readPreamble(r io.Reader) (*wire.PeerHello, error) {
 // Members is a server's view of its cluster, against which it checks preambles.
 type Members struct {
 	Self        string              // its own id
-	ClusterID   []byte              // nil: not known yet
+	ClusterID   []byte              // followed by the id of the cell's log, if any; nil: not known yet
 	Servers     map[string][]string // candidate addresses of each server in raft's configuration, by id
 	VoteServers []string            // ids of the bootstrap that this server voted for
 }

@@ -75,6 +75,8 @@ type PeerHello struct {
 	Node          string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`                                // id of the sending node; empty: an operator
 	Refused       Code                   `protobuf:"varint,4,opt,name=refused,proto3,enum=baton.wire.v1.Code" json:"refused,omitempty"` // set by the server if it rejects the connection
 	Message       string                 `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
+	Cell          string                 `protobuf:"bytes,510,opt,name=cell,proto3" json:"cell,omitempty"`                // name of the sender's cell; empty: the first
+	LogId         []byte                 `protobuf:"bytes,511,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"` // as in CellRow; known together with cluster_id
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -137,6 +139,20 @@ func (x *PeerHello) GetMessage() string {
 		return x.Message
 	}
 	return ""
+}
+
+func (x *PeerHello) GetCell() string {
+	if x != nil {
+		return x.Cell
+	}
+	return ""
+}
+
+func (x *PeerHello) GetLogId() []byte {
+	if x != nil {
+		return x.LogId
+	}
+	return nil
 }
 
 type PeerFrame struct {
@@ -493,6 +509,7 @@ type FindReq struct {
 	Addr          string                 `protobuf:"bytes,3,opt,name=addr,proto3" json:"addr,omitempty"` // management address
 	Expect        uint32                 `protobuf:"varint,4,opt,name=expect,proto3" json:"expect,omitempty"`
 	Empty         bool                   `protobuf:"varint,5,opt,name=empty,proto3" json:"empty,omitempty"` // its data directory holds no cluster yet
+	Cell          string                 `protobuf:"bytes,510,opt,name=cell,proto3" json:"cell,omitempty"`  // as in PeerHello
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -557,23 +574,38 @@ func (x *FindReq) GetEmpty() bool {
 	return false
 }
 
+func (x *FindReq) GetCell() string {
+	if x != nil {
+		return x.Cell
+	}
+	return ""
+}
+
 type FindResp struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Addr          string                 `protobuf:"bytes,3,opt,name=addr,proto3" json:"addr,omitempty"`
-	ClusterId     []byte                 `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // empty: none yet
-	Empty         bool                   `protobuf:"varint,5,opt,name=empty,proto3" json:"empty,omitempty"`
-	Expect        uint32                 `protobuf:"varint,6,opt,name=expect,proto3" json:"expect,omitempty"`
-	LeaderAddr    string                 `protobuf:"bytes,7,opt,name=leader_addr,json=leaderAddr,proto3" json:"leader_addr,omitempty"`
-	Pledged       string                 `protobuf:"bytes,8,opt,name=pledged,proto3" json:"pledged,omitempty"`                                  // id of the node that this empty node allows to bootstrap
-	Votes         bool                   `protobuf:"varint,45,opt,name=votes,proto3" json:"votes,omitempty"`                                    // the node is willing to be a voter
-	Last          uint64                 `protobuf:"varint,46,opt,name=last,proto3" json:"last,omitempty"`                                      // index of the newest entry in its log
-	Fresh         bool                   `protobuf:"varint,47,opt,name=fresh,proto3" json:"fresh,omitempty"`                                    // the node started without data and has not yet been part of a complete cluster
-	Removed       bool                   `protobuf:"varint,48,opt,name=removed,proto3" json:"removed,omitempty"`                                // the node is the leader, and the requester is not a server of its cluster
-	DiskSlowness  float32                `protobuf:"fixed32,49,opt,name=disk_slowness,json=diskSlowness,proto3" json:"disk_slowness,omitempty"` // fraction of recent time spent in slow writes, 0 to 1
-	Stopping      bool                   `protobuf:"varint,270,opt,name=stopping,proto3" json:"stopping,omitempty"`                             // the node is shutting down or leaving
-	Level         uint32                 `protobuf:"varint,300,opt,name=level,proto3" json:"level,omitempty"`                                   // the feature level that the node's log may hold
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Node         string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Name         string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Addr         string                 `protobuf:"bytes,3,opt,name=addr,proto3" json:"addr,omitempty"`
+	ClusterId    []byte                 `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // empty: none yet
+	Empty        bool                   `protobuf:"varint,5,opt,name=empty,proto3" json:"empty,omitempty"`
+	Expect       uint32                 `protobuf:"varint,6,opt,name=expect,proto3" json:"expect,omitempty"`
+	LeaderAddr   string                 `protobuf:"bytes,7,opt,name=leader_addr,json=leaderAddr,proto3" json:"leader_addr,omitempty"`
+	Pledged      string                 `protobuf:"bytes,8,opt,name=pledged,proto3" json:"pledged,omitempty"`                                  // id of the node that this empty node allows to bootstrap
+	Votes        bool                   `protobuf:"varint,45,opt,name=votes,proto3" json:"votes,omitempty"`                                    // the node is willing to be a voter
+	Last         uint64                 `protobuf:"varint,46,opt,name=last,proto3" json:"last,omitempty"`                                      // index of the newest entry in its log
+	Fresh        bool                   `protobuf:"varint,47,opt,name=fresh,proto3" json:"fresh,omitempty"`                                    // the node started without data and has not yet been part of a complete cluster
+	Removed      bool                   `protobuf:"varint,48,opt,name=removed,proto3" json:"removed,omitempty"`                                // the node is the leader, and the requester is not a server of its cluster
+	DiskSlowness float32                `protobuf:"fixed32,49,opt,name=disk_slowness,json=diskSlowness,proto3" json:"disk_slowness,omitempty"` // fraction of recent time spent in slow writes, 0 to 1
+	Stopping     bool                   `protobuf:"varint,270,opt,name=stopping,proto3" json:"stopping,omitempty"`                             // the node is shutting down or leaving
+	Level        uint32                 `protobuf:"varint,300,opt,name=level,proto3" json:"level,omitempty"`                                   // the feature level that the node's log may hold
+	Cell         string                 `protobuf:"bytes,510,opt,name=cell,proto3" json:"cell,omitempty"`                                      // as in PeerHello
+	LogId        []byte                 `protobuf:"bytes,511,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"`                       // as in PeerHello
+	CellRemoved  bool                   `protobuf:"varint,512,opt,name=cell_removed,json=cellRemoved,proto3" json:"cell_removed,omitempty"`    // the node's cell has been removed from the cluster
+	// Only for a requester of another cell:
+	Leads         bool     `protobuf:"varint,513,opt,name=leads,proto3" json:"leads,omitempty"`                             // the node is its cell's leader, and has applied all earlier entries
+	CellListed    bool     `protobuf:"varint,514,opt,name=cell_listed,json=cellListed,proto3" json:"cell_listed,omitempty"` // the cluster has a cell of the requester's name
+	Referrals     []string `protobuf:"bytes,515,rep,name=referrals,proto3" json:"referrals,omitempty"`                      // addresses of that cell's nodes or, if none is known, of the first cell's
+	NodeNames     []string `protobuf:"bytes,516,rep,name=node_names,json=nodeNames,proto3" json:"node_names,omitempty"`     // of all nodes of the cluster; only from a leader to an empty node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -706,6 +738,55 @@ func (x *FindResp) GetLevel() uint32 {
 		return x.Level
 	}
 	return 0
+}
+
+func (x *FindResp) GetCell() string {
+	if x != nil {
+		return x.Cell
+	}
+	return ""
+}
+
+func (x *FindResp) GetLogId() []byte {
+	if x != nil {
+		return x.LogId
+	}
+	return nil
+}
+
+func (x *FindResp) GetCellRemoved() bool {
+	if x != nil {
+		return x.CellRemoved
+	}
+	return false
+}
+
+func (x *FindResp) GetLeads() bool {
+	if x != nil {
+		return x.Leads
+	}
+	return false
+}
+
+func (x *FindResp) GetCellListed() bool {
+	if x != nil {
+		return x.CellListed
+	}
+	return false
+}
+
+func (x *FindResp) GetReferrals() []string {
+	if x != nil {
+		return x.Referrals
+	}
+	return nil
+}
+
+func (x *FindResp) GetNodeNames() []string {
+	if x != nil {
+		return x.NodeNames
+	}
+	return nil
 }
 
 // VotesReq queries the leader for missing voters.
@@ -988,6 +1069,7 @@ func (x *JoinReq) GetLevel() uint32 {
 type JoinResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	LogId         []byte                 `protobuf:"bytes,510,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1024,6 +1106,53 @@ func (x *JoinResp) GetClusterId() []byte {
 	return nil
 }
 
+func (x *JoinResp) GetLogId() []byte {
+	if x != nil {
+		return x.LogId
+	}
+	return nil
+}
+
+// AddCellResp responds to the AddCell of a new cell's leader.
+type AddCellResp struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Commands      []*Command             `protobuf:"bytes,1,rep,name=commands,proto3" json:"commands,omitempty"` // the first entry of the new cell's log
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddCellResp) Reset() {
+	*x = AddCellResp{}
+	mi := &file_wire_peer_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddCellResp) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddCellResp) ProtoMessage() {}
+
+func (x *AddCellResp) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *AddCellResp) GetCommands() []*Command {
+	if x != nil {
+		return x.Commands
+	}
+	return nil
+}
+
 // PrepareReq announces a migration to its target, after BeginMigration is committed.
 type PrepareReq struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -1037,7 +1166,7 @@ type PrepareReq struct {
 
 func (x *PrepareReq) Reset() {
 	*x = PrepareReq{}
-	mi := &file_wire_peer_proto_msgTypes[15]
+	mi := &file_wire_peer_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1049,7 +1178,7 @@ func (x *PrepareReq) String() string {
 func (*PrepareReq) ProtoMessage() {}
 
 func (x *PrepareReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[15]
+	mi := &file_wire_peer_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1089,7 +1218,7 @@ type PrepareResp struct {
 
 func (x *PrepareResp) Reset() {
 	*x = PrepareResp{}
-	mi := &file_wire_peer_proto_msgTypes[16]
+	mi := &file_wire_peer_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1101,7 +1230,7 @@ func (x *PrepareResp) String() string {
 func (*PrepareResp) ProtoMessage() {}
 
 func (x *PrepareResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[16]
+	mi := &file_wire_peer_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1126,7 +1255,7 @@ type WarmReq struct {
 
 func (x *WarmReq) Reset() {
 	*x = WarmReq{}
-	mi := &file_wire_peer_proto_msgTypes[17]
+	mi := &file_wire_peer_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1138,7 +1267,7 @@ func (x *WarmReq) String() string {
 func (*WarmReq) ProtoMessage() {}
 
 func (x *WarmReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[17]
+	mi := &file_wire_peer_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1186,7 +1315,7 @@ type WarmResp struct {
 
 func (x *WarmResp) Reset() {
 	*x = WarmResp{}
-	mi := &file_wire_peer_proto_msgTypes[18]
+	mi := &file_wire_peer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1198,7 +1327,7 @@ func (x *WarmResp) String() string {
 func (*WarmResp) ProtoMessage() {}
 
 func (x *WarmResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[18]
+	mi := &file_wire_peer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1230,7 +1359,7 @@ type InviteReq struct {
 
 func (x *InviteReq) Reset() {
 	*x = InviteReq{}
-	mi := &file_wire_peer_proto_msgTypes[19]
+	mi := &file_wire_peer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1242,7 +1371,7 @@ func (x *InviteReq) String() string {
 func (*InviteReq) ProtoMessage() {}
 
 func (x *InviteReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[19]
+	mi := &file_wire_peer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1290,7 +1419,7 @@ type InviteResp struct {
 
 func (x *InviteResp) Reset() {
 	*x = InviteResp{}
-	mi := &file_wire_peer_proto_msgTypes[20]
+	mi := &file_wire_peer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1302,7 +1431,7 @@ func (x *InviteResp) String() string {
 func (*InviteResp) ProtoMessage() {}
 
 func (x *InviteResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[20]
+	mi := &file_wire_peer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1334,7 +1463,7 @@ type SendSessionReq struct {
 
 func (x *SendSessionReq) Reset() {
 	*x = SendSessionReq{}
-	mi := &file_wire_peer_proto_msgTypes[21]
+	mi := &file_wire_peer_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1346,7 +1475,7 @@ func (x *SendSessionReq) String() string {
 func (*SendSessionReq) ProtoMessage() {}
 
 func (x *SendSessionReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[21]
+	mi := &file_wire_peer_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1399,7 +1528,7 @@ type SendSessionResp struct {
 
 func (x *SendSessionResp) Reset() {
 	*x = SendSessionResp{}
-	mi := &file_wire_peer_proto_msgTypes[22]
+	mi := &file_wire_peer_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1411,7 +1540,7 @@ func (x *SendSessionResp) String() string {
 func (*SendSessionResp) ProtoMessage() {}
 
 func (x *SendSessionResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[22]
+	mi := &file_wire_peer_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1483,7 +1612,7 @@ type TransferReq struct {
 
 func (x *TransferReq) Reset() {
 	*x = TransferReq{}
-	mi := &file_wire_peer_proto_msgTypes[23]
+	mi := &file_wire_peer_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1495,7 +1624,7 @@ func (x *TransferReq) String() string {
 func (*TransferReq) ProtoMessage() {}
 
 func (x *TransferReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[23]
+	mi := &file_wire_peer_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1574,7 +1703,7 @@ type TransferResp struct {
 
 func (x *TransferResp) Reset() {
 	*x = TransferResp{}
-	mi := &file_wire_peer_proto_msgTypes[24]
+	mi := &file_wire_peer_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1586,7 +1715,7 @@ func (x *TransferResp) String() string {
 func (*TransferResp) ProtoMessage() {}
 
 func (x *TransferResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[24]
+	mi := &file_wire_peer_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1637,7 +1766,7 @@ type OrderReq struct {
 
 func (x *OrderReq) Reset() {
 	*x = OrderReq{}
-	mi := &file_wire_peer_proto_msgTypes[25]
+	mi := &file_wire_peer_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1778,7 @@ func (x *OrderReq) String() string {
 func (*OrderReq) ProtoMessage() {}
 
 func (x *OrderReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[25]
+	mi := &file_wire_peer_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1686,7 +1815,7 @@ type OrderResp struct {
 
 func (x *OrderResp) Reset() {
 	*x = OrderResp{}
-	mi := &file_wire_peer_proto_msgTypes[26]
+	mi := &file_wire_peer_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1698,7 +1827,7 @@ func (x *OrderResp) String() string {
 func (*OrderResp) ProtoMessage() {}
 
 func (x *OrderResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[26]
+	mi := &file_wire_peer_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1734,7 +1863,7 @@ type MoveIdleReq struct {
 
 func (x *MoveIdleReq) Reset() {
 	*x = MoveIdleReq{}
-	mi := &file_wire_peer_proto_msgTypes[27]
+	mi := &file_wire_peer_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1746,7 +1875,7 @@ func (x *MoveIdleReq) String() string {
 func (*MoveIdleReq) ProtoMessage() {}
 
 func (x *MoveIdleReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[27]
+	mi := &file_wire_peer_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1780,7 +1909,7 @@ type MoveIdleResp struct {
 
 func (x *MoveIdleResp) Reset() {
 	*x = MoveIdleResp{}
-	mi := &file_wire_peer_proto_msgTypes[28]
+	mi := &file_wire_peer_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1792,7 +1921,7 @@ func (x *MoveIdleResp) String() string {
 func (*MoveIdleResp) ProtoMessage() {}
 
 func (x *MoveIdleResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[28]
+	mi := &file_wire_peer_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1819,7 +1948,7 @@ type WallClockReq struct {
 
 func (x *WallClockReq) Reset() {
 	*x = WallClockReq{}
-	mi := &file_wire_peer_proto_msgTypes[29]
+	mi := &file_wire_peer_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1831,7 +1960,7 @@ func (x *WallClockReq) String() string {
 func (*WallClockReq) ProtoMessage() {}
 
 func (x *WallClockReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[29]
+	mi := &file_wire_peer_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1851,7 +1980,7 @@ type WallClockResp struct {
 
 func (x *WallClockResp) Reset() {
 	*x = WallClockResp{}
-	mi := &file_wire_peer_proto_msgTypes[30]
+	mi := &file_wire_peer_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1863,7 +1992,7 @@ func (x *WallClockResp) String() string {
 func (*WallClockResp) ProtoMessage() {}
 
 func (x *WallClockResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[30]
+	mi := &file_wire_peer_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1891,7 +2020,7 @@ type AssignReq struct {
 
 func (x *AssignReq) Reset() {
 	*x = AssignReq{}
-	mi := &file_wire_peer_proto_msgTypes[31]
+	mi := &file_wire_peer_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1903,7 +2032,7 @@ func (x *AssignReq) String() string {
 func (*AssignReq) ProtoMessage() {}
 
 func (x *AssignReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[31]
+	mi := &file_wire_peer_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1947,7 +2076,7 @@ type ConnectionState struct {
 
 func (x *ConnectionState) Reset() {
 	*x = ConnectionState{}
-	mi := &file_wire_peer_proto_msgTypes[32]
+	mi := &file_wire_peer_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1959,7 +2088,7 @@ func (x *ConnectionState) String() string {
 func (*ConnectionState) ProtoMessage() {}
 
 func (x *ConnectionState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[32]
+	mi := &file_wire_peer_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2077,7 +2206,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_wire_peer_proto_msgTypes[33]
+	mi := &file_wire_peer_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2089,7 +2218,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[33]
+	mi := &file_wire_peer_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2154,7 +2283,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_wire_peer_proto_msgTypes[34]
+	mi := &file_wire_peer_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2166,7 +2295,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[34]
+	mi := &file_wire_peer_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2218,7 +2347,7 @@ type StreamState struct {
 
 func (x *StreamState) Reset() {
 	*x = StreamState{}
-	mi := &file_wire_peer_proto_msgTypes[35]
+	mi := &file_wire_peer_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2230,7 +2359,7 @@ func (x *StreamState) String() string {
 func (*StreamState) ProtoMessage() {}
 
 func (x *StreamState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[35]
+	mi := &file_wire_peer_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2333,7 +2462,7 @@ type Transport struct {
 
 func (x *Transport) Reset() {
 	*x = Transport{}
-	mi := &file_wire_peer_proto_msgTypes[36]
+	mi := &file_wire_peer_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2345,7 +2474,7 @@ func (x *Transport) String() string {
 func (*Transport) ProtoMessage() {}
 
 func (x *Transport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[36]
+	mi := &file_wire_peer_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2408,7 +2537,7 @@ type StateHashReq struct {
 
 func (x *StateHashReq) Reset() {
 	*x = StateHashReq{}
-	mi := &file_wire_peer_proto_msgTypes[37]
+	mi := &file_wire_peer_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2420,7 +2549,7 @@ func (x *StateHashReq) String() string {
 func (*StateHashReq) ProtoMessage() {}
 
 func (x *StateHashReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[37]
+	mi := &file_wire_peer_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2448,7 +2577,7 @@ type StateHashResp struct {
 
 func (x *StateHashResp) Reset() {
 	*x = StateHashResp{}
-	mi := &file_wire_peer_proto_msgTypes[38]
+	mi := &file_wire_peer_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2460,7 +2589,7 @@ func (x *StateHashResp) String() string {
 func (*StateHashResp) ProtoMessage() {}
 
 func (x *StateHashResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[38]
+	mi := &file_wire_peer_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2503,7 +2632,7 @@ type MoveOffer struct {
 
 func (x *MoveOffer) Reset() {
 	*x = MoveOffer{}
-	mi := &file_wire_peer_proto_msgTypes[39]
+	mi := &file_wire_peer_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2515,7 +2644,7 @@ func (x *MoveOffer) String() string {
 func (*MoveOffer) ProtoMessage() {}
 
 func (x *MoveOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[39]
+	mi := &file_wire_peer_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2600,7 +2729,7 @@ type MoveAnswer struct {
 
 func (x *MoveAnswer) Reset() {
 	*x = MoveAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[40]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2612,7 +2741,7 @@ func (x *MoveAnswer) String() string {
 func (*MoveAnswer) ProtoMessage() {}
 
 func (x *MoveAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[40]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2654,7 +2783,7 @@ type ConfirmReq struct {
 
 func (x *ConfirmReq) Reset() {
 	*x = ConfirmReq{}
-	mi := &file_wire_peer_proto_msgTypes[41]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2666,7 +2795,7 @@ func (x *ConfirmReq) String() string {
 func (*ConfirmReq) ProtoMessage() {}
 
 func (x *ConfirmReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[41]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2693,7 +2822,7 @@ type ConfirmResp struct {
 
 func (x *ConfirmResp) Reset() {
 	*x = ConfirmResp{}
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2705,7 +2834,7 @@ func (x *ConfirmResp) String() string {
 func (*ConfirmResp) ProtoMessage() {}
 
 func (x *ConfirmResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2738,7 +2867,7 @@ type RenewReq struct {
 
 func (x *RenewReq) Reset() {
 	*x = RenewReq{}
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2750,7 +2879,7 @@ func (x *RenewReq) String() string {
 func (*RenewReq) ProtoMessage() {}
 
 func (x *RenewReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2808,7 +2937,7 @@ type RenewResp struct {
 
 func (x *RenewResp) Reset() {
 	*x = RenewResp{}
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2820,7 +2949,7 @@ func (x *RenewResp) String() string {
 func (*RenewResp) ProtoMessage() {}
 
 func (x *RenewResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2871,7 +3000,7 @@ type PromiseReq struct {
 
 func (x *PromiseReq) Reset() {
 	*x = PromiseReq{}
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2883,7 +3012,7 @@ func (x *PromiseReq) String() string {
 func (*PromiseReq) ProtoMessage() {}
 
 func (x *PromiseReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2919,7 +3048,7 @@ type PromiseResp struct {
 
 func (x *PromiseResp) Reset() {
 	*x = PromiseResp{}
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2931,7 +3060,7 @@ func (x *PromiseResp) String() string {
 func (*PromiseResp) ProtoMessage() {}
 
 func (x *PromiseResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2975,7 +3104,7 @@ type WhereReq struct {
 
 func (x *WhereReq) Reset() {
 	*x = WhereReq{}
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2987,7 +3116,7 @@ func (x *WhereReq) String() string {
 func (*WhereReq) ProtoMessage() {}
 
 func (x *WhereReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3025,7 +3154,7 @@ type WhereResp struct {
 
 func (x *WhereResp) Reset() {
 	*x = WhereResp{}
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3037,7 +3166,7 @@ func (x *WhereResp) String() string {
 func (*WhereResp) ProtoMessage() {}
 
 func (x *WhereResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3096,7 +3225,7 @@ type SucceedReq struct {
 
 func (x *SucceedReq) Reset() {
 	*x = SucceedReq{}
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3108,7 +3237,7 @@ func (x *SucceedReq) String() string {
 func (*SucceedReq) ProtoMessage() {}
 
 func (x *SucceedReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3148,7 +3277,7 @@ type SucceedResp struct {
 
 func (x *SucceedResp) Reset() {
 	*x = SucceedResp{}
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3160,7 +3289,7 @@ func (x *SucceedResp) String() string {
 func (*SucceedResp) ProtoMessage() {}
 
 func (x *SucceedResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3188,7 +3317,7 @@ type EnrolReq struct {
 
 func (x *EnrolReq) Reset() {
 	*x = EnrolReq{}
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3200,7 +3329,7 @@ func (x *EnrolReq) String() string {
 func (*EnrolReq) ProtoMessage() {}
 
 func (x *EnrolReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3266,7 +3395,7 @@ type EnrolResp struct {
 
 func (x *EnrolResp) Reset() {
 	*x = EnrolResp{}
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3278,7 +3407,7 @@ func (x *EnrolResp) String() string {
 func (*EnrolResp) ProtoMessage() {}
 
 func (x *EnrolResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3335,7 +3464,7 @@ type MarkerReq struct {
 
 func (x *MarkerReq) Reset() {
 	*x = MarkerReq{}
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3347,7 +3476,7 @@ func (x *MarkerReq) String() string {
 func (*MarkerReq) ProtoMessage() {}
 
 func (x *MarkerReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3381,7 +3510,7 @@ type MarkerResp struct {
 
 func (x *MarkerResp) Reset() {
 	*x = MarkerResp{}
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3393,7 +3522,7 @@ func (x *MarkerResp) String() string {
 func (*MarkerResp) ProtoMessage() {}
 
 func (x *MarkerResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3420,7 +3549,7 @@ type TermReq struct {
 
 func (x *TermReq) Reset() {
 	*x = TermReq{}
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3432,7 +3561,7 @@ func (x *TermReq) String() string {
 func (*TermReq) ProtoMessage() {}
 
 func (x *TermReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3453,7 +3582,7 @@ type TermResp struct {
 
 func (x *TermResp) Reset() {
 	*x = TermResp{}
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3465,7 +3594,7 @@ func (x *TermResp) String() string {
 func (*TermResp) ProtoMessage() {}
 
 func (x *TermResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3502,7 +3631,7 @@ type KeyQueryReq struct {
 
 func (x *KeyQueryReq) Reset() {
 	*x = KeyQueryReq{}
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3514,7 +3643,7 @@ func (x *KeyQueryReq) String() string {
 func (*KeyQueryReq) ProtoMessage() {}
 
 func (x *KeyQueryReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3549,7 +3678,7 @@ type KeyQuery struct {
 
 func (x *KeyQuery) Reset() {
 	*x = KeyQuery{}
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3561,7 +3690,7 @@ func (x *KeyQuery) String() string {
 func (*KeyQuery) ProtoMessage() {}
 
 func (x *KeyQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3597,7 +3726,7 @@ type AgentAnswer struct {
 
 func (x *AgentAnswer) Reset() {
 	*x = AgentAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3609,7 +3738,7 @@ func (x *AgentAnswer) String() string {
 func (*AgentAnswer) ProtoMessage() {}
 
 func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3643,7 +3772,7 @@ type KeyQueryResp struct {
 
 func (x *KeyQueryResp) Reset() {
 	*x = KeyQueryResp{}
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3655,7 +3784,7 @@ func (x *KeyQueryResp) String() string {
 func (*KeyQueryResp) ProtoMessage() {}
 
 func (x *KeyQueryResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3684,7 +3813,7 @@ type LevelReq struct {
 
 func (x *LevelReq) Reset() {
 	*x = LevelReq{}
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3696,7 +3825,7 @@ func (x *LevelReq) String() string {
 func (*LevelReq) ProtoMessage() {}
 
 func (x *LevelReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3724,7 +3853,7 @@ type LevelResp struct {
 
 func (x *LevelResp) Reset() {
 	*x = LevelResp{}
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3736,7 +3865,7 @@ func (x *LevelResp) String() string {
 func (*LevelResp) ProtoMessage() {}
 
 func (x *LevelResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3778,7 +3907,7 @@ type CallReq struct {
 
 func (x *CallReq) Reset() {
 	*x = CallReq{}
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3790,7 +3919,7 @@ func (x *CallReq) String() string {
 func (*CallReq) ProtoMessage() {}
 
 func (x *CallReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3855,7 +3984,7 @@ type NodeCall struct {
 
 func (x *NodeCall) Reset() {
 	*x = NodeCall{}
-	mi := &file_wire_peer_proto_msgTypes[64]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3867,7 +3996,7 @@ func (x *NodeCall) String() string {
 func (*NodeCall) ProtoMessage() {}
 
 func (x *NodeCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[64]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3959,7 +4088,7 @@ type ExternalCaller struct {
 
 func (x *ExternalCaller) Reset() {
 	*x = ExternalCaller{}
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3971,7 +4100,7 @@ func (x *ExternalCaller) String() string {
 func (*ExternalCaller) ProtoMessage() {}
 
 func (x *ExternalCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4031,7 +4160,7 @@ type CallResp struct {
 
 func (x *CallResp) Reset() {
 	*x = CallResp{}
-	mi := &file_wire_peer_proto_msgTypes[66]
+	mi := &file_wire_peer_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4043,7 +4172,7 @@ func (x *CallResp) String() string {
 func (*CallResp) ProtoMessage() {}
 
 func (x *CallResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[66]
+	mi := &file_wire_peer_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4079,14 +4208,16 @@ var File_wire_peer_proto protoreflect.FileDescriptor
 
 const file_wire_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/peer.proto\x12\rbaton.wire.v1\x1a\x11wire/client.proto\x1a\x0fwire/code.proto\x1a\x0ewire/log.proto\"\xa1\x01\n" +
+	"\x0fwire/peer.proto\x12\rbaton.wire.v1\x1a\x11wire/client.proto\x1a\x0fwire/code.proto\x1a\x0ewire/log.proto\"\xce\x01\n" +
 	"\tPeerHello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\fR\tclusterId\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\tR\x04node\x12-\n" +
 	"\arefused\x18\x04 \x01(\x0e2\x13.baton.wire.v1.CodeR\arefused\x12\x18\n" +
-	"\amessage\x18\x05 \x01(\tR\amessage\"\xbc\x01\n" +
+	"\amessage\x18\x05 \x01(\tR\amessage\x12\x13\n" +
+	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\x12\x16\n" +
+	"\x06log_id\x18\xff\x03 \x01(\fR\x05logId\"\xbc\x01\n" +
 	"\tPeerFrame\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12-\n" +
 	"\x04call\x18\x02 \x01(\v2\x17.baton.wire.v1.PeerCallH\x00R\x04call\x123\n" +
@@ -4112,13 +4243,14 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\vProposeResp\x12/\n" +
 	"\aresults\x18\x01 \x03(\v2\x15.baton.wire.v1.ResultR\aresults\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x17\n" +
-	"\atime_us\x18\x03 \x01(\x04R\x06timeUs\"s\n" +
+	"\atime_us\x18\x03 \x01(\x04R\x06timeUs\"\x88\x01\n" +
 	"\aFindReq\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
 	"\x04addr\x18\x03 \x01(\tR\x04addr\x12\x16\n" +
 	"\x06expect\x18\x04 \x01(\rR\x06expect\x12\x14\n" +
-	"\x05empty\x18\x05 \x01(\bR\x05empty\"\x81\x03\n" +
+	"\x05empty\x18\x05 \x01(\bR\x05empty\x12\x13\n" +
+	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\"\xca\x04\n" +
 	"\bFindResp\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -4136,7 +4268,16 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\aremoved\x180 \x01(\bR\aremoved\x12#\n" +
 	"\rdisk_slowness\x181 \x01(\x02R\fdiskSlowness\x12\x1b\n" +
 	"\bstopping\x18\x8e\x02 \x01(\bR\bstopping\x12\x15\n" +
-	"\x05level\x18\xac\x02 \x01(\rR\x05level\"\n" +
+	"\x05level\x18\xac\x02 \x01(\rR\x05level\x12\x13\n" +
+	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\x12\x16\n" +
+	"\x06log_id\x18\xff\x03 \x01(\fR\x05logId\x12\"\n" +
+	"\fcell_removed\x18\x80\x04 \x01(\bR\vcellRemoved\x12\x15\n" +
+	"\x05leads\x18\x81\x04 \x01(\bR\x05leads\x12 \n" +
+	"\vcell_listed\x18\x82\x04 \x01(\bR\n" +
+	"cellListed\x12\x1d\n" +
+	"\treferrals\x18\x83\x04 \x03(\tR\treferrals\x12\x1e\n" +
+	"\n" +
+	"node_names\x18\x84\x04 \x03(\tR\tnodeNames\"\n" +
 	"\n" +
 	"\bVotesReq\"k\n" +
 	"\tVotesResp\x12\x18\n" +
@@ -4157,10 +4298,13 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04addr\x18\x03 \x01(\tR\x04addr\x12\x14\n" +
 	"\x05voter\x18\x04 \x01(\bR\x05voter\x12\x14\n" +
 	"\x05fresh\x18- \x01(\bR\x05fresh\x12\x15\n" +
-	"\x05level\x18\xac\x02 \x01(\rR\x05level\")\n" +
+	"\x05level\x18\xac\x02 \x01(\rR\x05level\"A\n" +
 	"\bJoinResp\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\fR\tclusterId\"\x97\x01\n" +
+	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x16\n" +
+	"\x06log_id\x18\xfe\x03 \x01(\fR\x05logId\"A\n" +
+	"\vAddCellResp\x122\n" +
+	"\bcommands\x18\x01 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\x97\x01\n" +
 	"\n" +
 	"PrepareReq\x126\n" +
 	"\tmigration\x18\x01 \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12\x1a\n" +
@@ -4419,7 +4563,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\rVERDICT_DEFER\x10\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 67)
+var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 68)
 var file_wire_peer_proto_goTypes = []any{
 	(Verdict)(0),            // 0: baton.wire.v1.Verdict
 	(*PeerHello)(nil),       // 1: baton.wire.v1.PeerHello
@@ -4437,119 +4581,121 @@ var file_wire_peer_proto_goTypes = []any{
 	(*PledgeResp)(nil),      // 13: baton.wire.v1.PledgeResp
 	(*JoinReq)(nil),         // 14: baton.wire.v1.JoinReq
 	(*JoinResp)(nil),        // 15: baton.wire.v1.JoinResp
-	(*PrepareReq)(nil),      // 16: baton.wire.v1.PrepareReq
-	(*PrepareResp)(nil),     // 17: baton.wire.v1.PrepareResp
-	(*WarmReq)(nil),         // 18: baton.wire.v1.WarmReq
-	(*WarmResp)(nil),        // 19: baton.wire.v1.WarmResp
-	(*InviteReq)(nil),       // 20: baton.wire.v1.InviteReq
-	(*InviteResp)(nil),      // 21: baton.wire.v1.InviteResp
-	(*SendSessionReq)(nil),  // 22: baton.wire.v1.SendSessionReq
-	(*SendSessionResp)(nil), // 23: baton.wire.v1.SendSessionResp
-	(*TransferReq)(nil),     // 24: baton.wire.v1.TransferReq
-	(*TransferResp)(nil),    // 25: baton.wire.v1.TransferResp
-	(*OrderReq)(nil),        // 26: baton.wire.v1.OrderReq
-	(*OrderResp)(nil),       // 27: baton.wire.v1.OrderResp
-	(*MoveIdleReq)(nil),     // 28: baton.wire.v1.MoveIdleReq
-	(*MoveIdleResp)(nil),    // 29: baton.wire.v1.MoveIdleResp
-	(*WallClockReq)(nil),    // 30: baton.wire.v1.WallClockReq
-	(*WallClockResp)(nil),   // 31: baton.wire.v1.WallClockResp
-	(*AssignReq)(nil),       // 32: baton.wire.v1.AssignReq
-	(*ConnectionState)(nil), // 33: baton.wire.v1.ConnectionState
-	(*Connection)(nil),      // 34: baton.wire.v1.Connection
-	(*Cursor)(nil),          // 35: baton.wire.v1.Cursor
-	(*StreamState)(nil),     // 36: baton.wire.v1.StreamState
-	(*Transport)(nil),       // 37: baton.wire.v1.Transport
-	(*StateHashReq)(nil),    // 38: baton.wire.v1.StateHashReq
-	(*StateHashResp)(nil),   // 39: baton.wire.v1.StateHashResp
-	(*MoveOffer)(nil),       // 40: baton.wire.v1.MoveOffer
-	(*MoveAnswer)(nil),      // 41: baton.wire.v1.MoveAnswer
-	(*ConfirmReq)(nil),      // 42: baton.wire.v1.ConfirmReq
-	(*ConfirmResp)(nil),     // 43: baton.wire.v1.ConfirmResp
-	(*RenewReq)(nil),        // 44: baton.wire.v1.RenewReq
-	(*RenewResp)(nil),       // 45: baton.wire.v1.RenewResp
-	(*PromiseReq)(nil),      // 46: baton.wire.v1.PromiseReq
-	(*PromiseResp)(nil),     // 47: baton.wire.v1.PromiseResp
-	(*WhereReq)(nil),        // 48: baton.wire.v1.WhereReq
-	(*WhereResp)(nil),       // 49: baton.wire.v1.WhereResp
-	(*SucceedReq)(nil),      // 50: baton.wire.v1.SucceedReq
-	(*SucceedResp)(nil),     // 51: baton.wire.v1.SucceedResp
-	(*EnrolReq)(nil),        // 52: baton.wire.v1.EnrolReq
-	(*EnrolResp)(nil),       // 53: baton.wire.v1.EnrolResp
-	(*MarkerReq)(nil),       // 54: baton.wire.v1.MarkerReq
-	(*MarkerResp)(nil),      // 55: baton.wire.v1.MarkerResp
-	(*TermReq)(nil),         // 56: baton.wire.v1.TermReq
-	(*TermResp)(nil),        // 57: baton.wire.v1.TermResp
-	(*KeyQueryReq)(nil),     // 58: baton.wire.v1.KeyQueryReq
-	(*KeyQuery)(nil),        // 59: baton.wire.v1.KeyQuery
-	(*AgentAnswer)(nil),     // 60: baton.wire.v1.AgentAnswer
-	(*KeyQueryResp)(nil),    // 61: baton.wire.v1.KeyQueryResp
-	(*LevelReq)(nil),        // 62: baton.wire.v1.LevelReq
-	(*LevelResp)(nil),       // 63: baton.wire.v1.LevelResp
-	(*CallReq)(nil),         // 64: baton.wire.v1.CallReq
-	(*NodeCall)(nil),        // 65: baton.wire.v1.NodeCall
-	(*ExternalCaller)(nil),  // 66: baton.wire.v1.ExternalCaller
-	(*CallResp)(nil),        // 67: baton.wire.v1.CallResp
-	(Code)(0),               // 68: baton.wire.v1.Code
-	(*Command)(nil),         // 69: baton.wire.v1.Command
-	(*Result)(nil),          // 70: baton.wire.v1.Result
-	(*Migration)(nil),       // 71: baton.wire.v1.Migration
-	(*Endpoint)(nil),        // 72: baton.wire.v1.Endpoint
-	(*MoveIdle)(nil),        // 73: baton.wire.v1.MoveIdle
-	(*Owner)(nil),           // 74: baton.wire.v1.Owner
-	(Reason)(0),             // 75: baton.wire.v1.Reason
-	(*ReadMarker)(nil),      // 76: baton.wire.v1.ReadMarker
-	(*KeyOp)(nil),           // 77: baton.wire.v1.KeyOp
-	(*KeyAnswer)(nil),       // 78: baton.wire.v1.KeyAnswer
-	(*Grant)(nil),           // 79: baton.wire.v1.Grant
-	(*Reply)(nil),           // 80: baton.wire.v1.Reply
+	(*AddCellResp)(nil),     // 16: baton.wire.v1.AddCellResp
+	(*PrepareReq)(nil),      // 17: baton.wire.v1.PrepareReq
+	(*PrepareResp)(nil),     // 18: baton.wire.v1.PrepareResp
+	(*WarmReq)(nil),         // 19: baton.wire.v1.WarmReq
+	(*WarmResp)(nil),        // 20: baton.wire.v1.WarmResp
+	(*InviteReq)(nil),       // 21: baton.wire.v1.InviteReq
+	(*InviteResp)(nil),      // 22: baton.wire.v1.InviteResp
+	(*SendSessionReq)(nil),  // 23: baton.wire.v1.SendSessionReq
+	(*SendSessionResp)(nil), // 24: baton.wire.v1.SendSessionResp
+	(*TransferReq)(nil),     // 25: baton.wire.v1.TransferReq
+	(*TransferResp)(nil),    // 26: baton.wire.v1.TransferResp
+	(*OrderReq)(nil),        // 27: baton.wire.v1.OrderReq
+	(*OrderResp)(nil),       // 28: baton.wire.v1.OrderResp
+	(*MoveIdleReq)(nil),     // 29: baton.wire.v1.MoveIdleReq
+	(*MoveIdleResp)(nil),    // 30: baton.wire.v1.MoveIdleResp
+	(*WallClockReq)(nil),    // 31: baton.wire.v1.WallClockReq
+	(*WallClockResp)(nil),   // 32: baton.wire.v1.WallClockResp
+	(*AssignReq)(nil),       // 33: baton.wire.v1.AssignReq
+	(*ConnectionState)(nil), // 34: baton.wire.v1.ConnectionState
+	(*Connection)(nil),      // 35: baton.wire.v1.Connection
+	(*Cursor)(nil),          // 36: baton.wire.v1.Cursor
+	(*StreamState)(nil),     // 37: baton.wire.v1.StreamState
+	(*Transport)(nil),       // 38: baton.wire.v1.Transport
+	(*StateHashReq)(nil),    // 39: baton.wire.v1.StateHashReq
+	(*StateHashResp)(nil),   // 40: baton.wire.v1.StateHashResp
+	(*MoveOffer)(nil),       // 41: baton.wire.v1.MoveOffer
+	(*MoveAnswer)(nil),      // 42: baton.wire.v1.MoveAnswer
+	(*ConfirmReq)(nil),      // 43: baton.wire.v1.ConfirmReq
+	(*ConfirmResp)(nil),     // 44: baton.wire.v1.ConfirmResp
+	(*RenewReq)(nil),        // 45: baton.wire.v1.RenewReq
+	(*RenewResp)(nil),       // 46: baton.wire.v1.RenewResp
+	(*PromiseReq)(nil),      // 47: baton.wire.v1.PromiseReq
+	(*PromiseResp)(nil),     // 48: baton.wire.v1.PromiseResp
+	(*WhereReq)(nil),        // 49: baton.wire.v1.WhereReq
+	(*WhereResp)(nil),       // 50: baton.wire.v1.WhereResp
+	(*SucceedReq)(nil),      // 51: baton.wire.v1.SucceedReq
+	(*SucceedResp)(nil),     // 52: baton.wire.v1.SucceedResp
+	(*EnrolReq)(nil),        // 53: baton.wire.v1.EnrolReq
+	(*EnrolResp)(nil),       // 54: baton.wire.v1.EnrolResp
+	(*MarkerReq)(nil),       // 55: baton.wire.v1.MarkerReq
+	(*MarkerResp)(nil),      // 56: baton.wire.v1.MarkerResp
+	(*TermReq)(nil),         // 57: baton.wire.v1.TermReq
+	(*TermResp)(nil),        // 58: baton.wire.v1.TermResp
+	(*KeyQueryReq)(nil),     // 59: baton.wire.v1.KeyQueryReq
+	(*KeyQuery)(nil),        // 60: baton.wire.v1.KeyQuery
+	(*AgentAnswer)(nil),     // 61: baton.wire.v1.AgentAnswer
+	(*KeyQueryResp)(nil),    // 62: baton.wire.v1.KeyQueryResp
+	(*LevelReq)(nil),        // 63: baton.wire.v1.LevelReq
+	(*LevelResp)(nil),       // 64: baton.wire.v1.LevelResp
+	(*CallReq)(nil),         // 65: baton.wire.v1.CallReq
+	(*NodeCall)(nil),        // 66: baton.wire.v1.NodeCall
+	(*ExternalCaller)(nil),  // 67: baton.wire.v1.ExternalCaller
+	(*CallResp)(nil),        // 68: baton.wire.v1.CallResp
+	(Code)(0),               // 69: baton.wire.v1.Code
+	(*Command)(nil),         // 70: baton.wire.v1.Command
+	(*Result)(nil),          // 71: baton.wire.v1.Result
+	(*Migration)(nil),       // 72: baton.wire.v1.Migration
+	(*Endpoint)(nil),        // 73: baton.wire.v1.Endpoint
+	(*MoveIdle)(nil),        // 74: baton.wire.v1.MoveIdle
+	(*Owner)(nil),           // 75: baton.wire.v1.Owner
+	(Reason)(0),             // 76: baton.wire.v1.Reason
+	(*ReadMarker)(nil),      // 77: baton.wire.v1.ReadMarker
+	(*KeyOp)(nil),           // 78: baton.wire.v1.KeyOp
+	(*KeyAnswer)(nil),       // 79: baton.wire.v1.KeyAnswer
+	(*Grant)(nil),           // 80: baton.wire.v1.Grant
+	(*Reply)(nil),           // 81: baton.wire.v1.Reply
 }
 var file_wire_peer_proto_depIdxs = []int32{
-	68, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
+	69, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
 	3,  // 1: baton.wire.v1.PeerFrame.call:type_name -> baton.wire.v1.PeerCall
 	4,  // 2: baton.wire.v1.PeerFrame.answer:type_name -> baton.wire.v1.PeerAnswer
 	5,  // 3: baton.wire.v1.PeerFrame.cancel:type_name -> baton.wire.v1.PeerCancel
-	68, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
-	69, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
-	70, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
-	71, // 7: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
-	71, // 8: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
-	72, // 9: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
-	71, // 10: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
-	71, // 11: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
-	34, // 12: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
-	71, // 13: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
-	68, // 14: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
-	73, // 15: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
-	35, // 16: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
-	36, // 17: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
-	34, // 18: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
-	37, // 19: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
-	68, // 20: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
-	74, // 21: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
-	74, // 22: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
-	75, // 23: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
-	0,  // 24: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
-	40, // 25: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
-	41, // 26: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
-	68, // 27: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
-	68, // 28: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
-	76, // 29: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
-	70, // 30: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
-	59, // 31: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
-	77, // 32: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
-	78, // 33: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
-	78, // 34: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
-	65, // 35: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
-	65, // 36: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
-	66, // 37: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
-	79, // 38: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
-	80, // 39: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
-	80, // 40: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
-	41, // [41:41] is the sub-list for method output_type
-	41, // [41:41] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	69, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
+	70, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
+	71, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
+	70, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
+	72, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
+	72, // 9: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
+	73, // 10: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
+	72, // 11: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
+	72, // 12: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
+	35, // 13: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
+	72, // 14: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
+	69, // 15: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
+	74, // 16: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
+	36, // 17: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
+	37, // 18: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
+	35, // 19: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
+	38, // 20: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
+	69, // 21: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
+	75, // 22: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
+	75, // 23: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
+	76, // 24: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
+	0,  // 25: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
+	41, // 26: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
+	42, // 27: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
+	69, // 28: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
+	69, // 29: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
+	77, // 30: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
+	71, // 31: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
+	60, // 32: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
+	78, // 33: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
+	79, // 34: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
+	79, // 35: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
+	66, // 36: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
+	66, // 37: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
+	67, // 38: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
+	80, // 39: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
+	81, // 40: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	81, // 41: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	42, // [42:42] is the sub-list for method output_type
+	42, // [42:42] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_wire_peer_proto_init() }
@@ -4565,14 +4711,14 @@ func file_wire_peer_proto_init() {
 		(*PeerFrame_Answer)(nil),
 		(*PeerFrame_Cancel)(nil),
 	}
-	file_wire_peer_proto_msgTypes[15].OneofWrappers = []any{}
+	file_wire_peer_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_peer_proto_rawDesc), len(file_wire_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   67,
+			NumMessages:   68,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

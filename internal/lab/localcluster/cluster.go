@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	// Size is how many nodes a Cluster has.
+	// Size is how many nodes a new Cluster has, and each further cell.
 	Size = 3
 	// FormTimeout is how long a new cluster may take to form, on a busy machine.
 	FormTimeout = 30 * time.Second
@@ -36,16 +36,17 @@ const (
 	Host = "127.0.0.1"
 )
 
-// Cluster is three real nodes on loopback, each in its own process.
+// Cluster is three real nodes on loopback, each in its own process. AddCell adds three more.
 type Cluster struct {
 	Dir string
 	PKI string
 	// App, if set before ServePage, holds the files of an application's page.
-	App     fs.FS
-	bin     string
-	spawn   *spawner
-	Nodes   []*Node
-	tempDir bool // Dir is temporary, and Close removes it
+	App      fs.FS
+	bin      string
+	spawn    *spawner
+	Nodes    []*Node
+	basePort int
+	tempDir  bool // Dir is temporary, and Close removes it
 
 	mu          sync.Mutex
 	admin       *admin.Client
@@ -55,6 +56,7 @@ type Cluster struct {
 // Node holds a node's settings, which outlive its processes.
 type Node struct {
 	Name, User, Mgmt string
+	Cell             string // empty: the first cell
 	Args             []string
 	Log              string
 	Process          *Process
@@ -64,7 +66,7 @@ type Node struct {
 // a temporary directory. If basePort is 0, free ports are chosen; otherwise
 // node i gets user port basePort+10i and the management port after it.
 func New(bin, dir string, basePort int) (*Cluster, error) {
-	f := &Cluster{bin: bin, Dir: dir, spawn: newSpawner(), unreachable: map[string]bool{}}
+	f := &Cluster{bin: bin, Dir: dir, basePort: basePort, spawn: newSpawner(), unreachable: map[string]bool{}}
 	if err := f.prepare(basePort); err != nil {
 		f.Close()
 		return nil, err
@@ -91,25 +93,42 @@ func (f *Cluster) prepare(basePort int) (err error) {
 		return err
 	}
 	f.PKI = filepath.Join(f.Dir, "pki")
-	fresh := false
 	if _, err = os.Stat(f.PKI); errors.Is(err, os.ErrNotExist) {
-		fresh = true
 		err = pki.Init(f.PKI)
 	}
 	if err != nil {
 		return err
 	}
-	var join []string
-	for i := range Size {
-		join = append(join, HostPort(ports[i].Mgmt))
+	return f.addNodes("", ports)
+}
+
+// AddCell prepares three more nodes that form the cell with the given name, and returns them. Run starts them,
+// also if the cluster runs already. The methods that set the nodes' flags affect only nodes that were added before.
+// The cell gets no sessions before the cells are balanced. AddCell must not run concurrently with other methods.
+func (f *Cluster) AddCell(name string) ([]*Node, error) {
+	base := f.basePort
+	if base != 0 {
+		base += 10 * len(f.Nodes)
 	}
-	for i := range Size {
-		n := &Node{
-			Name: fmt.Sprintf("n%d", i+1),
-			User: HostPort(ports[i].User),
-			Mgmt: join[i],
-		}
-		if fresh {
+	ports, err := FindPorts(base)
+	if err == nil {
+		err = f.addNodes(name, ports)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return f.Nodes[len(f.Nodes)-Size:], nil
+}
+
+// addNodes appends the nodes of a cell. They join each other and the first cell's nodes.
+func (f *Cluster) addNodes(cell string, ports []portPair) error {
+	join := f.MgmtAddrs()[:min(len(f.Nodes), Size)]
+	for _, p := range ports {
+		join = append(join, HostPort(p.Mgmt))
+	}
+	for _, p := range ports {
+		n := &Node{Name: fmt.Sprintf("n%d", len(f.Nodes)+1), Cell: cell, User: HostPort(p.User), Mgmt: HostPort(p.Mgmt)}
+		if _, err := os.Stat(filepath.Join(f.PKI, n.Name+".crt")); errors.Is(err, os.ErrNotExist) {
 			if err := pki.Issue(f.PKI, n.Name, []string{Host, "localhost"}); err != nil {
 				return err
 			}
@@ -119,6 +138,9 @@ func (f *Cluster) prepare(basePort int) (err error) {
 			"start", "--name", n.Name, "--data", filepath.Join(f.Dir, n.Name),
 			"--user-addr", n.User, "--mgmt-addr", n.Mgmt, "--pki", f.PKI,
 			"--join", strings.Join(join, ","), "--bootstrap-expect", strconv.Itoa(Size), "--profile", "local", "--auth", "anyone",
+		}
+		if cell != "" {
+			n.Args = append(n.Args, "--cell", cell)
 		}
 		f.Nodes = append(f.Nodes, n)
 	}
@@ -275,9 +297,12 @@ func FindPorts(base int) ([]portPair, error) {
 	return out, nil
 }
 
-// Run starts all nodes and waits until they form a healthy cluster.
+// Run starts the nodes that are not running, and waits until all nodes form a healthy cluster.
 func (f *Cluster) Run(ctx context.Context) error {
 	for _, n := range f.Nodes {
+		if n.Process != nil && !n.Process.Ended() {
+			continue
+		}
 		if err := f.StartNode(n); err != nil {
 			return err
 		}
@@ -296,6 +321,12 @@ func (f *Cluster) WaitHealthy(ctx context.Context, limit time.Duration) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("the cluster was not healthy within %s", limit))
 	defer cancel()
 	last := errors.New("no response")
+	size := Size // each cell has that many voters; callers may have appended nodes of the first cell
+	for _, n := range f.Nodes {
+		if n.Cell != "" {
+			size++
+		}
+	}
 	for {
 		for _, n := range f.Nodes {
 			if n.Process == nil || n.Process.Ended() {
@@ -304,10 +335,10 @@ func (f *Cluster) WaitHealthy(ctx context.Context, limit time.Duration) error {
 		}
 		st, err := f.Status(ctx)
 		switch {
-		case err == nil && st.Healthy && len(st.Nodes) == Size && countVoters(st) == Size:
+		case err == nil && st.Healthy && len(st.Nodes) == size && countVoters(st) == size:
 			return nil
 		case err == nil:
-			last = errors.New(st.WhyUnhealthy(Size))
+			last = errors.New(st.WhyUnhealthy(size))
 		case ctx.Err() == nil:
 			last = err
 		}
