@@ -451,7 +451,7 @@ func hashValue(f protoreflect.FieldDescriptor, v protoreflect.Value) uint64 {
 		return uint64(asInt(v.Bool()))
 	case protoreflect.EnumKind:
 		return uint64(v.Enum())
-	case protoreflect.Int32Kind, protoreflect.Int64Kind:
+	case protoreflect.Int32Kind, protoreflect.Int64Kind, protoreflect.Sint32Kind, protoreflect.Sint64Kind, protoreflect.Sfixed32Kind, protoreflect.Sfixed64Kind:
 		return uint64(v.Int())
 	}
 	return v.Uint()

@@ -174,12 +174,17 @@ func (s *Store) applyDeliverMessages(c *wire.DeliverMessages, res *wire.Result) 
 		if receipt == nil {
 			receipt = s.acceptMessage(*m)
 		}
-		if receipt.GetCode() != wire.Code_OK {
+		if code := receipt.GetCode(); code != wire.Code_OK && !isFinalFailure(code) {
 			refused[m.inbox] = receipt
 		}
 		res.Receipts = append(res.Receipts, receipt)
 	}
 	s.updateLink(c.GetSource(), func(l *wire.CellLink) { l.Received, l.Receipts = c.GetNumber(), res.Receipts })
+}
+
+// isFinalFailure reports whether a receipt's code means that the message's receiver does not exist.
+func isFinalFailure(code wire.Code) bool {
+	return code == wire.Code_UNKNOWN_SESSION || code == wire.Code_SESSION_CLOSED || code == wire.Code_SESSION_EXPIRED
 }
 
 // acceptMessage adds a message from another cell to its inbox, if that is here and has room.
@@ -216,10 +221,10 @@ func (s *Store) applySettleMessages(c *wire.SettleMessages, res *wire.Result) {
 	}
 	for i, ref := range link.GetBatch() {
 		m, _ := s.cells.outgoing.byInbox.Get(outgoingKey(ref.GetInbox(), ref.GetId()))
-		switch code := c.GetReceipts()[i].GetCode(); code {
-		case wire.Code_OK:
+		switch code := c.GetReceipts()[i].GetCode(); {
+		case code == wire.Code_OK:
 			s.removeOutgoing(m)
-		case wire.Code_UNKNOWN_SESSION, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
+		case isFinalFailure(code):
 			s.removeOutgoing(m)
 			s.returnMessage(s.firstValidWorker(), *m, code, "the receiver does not exist")
 		}

@@ -84,6 +84,16 @@ func (c Cells) ScanRecords(h *wire.Handoff, after uint64) (found []*wire.Idempot
 	return found, last
 }
 
+// OwnSlots returns the command that gives the ceded slots to their target, or nil. Call it after ScanClosed: the
+// target's open clock must pass the deadlines of the closed records that this cell has dropped since CedeSlots (C7).
+func (c Cells) OwnSlots() *wire.OwnSlots {
+	cmd := proto.CloneOf(c.s.cells.row.GetCeded())
+	if cmd != nil {
+		cmd.ClockUs = c.s.openClockUS()
+	}
+	return cmd
+}
+
 // ScanClosed is like ScanSessions for closed records. It finds all records of an id together.
 func (c Cells) ScanClosed(h *wire.Handoff, after string) (found []*wire.Closed, last string) {
 	n, current := 0, ""

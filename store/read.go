@@ -131,7 +131,7 @@ func (s *Store) OwnedThroughMigration(id string) bool {
 }
 
 // RequestedMoveTime returns the leader's wall clock, in Unix microseconds, at which a session came to
-// its owner, if an operator or the application requested that move. Moves of jobs do not count. Once
+// its owner, if an operator or the application requested that move. Moves of jobs and handoffs do not count. Once
 // the migration's record is dropped, neither do requested moves with the reason of a job.
 func (s *Store) RequestedMoveTime(id string) (wallUS int64, ok bool) {
 	r := s.row(id)
@@ -143,7 +143,7 @@ func (s *Store) RequestedMoveTime(id string) (wallUS int64, ok bool) {
 		return last.wallUS, m.job == 0
 	}
 	byJob := last.reason == reasonLabel(wire.Reason_REASON_PLANNED_MAINTENANCE) || last.reason == reasonLabel(wire.Reason_REASON_LOAD_BALANCING)
-	return last.wallUS, last.migration != 0 && !byJob
+	return last.wallUS, last.migration != 0 && !byJob && last.reason != reasonOtherCell
 }
 
 // Worker returns a worker's row, nil if there is none.

@@ -122,6 +122,7 @@ func (s *Store) dropRemovedCells() {
 		if list.HasRemoved(id) {
 			s.replaceRecord(s.cells.roster.records[id], nil)
 			s.removeLink(id)
+			s.publishRecord(nil) // it no longer lists that cell as released
 		}
 	}
 	s.cells.roster.rebuildClaims(s.cells.record())

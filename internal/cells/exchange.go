@@ -105,7 +105,7 @@ func (e *exchange) setStates(cells map[uint32]*exchangeState) {
 func (e *exchange) visit(ctx context.Context, cell uint32, state *exchangeState, own *wire.CellRecord, behind bool) {
 	var err error
 	if behind {
-		_, err = e.call(ctx, cell, &wire.RosterReq{Copy: &wire.CopyRoster{Records: []*wire.CellRecord{own}}})
+		_, err = e.call(ctx, cell, &wire.RosterReq{Copy: &wire.CopyRoster{Records: []*wire.CellRecord{own}, ClockUs: e.openClockUS()}})
 	} else {
 		err = e.compare(ctx, cell)
 	}
@@ -208,11 +208,16 @@ func versionMap(versions []*wire.CellVersion) map[uint32]uint64 {
 	return m
 }
 
+// openClockUS estimates this cell's open clock. The estimate is never ahead, or cells would push each other's clocks.
+func (e *exchange) openClockUS() (us uint64) {
+	e.client.read(func(cells store.Cells) { us = cells.OpenClockOffsetUS() })
+	return us + e.client.cfg.Log.LogTimeUS()
+}
+
 // newerThan returns the records that are newer here than in versions, except the record of the cell except.
 func (e *exchange) newerThan(versions []*wire.CellVersion, except uint32) *wire.CopyRoster {
-	theirs, newer := versionMap(versions), &wire.CopyRoster{ClockUs: e.client.cfg.Log.LogTimeUS()}
+	theirs, newer := versionMap(versions), &wire.CopyRoster{ClockUs: e.openClockUS()}
 	e.client.read(func(cells store.Cells) {
-		newer.ClockUs += cells.OpenClockOffsetUS()
 		for _, v := range cells.Versions() {
 			if id := v.GetCell(); v.GetVersion() > theirs[id] && id != except && !cells.List().HasRemoved(id) {
 				newer.Records = append(newer.Records, cells.Record(id))

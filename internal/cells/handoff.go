@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
@@ -82,13 +84,13 @@ func (h *handoff) advance(ctx context.Context) error {
 	return err
 }
 
-// checkTarget returns nil if the target has this cell's record and all parcels, and can commit.
+// checkTarget returns nil if the target has this cell's record and all parcels, and accepts further sessions.
 func (h *handoff) checkTarget(ctx context.Context) error {
 	if err := h.exchange.sync(ctx, h.id.GetTarget()); err != nil {
 		return err
 	}
-	if _, err := h.client.commit(ctx, h.id.GetTarget(), &wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}}); err != nil {
-		return err
+	if _, err := h.client.commit(ctx, h.id.GetTarget(), &wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: h.id}}}); err != nil {
+		return h.explainRefusal(h.id, err)
 	}
 	return h.importAll(ctx)
 }
@@ -100,7 +102,11 @@ func (h *handoff) finish(ctx context.Context, ceded *wire.OwnSlots) error {
 		err = h.sendRecordsWithoutRow(ctx, h.id)
 	}
 	if err == nil {
-		_, err = h.client.commit(ctx, h.id.GetTarget(), &wire.Command{Kind: &wire.Command_OwnSlots{OwnSlots: ceded}})
+		var own *wire.OwnSlots
+		if h.client.read(func(cells store.Cells) { own = cells.OwnSlots() }); !proto.Equal(own.GetHandoff(), h.id) {
+			return nil // an earlier leader's ForgetSlots has ended the handoff
+		}
+		_, err = h.client.commit(ctx, h.id.GetTarget(), &wire.Command{Kind: &wire.Command_OwnSlots{OwnSlots: own}})
 	}
 	if err != nil && wire.CodeOf(err) != wire.Code_HANDOFF_ENDED { // otherwise the target owns the slots already
 		clear(h.imported)

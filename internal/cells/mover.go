@@ -142,13 +142,23 @@ func (m *mover) expect(ctx context.Context, h *wire.Handoff) error {
 		cmd.Bytes += sum.Bytes
 	}
 	_, err := m.client.commit(ctx, h.GetTarget(), &wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: cmd}})
-	switch wire.CodeOf(err) {
-	case wire.Code_BUDGET_EXCEEDED:
-		return wire.Errorf(wire.Code_BUDGET_EXCEEDED, "cell %s has no room for the next slots: raise the byte budget with `baton limits`, or add a cell", m.client.Name(h.GetTarget()))
-	case wire.Code_UPGRADE_NOT_FINAL:
-		return wire.Errorf(wire.Code_UPGRADE_NOT_FINAL, "cell %s has a lower feature level: run `baton upgrade finalize`", m.client.Name(h.GetTarget()))
+	if err != nil {
+		return m.explainRefusal(h, err)
 	}
-	return cmp.Or(err, m.exchange.sync(ctx, h.GetTarget()))
+	return m.exchange.sync(ctx, h.GetTarget())
+}
+
+// explainRefusal adds the operator's remedy to the error of an ExpectSlots, if there is one.
+func (m *mover) explainRefusal(h *wire.Handoff, err error) error {
+	switch code, name := wire.CodeOf(err), m.client.Name(h.GetTarget()); code {
+	case wire.Code_BUDGET_EXCEEDED:
+		return wire.Errorf(code, "cell %s has no room for the next slots: raise the byte budget with `baton limits`, or add a cell", name)
+	case wire.Code_UPGRADE_NOT_FINAL:
+		return wire.Errorf(code, "cell %s has a lower feature level: run `baton upgrade finalize`", name)
+	case wire.Code_CHANGE_MISMATCH:
+		return wire.Errorf(wire.Code_RETRY, "a jump of log time is pending in cell %s: decide it with `baton time-jump`", name)
+	}
+	return err
 }
 
 // offer makes the slots of h leave. First the target gets the idempotency records whose slot is unknown.

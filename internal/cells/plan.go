@@ -32,11 +32,11 @@ func Shares(cells store.Cells) map[uint32]int {
 }
 
 // planHandoffs returns the handoffs that would bring this cell closer to its share, one for each possible target,
-// the neediest first. The cell has no outgoing handoff.
+// the neediest first. There are none while the cell has an outgoing handoff.
 func planHandoffs(cells store.Cells) (plans []*wire.Handoff) {
 	own, shares := cells.Row().GetRecord(), Shares(cells)
 	excess := own.SlotCount() - shares[own.GetId()]
-	if excess <= 0 || cells.List().GetPaused() {
+	if excess <= 0 || own.GetOutgoing() != nil || cells.List().GetPaused() {
 		return nil
 	}
 	lacks := map[uint32]int{}

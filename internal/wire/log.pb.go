@@ -11125,7 +11125,8 @@ func (x *CopyRoster) GetRevocations() []*RevocationRange {
 
 // ExpectSlots makes the slots arrive at the target. Refusals: HANDOFF_ENDED if the generation is not
 // new; RETRY while the target has another incoming handoff, still has some of the slots, or lacks revocations;
-// UPGRADE_NOT_FINAL; BUDGET_EXCEEDED; TARGET_DRAINING if it is retired.
+// UPGRADE_NOT_FINAL; BUDGET_EXCEEDED; TARGET_DRAINING if it is retired; CHANGE_MISMATCH, also for a repeat,
+// while a jump of log time is pending.
 type ExpectSlots struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Handoff       *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
@@ -11385,7 +11386,7 @@ type OwnSlots struct {
 	Handoff       *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
 	Exported      uint64                 `protobuf:"varint,2,opt,name=exported,proto3" json:"exported,omitempty"`
 	Epochs        uint64                 `protobuf:"varint,3,opt,name=epochs,proto3" json:"epochs,omitempty"`                  // the source's epoch counter at CedeSlots
-	ClockUs       uint64                 `protobuf:"varint,4,opt,name=clock_us,json=clockUs,proto3" json:"clock_us,omitempty"` // its open clock then
+	ClockUs       uint64                 `protobuf:"varint,4,opt,name=clock_us,json=clockUs,proto3" json:"clock_us,omitempty"` // its open clock, read after its closed records
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -84,7 +84,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "stale-snapshot", Fault: "a pivot is taken though the row changed behind the snapshot", Package: "store",
-		Edits: []Edit{{"store/migration.go", "case c.GetChange() != r.change:", "case false:"}},
+		Edits: []Edit{{"store/migration.go", "code != wire.Code_TARGET_STALE && c.GetChange() != r.change", "false"}},
 	},
 	{
 		Name: "pivot-late", Fault: "a pivot is taken past its deadline", Package: "store",
@@ -99,9 +99,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "pivot-to-the-dead", Fault: "a pivot is taken to a fenced target", Package: "store",
-		Edits: []Edit{{"store/migration.go", `	case !s.isValidOwner(m.target):
-		return wire.Code_TARGET_STALE
-	case c.GetChange()`, `	case c.GetChange()`}},
+		Edits: []Edit{{"store/migration.go", "\t\treturn wire.Code_CHANGE_MISMATCH\n\t}\n\treturn code", "\t\treturn wire.Code_CHANGE_MISMATCH\n\t}\n\tif code == wire.Code_TARGET_STALE {\n\t\treturn wire.Code_OK\n\t}\n\treturn code"}},
 	},
 	{
 		Name: "pivot-after-abort", Fault: "an aborted migration can pivot", Package: "store",

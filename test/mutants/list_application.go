@@ -18,7 +18,7 @@ var application = []Mutant{
 	},
 	{
 		Name: "message-to-ended-session", Fault: "the messages of a session that ends are not returned", Package: "test/application", Tests: "TestWaitingMessageReturnsWhenItsReceiverEnds",
-		Edits: []Edit{{"store/message.go", "\t\ts.returnMessage(r, *m, why, \"the receiver ended before the delivery\")\n", ""}},
+		Edits: []Edit{{"store/message.go", "\t\ts.returnMessage(r.owner.worker, *m, why, \"the receiver ended before the delivery\")\n", ""}},
 	},
 	{
 		Name: "message-to-later-sender", Fault: "a message returns to a later session with its sender's id", Package: "test/application", Tests: "TestMessageDoesNotReturnToALaterSession",
@@ -26,7 +26,7 @@ var application = []Mutant{
 	},
 	{
 		Name: "inbox-unbounded", Fault: "one sender can fill an inbox", Package: "test/application", Tests: "TestFullInboxFailsOnlyItsSender",
-		Edits: []Edit{{"store/message.go", ".exceeds(wire.SendsMax, wire.SendBytesMax) ||", ".exceeds(wire.InboxMax, wire.InboxBytesMax) ||"}},
+		Edits: []Edit{{"store/message.go", ".exceeds(wire.SendsMax, wire.SendBytesMax) &&", ".exceeds(wire.InboxMax, wire.InboxBytesMax) &&"}},
 	},
 	{
 		Name: "refused-changes-seen", Fault: "a Write takes effect though its handler saw the changes of a refused Write", Package: "test/application", Tests: "TestRefusedCallLeavesNoTraceInASharedCommit",
@@ -42,7 +42,7 @@ var application = []Mutant{
 	},
 	{
 		Name: "task-of-lost-runner", Fault: "a task whose node was lost waits for its timeout", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "kill",
-		Edits: []Edit{{"store/task.go", " || a.token != 0 && !s.isValidOwner(a.runner)", ""}},
+		Edits: []Edit{{"store/task.go", " || a.token != 0 && !s.isValidCaller(a.runner)", ""}},
 	},
 	{
 		Name: "output-not-discarded", Fault: "clients keep the output after the checkpoint of a lost attempt", Package: "test/application", Tests: "TestTaskResumesFromItsCheckpoint",
