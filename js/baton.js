@@ -556,7 +556,7 @@ class Session {
         const to = this.#learn(f[1], f[2]), lives = to?.url === r.url ? f[2] <= this.#epoch : to && !this.#suspected(to)
         sleep(lives ? 0 : suspectTime, true).then(() => r.done({ to }))
       }
-      if (kind === BYE) r.done({ code: f[1] ?? 0, error: new BatonError(f[1] ?? 0, text(f[2])), wait: (f[3] ?? 0) / 1000, cluster: f[5] })
+      if (kind === BYE) r.done({ code: f[1] ?? 0, error: new BatonError(f[1] ?? 0, text(f[2])), wait: (f[3] ?? 0) / 1000, cluster: f[5], id: f[520], nonce: f[521] })
     } else if (r === this.#warm) {
       if (kind === WARM) r.warmed = true
       if (kind === BOUNCED || kind === REDIRECT) this.#dropWarm()
@@ -708,6 +708,12 @@ class Session {
       if (this.#attached && denied.includes(got.code)) {
         await this.#renew(got.error)
         continue
+      }
+      // The generated id belongs to a part of the cluster that is down, and the node offers another.
+      if (got.nonce && got.opening && this.#opt.id == null) {
+        this.#id = text(got.id)
+        this.#nonce = got.nonce
+        await this.#prepare().catch(e => this.#end(e))
       }
       crowded ||= got.code === 67 // too_many
       if (got.silent || got.code === 163) this.#suspect(url, got.silent)

@@ -60,7 +60,7 @@ type Node struct {
 	mgmt       *peer.Mgmt
 	services   *peer.Services // the calls that other nodes can make
 	peers      *peer.Peers
-	callPeers  *peer.Peers // only for callSession; see sessionCallLimit
+	callPeers  *peer.Peers // only for the methods with sessionCallLimit
 	locator    *incarnation.Locator
 	liveness   *liveness
 	deaths     *incarnation.Deaths
@@ -88,6 +88,7 @@ type Node struct {
 	userPort   net.PacketConn
 	web        webPort
 	rates      *userRates
+	foreign    foreignNodes
 	server     *rpcnet.Server
 	backups    *autobackup.Scheduler // nil without Config.Backups
 
@@ -324,7 +325,8 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 func (n *Node) openKeyring(context.Context) (err error) {
 	n.keys, err = keyring.Open(keyring.Config{
 		Identity: n.identity, PKI: n.cfg.PKI, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View,
-		Roster: n.roster, Ready: n.serves.Load, Clock: n.cfg.Clock, Wall: n.wall, Logger: n.cfg.Log,
+		ChooseID: func(ctx context.Context, id string) string { return n.worker.Router().ChooseID(ctx, id, false) },
+		Roster:   n.roster, Ready: n.serves.Load, Clock: n.cfg.Clock, Wall: n.wall, Logger: n.cfg.Log,
 	})
 	if err != nil {
 		return err
@@ -349,12 +351,13 @@ func (n *Node) openWorker(context.Context) error {
 		Call: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 			return n.backend.Call(ctx, session, method, payload) // the back end needs the worker, so it is constructed below
 		},
+		HasEnded: func(ctx context.Context, a worker.TaskAttempt) bool { return n.worker.Router().HasAttemptEnded(ctx, a) },
 	})
 	n.onClose.add(n.tasks.Close)
 	n.worker = worker.New(worker.Config{
 		Tasks: n.tasks, SourceCells: n.cells, HandlerTimeout: n.cfg.HandlerTimeout, Meter: n.meter, Tracer: n.cfg.tracer(),
 		ID: n.id, Self: n.nodeInfo, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
-		App: handlers, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
+		Cells: n.cells.WithPeers(n.callPeers, n.id), App: handlers, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, Alive: n.liveness.alive,
 		CatchUp: n.catchUpBriefly, WaitApplied: n.cluster.WaitApplied, LogTime: n.cluster.LogTimeUS,
 		SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
@@ -586,6 +589,7 @@ func (n *Node) hello() *wire.HelloOK {
 				h.Nodes = append(h.Nodes, worker.NodeInfo(r))
 			}
 		}
+		h.Nodes = append(h.Nodes, n.foreign.list(st.Cells())...)
 	})
 	return h
 }

@@ -59,6 +59,7 @@ func (n *Node) servePeers(s *peer.Services) {
 	peer.Register(s, callSession, func() *wire.CallReq { return &wire.CallReq{} }, func(ctx context.Context, from peer.Caller, req *wire.CallReq) (*wire.CallResp, error) {
 		return n.worker.Backend().Serve(ctx, from.Node, req)
 	})
+	n.serveRouter()
 	n.redis.registerPeerCalls(s)
 }
 
@@ -177,7 +178,7 @@ func (c workerCalls) Relay(link worker.Link, first *wire.ClientFrame, to *wire.N
 func (c workerCalls) relayAddrs(to *wire.NodeInfo) []string {
 	at := &wire.Endpoint{Host: to.GetHost(), UserPort: to.GetUserPort()}
 	c.cluster.FSM().View(func(st *store.Store) {
-		if e := st.Worker(to.GetId()).GetEndpoint(); e.UserAddr() == at.UserAddr() {
+		if e := st.Cells().AnyWorker(to.GetId()).GetEndpoint(); e.UserAddr() == at.UserAddr() {
 			at = e
 		}
 	})

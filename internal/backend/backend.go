@@ -23,6 +23,8 @@ type Worker interface {
 	Incarnation() uint64
 	Find(ctx context.Context, session string) (*wire.Location, error)
 	FindInLog(ctx context.Context, session string) (*wire.Location, error)
+	Forget(session string)
+	ChooseID(ctx context.Context, id string) string
 	AwaitOwnerLoss(ctx context.Context, session string, loc *wire.Location)
 	Open(ctx context.Context, req *wire.OpenReq, identity string, client *worker.Admission) error
 	Serve(ctx context.Context, from string, req *wire.CallReq) (*wire.CallResp, error)
@@ -127,7 +129,7 @@ func (c *Caller) OpenSessionFor(ctx context.Context, o SessionOptions, client *w
 	}
 	nonce, random := random[:wire.IDBytes], random[wire.IDBytes:]
 	if o.ID == "" {
-		o.ID = hex.EncodeToString(random[:wire.IDBytes])
+		o.ID = c.cfg.Worker.ChooseID(ctx, hex.EncodeToString(random[:wire.IDBytes]))
 	}
 	if o.Secret == nil {
 		o.Secret = random[wire.IDBytes:]

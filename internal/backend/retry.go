@@ -76,6 +76,9 @@ func (c *Caller) send(ctx context.Context, loc *wire.Location, req *wire.CallReq
 		})
 	}).Stop()
 	resp, err := c.cfg.Peers.SendToOwner(ctx, loc, req)
+	if err != nil || resp.GetRefusal() != nil {
+		c.cfg.Worker.Forget(req.GetSession())
+	}
 	if err != nil && ctx.Err() != nil {
 		return nil, wire.Errorf(wire.Code_RETRY, "the session's owner did not respond")
 	}

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/env"
@@ -50,7 +51,8 @@ type Config struct {
 // Client sends requests to a cell, whichever of its nodes serves them. A request may be sent to several nodes
 // in turn, so it must be idempotent.
 type Client struct {
-	cfg Config
+	cfg   Config
+	first uint64 // selects the node of each cell that is tried first
 
 	mu       sync.Mutex
 	contacts map[uint32]*contact
@@ -70,6 +72,14 @@ func NewClient(cfg Config) *Client {
 		return &wire.ProposeResp{Results: results}, asUnavailable(err)
 	})
 	return c
+}
+
+// WithPeers returns a Client for frequent requests. It sends them through peers, so that they do not displace the
+// requests of c. Different values of self, this node's id, make it prefer different nodes of each cell.
+func (c *Client) WithPeers(peers *peer.Peers, self string) *Client {
+	cfg := c.cfg
+	cfg.Peers = peers
+	return &Client{cfg: cfg, first: xxhash.Sum64String(self), contacts: map[uint32]*contact{}}
 }
 
 // asUnavailable gives an untyped error, such as that of a context, the code UNAVAILABLE.
@@ -189,7 +199,8 @@ func (c *Client) addrsOf(cell uint32) (addrs []string) {
 			}
 		}
 	})
-	addrs = append(addrs, fenced...)
+	first := c.first % uint64(max(len(addrs), 1))
+	addrs = slices.Concat(addrs[first:], addrs[:first], fenced)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if known := c.contacts[cell]; known != nil {

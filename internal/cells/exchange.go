@@ -23,6 +23,9 @@ const (
 	compareEvery = time.Second
 	// copyBytesMax bounds the records in one command, unless there is only one.
 	copyBytesMax = 1 << 20
+	// clockLagUSMax is how far the open clock may lag behind another cell's before it is raised. An open token is
+	// issued on the clock of one cell, and expires on that of another.
+	clockLagUSMax = 500_000
 )
 
 // exchange keeps the rosters of all cells up to date. It sends this cell's record to all cells when it changes,
@@ -142,7 +145,7 @@ func (e *exchange) unreachableCells() map[uint32]string {
 
 // compare calls sync if a cell's roster differs from this one.
 func (e *exchange) compare(ctx context.Context, cell uint32) error {
-	resp, err := e.call(ctx, cell, &wire.RosterReq{Digest: digestOf(e.versions())})
+	resp, err := e.call(ctx, cell, &wire.RosterReq{Digest: digestOf(e.versions()), ClockUs: e.openClockUS()})
 	if err != nil || len(resp.GetVersions()) == 0 {
 		return err
 	}
@@ -173,6 +176,11 @@ func (e *exchange) call(ctx context.Context, cell uint32, req *wire.RosterReq) (
 }
 
 func (e *exchange) serve(ctx context.Context, req *wire.RosterReq) (*wire.RosterResp, error) {
+	if req.GetClockUs() > e.openClockUS()+clockLagUSMax {
+		if _, err := e.client.Propose(ctx, e.client.ID(), &wire.Command{Kind: &wire.Command_CopyRoster{CopyRoster: &wire.CopyRoster{ClockUs: req.GetClockUs()}}}); err != nil {
+			return nil, err
+		}
+	}
 	switch versions := e.versions(); {
 	case req.GetCopy() != nil:
 		return &wire.RosterResp{}, e.commitCopy(ctx, req.GetCopy())

@@ -80,12 +80,12 @@ func (b *addressBook) learnLocked(nodes ...*wire.NodeInfo) {
 	}
 }
 
-// find returns the address of a node by its id or name, or "".
+// find returns the address of a node by its id, name or address, or "".
 func (b *addressBook) find(name string) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, n := range b.nodes {
-		if name != "" && (n.GetId() == name || n.GetName() == name) {
+		if name != "" && (n.GetId() == name || n.GetName() == name || nodeAddr(n) == name) {
 			return nodeAddr(n)
 		}
 	}

@@ -369,8 +369,9 @@ func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
 	if err != nil {
 		return nil, err
 	}
+	offers := 0
 	if o.ID == "" {
-		o.ID = wire.GeneratedID(nonce)
+		o.ID, offers = wire.GeneratedID(nonce), idOffersMax
 	}
 	if err := wire.CheckSessionID(o.ID); err != nil {
 		return nil, err
@@ -389,10 +390,27 @@ func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
 	if len(o.Secret) != wire.SecretBytes {
 		return nil, wire.Errorf(wire.Code_BAD_SECRET, "a new session's secret has %d bytes, this one %d", wire.SecretBytes, len(o.Secret))
 	}
-	return c.newSession(ctx, o.ID, o.Secret, o.Node, &wire.OpenReq{
-		Version: wire.Version, Session: o.ID, Nonce: nonce,
-		TtlUs: uint64(o.TTL.Microseconds()), Shared: o.Shared,
-	}, false)
+	for nearby := offers > 0 && !c.cfg.Relay; ; nearby, offers = false, offers-1 {
+		s, err := c.newSession(ctx, machineConfig{session: o.ID, secret: o.Secret, prefer: o.Node, anyID: offers > 0, open: &wire.OpenReq{
+			Version: wire.Version, Session: o.ID, Nonce: nonce,
+			TtlUs: uint64(o.TTL.Microseconds()), Shared: o.Shared, Nearby: nearby,
+		}})
+		offer, ok := err.(idOffer)
+		if !ok {
+			return s, err
+		}
+		o.ID, nonce, o.Node = wire.GeneratedID(offer.nonce), offer.nonce, offer.addr
+	}
+}
+
+// idOffersMax bounds how often an Open without an id accepts another id from a node.
+const idOffersMax = 4
+
+// idOffer ends an attempt to open a session because the node at addr has offered another id, whose cell it can reach.
+type idOffer struct {
+	error
+	nonce []byte
+	addr  string
 }
 
 // Resume attaches to a session that exists, as a new client instance. It
@@ -404,7 +422,7 @@ func (c *Client) Resume(ctx context.Context, id string, secret []byte) (*Session
 	if err := wire.CheckSessionID(id); err != nil {
 		return nil, err
 	}
-	return c.newSession(ctx, id, secret, "", nil, false)
+	return c.newSession(ctx, machineConfig{session: id, secret: secret})
 }
 
 // Listen is Resume for a client that only reads: it gets pushes and may query. It neither
@@ -414,7 +432,7 @@ func (c *Client) Listen(ctx context.Context, id string, secret []byte) (*Session
 	if err := wire.CheckSessionID(id); err != nil {
 		return nil, err
 	}
-	return c.newSession(ctx, id, secret, "", nil, true)
+	return c.newSession(ctx, machineConfig{session: id, secret: secret, listen: true})
 }
 
 // Close leaves every session, which lives on in the cluster until its TTL runs

@@ -306,6 +306,8 @@ func (m *sessionMachine) handleBye(now time.Duration, r *route, b *wire.Bye) {
 		m.handleServingBye(now, r, b, err, wait)
 	case wire.SameLineage(b.GetClusterId(), m.clusterID()):
 		m.handleRestoredCluster(now, r, b.GetClusterId(), err)
+	case m.cfg.anyID && r.asOpen && len(b.GetOtherNonce()) == wire.IDBytes:
+		m.end(idOffer{err, b.GetOtherNonce(), r.addr})
 	case b.GetCode().EndsSession() && m.endsSession(r, b.GetCode()):
 		m.end(m.finalError(err))
 	case b.GetCode().RefusesCredentials():

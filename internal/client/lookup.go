@@ -87,7 +87,7 @@ func (m *sessionMachine) stepLookup(now time.Duration) {
 	m.planHedge(now, r)
 	if o := m.cfg.open; o != nil && !m.state.wasAttached() && !relay {
 		r.asOpen = true
-		o.ClusterId = m.clusterID()
+		o.ClusterId, o.Nearby = m.clusterID(), o.Nearby && l.round == 0 && l.hops == 0
 		m.out.add(action{kind: actDial, route: r.id, addr: addr, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: o}}})
 		return
 	}

@@ -82,7 +82,8 @@ type machineConfig struct {
 	instance        []byte
 	open            *wire.OpenReq // set: the session is to be opened first
 	listen          bool          // the client only reads
-	prefer          string        // open the session at this node (id or name), if known
+	prefer          string        // open the session at this node (id, name or address), if known
+	anyID           bool          // end with an idOffer if a node offers another id
 	relay           bool          // reach the owner through relays only
 	standby         bool          // keep a stream to the successor
 	responseTimeout time.Duration

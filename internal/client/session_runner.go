@@ -76,7 +76,8 @@ func (cs *clientStream) gotPackets() bool {
 }
 
 // newSession makes a session and waits until it is attached.
-func (c *Client) newSession(ctx context.Context, id string, secret []byte, node string, open *wire.OpenReq, listen bool) (*Session, error) {
+func (c *Client) newSession(ctx context.Context, want machineConfig) (*Session, error) {
+	id, secret, open, listen := want.session, want.secret, want.open, want.listen
 	if err := wire.CheckSecret(secret); err != nil {
 		return nil, err
 	}
@@ -98,7 +99,7 @@ func (c *Client) newSession(ctx context.Context, id string, secret []byte, node 
 	s.ready, s.done = make(chan struct{}), make(chan struct{})
 	s.streams, s.bytes = map[int]*clientStream{}, newByteStreams()
 	s.machine = newSessionMachine(machineConfig{
-		session: id, secret: secret, credentials: credentials, renews: c.cfg.Credentials != nil, instance: instance, open: open, listen: listen, prefer: node, cluster: c.clusterID, adoptCluster: c.adoptCluster,
+		session: id, secret: secret, credentials: credentials, renews: c.cfg.Credentials != nil, instance: instance, open: open, listen: listen, prefer: want.prefer, anyID: want.anyID, cluster: c.clusterID, adoptCluster: c.adoptCluster,
 		relay: c.cfg.Relay, responseTimeout: c.cfg.ResponseTimeout, book: c.book, jitter: c.jitter,
 		boot:    func() time.Duration { return env.BootTime(c.cfg.Clock) },
 		standby: c.cfg.Standby, slot: c.slot,

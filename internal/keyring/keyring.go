@@ -35,6 +35,8 @@ type Config struct {
 	Log       Log
 	View      func(func(*store.Store))
 	Roster    *roster.Roster
+	// ChooseID, which is optional, may replace the random session id of an open token; see worker.Router.ChooseID.
+	ChooseID func(ctx context.Context, id string) string
 	// Ready reports whether the node has finished starting.
 	Ready func() bool
 	Clock env.Clock

@@ -12,15 +12,16 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/store"
 )
 
 // CreateOpenToken returns a token with which a back end lets a client open one session. It
 // runs on the leader, because only the leader's log time is exact.
 //
-// The token is signed with the key ring. It names the session, the log time at which it
+// The token is signed with the key ring. It names the session, the time on the open clock at which it
 // expires, and the nonce of the Open command. The log accepts each nonce once, so the token
 // opens one session and needs no storage until then.
-func (k *Keyring) CreateOpenToken(_ context.Context, req admin.OpenTokenRequest) (admin.OpenToken, error) {
+func (k *Keyring) CreateOpenToken(ctx context.Context, req admin.OpenTokenRequest) (admin.OpenToken, error) {
 	life := time.Duration(req.LifeUS) * time.Microsecond
 	if req.LifeUS == 0 {
 		life = admin.OpenTokenLife
@@ -28,7 +29,9 @@ func (k *Keyring) CreateOpenToken(_ context.Context, req admin.OpenTokenRequest)
 	if req.Session == "" {
 		var id [wire.IDBytes]byte
 		rand.Read(id[:])
-		req.Session = hex.EncodeToString(id[:])
+		if req.Session = hex.EncodeToString(id[:]); k.cfg.ChooseID != nil {
+			req.Session = k.cfg.ChooseID(ctx, req.Session)
+		}
 	}
 	if err := wire.CheckSessionID(req.Session); err != nil {
 		return admin.OpenToken{}, err
@@ -45,7 +48,7 @@ func (k *Keyring) CreateOpenToken(_ context.Context, req admin.OpenTokenRequest)
 	}
 	text, err := k.Ring().SignOpenToken(pki.OpenToken{
 		Session: req.Session, Identity: req.Identity, Permission: int32(permission),
-		IssuedUS: k.cfg.Wall().UnixMicro(), ExpiresUS: k.cfg.Log.LogTimeUS() + uint64(life.Microseconds()),
+		IssuedUS: k.cfg.Wall().UnixMicro(), ExpiresUS: k.openClockUS() + uint64(life.Microseconds()),
 	})
 	return admin.OpenToken{Token: text, Session: req.Session, Identity: req.Identity, ExpiresInUS: life.Microseconds()}, err
 }
@@ -59,11 +62,18 @@ func (k *Keyring) RedeemOpenToken(token []byte, session string, resume bool) (wo
 		return worker.Admission{}, err
 	case t.Session != session:
 		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_WRONG_SESSION, "the open token is for session %q: open that one", t.Session)
-	case t.ExpiresUS <= k.cfg.Log.LogTimeUS():
+	case t.ExpiresUS <= k.openClockUS():
 		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_EXPIRED, "the open token has expired: get another one")
 	case !resume && (wire.Permission(t.Permission) == wire.Permission_PERMISSION_LISTEN || wire.Permission(t.Permission) == wire.Permission_PERMISSION_CALL):
 		return worker.Admission{}, wire.Errorf(wire.Code_PERMISSION_DENIED, "this token has the permission %s: it does not open the session", wire.Permission(t.Permission).Label())
 	}
 	grant := &wire.Grant{Identity: t.Identity, Allowed: wire.Permission(t.Permission), IssuedUs: t.IssuedUS, ByToken: true}
 	return worker.Admission{Grant: grant, Nonce: t.Nonce, DeadlineUS: t.ExpiresUS}, nil
+}
+
+// openClockUS returns the open clock, which is log time in a cluster of one cell.
+func (k *Keyring) openClockUS() uint64 {
+	us := k.cfg.Log.LogTimeUS()
+	k.cfg.View(func(st *store.Store) { us += st.Cells().OpenClockOffsetUS() })
+	return us
 }

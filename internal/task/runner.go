@@ -27,6 +27,8 @@ const (
 	RunningMax = 10_000
 	// watchEvery is how often an attempt checks in the local state machine that it is still current.
 	watchEvery = 100 * time.Millisecond
+	// watchForeignEvery replaces watchEvery while the session is in another cell, where each check is a request.
+	watchForeignEvery = 500 * time.Millisecond
 )
 
 // Definition is a task of the application.
@@ -44,14 +46,16 @@ type Apps interface {
 	RunTask(*Attempt) ([]byte, error)
 }
 
-// Config holds the dependencies of a Runner. All fields but Apps, Tracer and Meter are required.
+// Config holds the dependencies of a Runner. All fields but Apps, Tracer, Meter and HasEnded are required.
 type Config struct {
 	Tasks  map[string]*Definition
 	Apps   Apps
 	Tracer trace.Tracer
 	Meter  *meter.Meter
 	// Call runs a method on a session once, with retries, at its current owner.
-	Call      func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
+	Call func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
+	// HasEnded is worker.Router.HasAttemptEnded. It is called only if there are several cells.
+	HasEnded  func(context.Context, worker.TaskAttempt) bool
 	View      func(func(*store.Store))
 	ClusterID func() []byte
 	Clock     env.Clock
@@ -242,11 +246,18 @@ func (r *Runner) callFunction(a *Attempt, def *Definition) (_ []byte, err error)
 
 // watchAttempt cancels an attempt that the log has replaced or removed, even if it reports nothing.
 func (r *Runner) watchAttempt(ctx context.Context, cancel context.CancelCauseFunc, info worker.TaskAttempt) {
-	for env.Sleep(ctx, r.cfg.Clock, watchEvery) == nil {
+	for every := watchEvery; env.Sleep(ctx, r.cfg.Clock, every) == nil; {
+		var here bool
 		r.cfg.View(func(st *store.Store) {
-			if st.Index() >= info.Index && (!st.IsCurrentAttempt(info.Session, info.Ref) || !st.IsValidOwner(info.Runner)) {
+			_, here = st.Cells().CellOf(info.Session)
+			if st.Index() >= info.Index && (here && !st.IsCurrentAttempt(info.Session, info.Ref) || !st.IsValidOwner(info.Runner)) {
 				cancel(errSuperseded)
 			}
 		})
+		if every = watchEvery; !here {
+			if every = watchForeignEvery; r.cfg.HasEnded(ctx, info) {
+				cancel(errSuperseded)
+			}
+		}
 	}
 }

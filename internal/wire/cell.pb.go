@@ -74,9 +74,10 @@ func (x *CellCall) GetBody() []byte {
 // RosterReq begins or ends an exchange of roster records between two leaders.
 type RosterReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Digest        uint64                 `protobuf:"varint,1,opt,name=digest,proto3" json:"digest,omitempty"`    // of the sender's versions; if it equals the receiver's, the response is empty
-	Versions      []*CellVersion         `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty"` // if set, the response has the records that are newer
-	Copy          *CopyRoster            `protobuf:"bytes,3,opt,name=copy,proto3" json:"copy,omitempty"`         // records for the receiver to commit before it responds
+	Digest        uint64                 `protobuf:"varint,1,opt,name=digest,proto3" json:"digest,omitempty"`                  // of the sender's versions; if it equals the receiver's, the response is empty
+	Versions      []*CellVersion         `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty"`               // if set, the response has the records that are newer
+	Copy          *CopyRoster            `protobuf:"bytes,3,opt,name=copy,proto3" json:"copy,omitempty"`                       // records for the receiver to commit before it responds
+	ClockUs       uint64                 `protobuf:"varint,4,opt,name=clock_us,json=clockUs,proto3" json:"clock_us,omitempty"` // with digest: the sender's open clock
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -125,6 +126,13 @@ func (x *RosterReq) GetCopy() *CopyRoster {
 		return x.Copy
 	}
 	return nil
+}
+
+func (x *RosterReq) GetClockUs() uint64 {
+	if x != nil {
+		return x.ClockUs
+	}
+	return 0
 }
 
 type RosterResp struct {
@@ -364,11 +372,12 @@ const file_wire_cell_proto_rawDesc = "" +
 	"\x0fwire/cell.proto\x12\rbaton.wire.v1\x1a\x0ewire/log.proto\"2\n" +
 	"\bCellCall\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x12\n" +
-	"\x04body\x18\x02 \x01(\fR\x04body\"\x8a\x01\n" +
+	"\x04body\x18\x02 \x01(\fR\x04body\"\xa5\x01\n" +
 	"\tRosterReq\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\x04R\x06digest\x126\n" +
 	"\bversions\x18\x02 \x03(\v2\x1a.baton.wire.v1.CellVersionR\bversions\x12-\n" +
-	"\x04copy\x18\x03 \x01(\v2\x19.baton.wire.v1.CopyRosterR\x04copy\"s\n" +
+	"\x04copy\x18\x03 \x01(\v2\x19.baton.wire.v1.CopyRosterR\x04copy\x12\x19\n" +
+	"\bclock_us\x18\x04 \x01(\x04R\aclockUs\"s\n" +
 	"\n" +
 	"RosterResp\x126\n" +
 	"\bversions\x18\x01 \x03(\v2\x1a.baton.wire.v1.CellVersionR\bversions\x12-\n" +

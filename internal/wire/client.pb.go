@@ -851,7 +851,9 @@ type OpenReq struct {
 	Shared    bool                   `protobuf:"varint,8,opt,name=shared,proto3" json:"shared,omitempty"`
 	// credentials are passed to the application's authorization, for example a JSON Web
 	// Token.
-	Credentials   []byte `protobuf:"bytes,60,opt,name=credentials,proto3" json:"credentials,omitempty"`
+	Credentials []byte `protobuf:"bytes,60,opt,name=credentials,proto3" json:"credentials,omitempty"`
+	// nearby requests Bye.other_session if the id is in another cell than the node. Only a first attempt may set it.
+	Nearby        bool `protobuf:"varint,520,opt,name=nearby,proto3" json:"nearby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -942,6 +944,13 @@ func (x *OpenReq) GetCredentials() []byte {
 		return x.Credentials
 	}
 	return nil
+}
+
+func (x *OpenReq) GetNearby() bool {
+	if x != nil {
+		return x.Nearby
+	}
+	return false
 }
 
 // AttachReq attaches a client instance using the session's secret. During a move, an
@@ -2233,12 +2242,16 @@ func (x *Bounced) GetCode() Code {
 
 // Bye ends a stream and gives the reason.
 type Bye struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Code          Code                   `protobuf:"varint,1,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"`
-	Message       string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
-	RetryAfterUs  uint64                 `protobuf:"varint,3,opt,name=retry_after_us,json=retryAfterUs,proto3" json:"retry_after_us,omitempty"`
-	Epoch         uint64                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	ClusterId     []byte                 `protobuf:"bytes,5,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // with WRONG_CLUSTER: the node's
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Code         Code                   `protobuf:"varint,1,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"`
+	Message      string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	RetryAfterUs uint64                 `protobuf:"varint,3,opt,name=retry_after_us,json=retryAfterUs,proto3" json:"retry_after_us,omitempty"`
+	Epoch        uint64                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	ClusterId    []byte                 `protobuf:"bytes,5,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // with WRONG_CLUSTER: the node's
+	// With RETRY for an OpenReq whose id is in another cell: a generated id that the node can open, and its nonce. A
+	// client that has generated its id may use them instead.
+	OtherSession  string `protobuf:"bytes,520,opt,name=other_session,json=otherSession,proto3" json:"other_session,omitempty"`
+	OtherNonce    []byte `protobuf:"bytes,521,opt,name=other_nonce,json=otherNonce,proto3" json:"other_nonce,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2299,6 +2312,20 @@ func (x *Bye) GetEpoch() uint64 {
 func (x *Bye) GetClusterId() []byte {
 	if x != nil {
 		return x.ClusterId
+	}
+	return nil
+}
+
+func (x *Bye) GetOtherSession() string {
+	if x != nil {
+		return x.OtherSession
+	}
+	return ""
+}
+
+func (x *Bye) GetOtherNonce() []byte {
+	if x != nil {
+		return x.OtherNonce
 	}
 	return nil
 }
@@ -2868,7 +2895,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\fR\tclusterId\x12+\n" +
 	"\x04self\x18\x03 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x04self\x12-\n" +
-	"\x05nodes\x18\x04 \x03(\v2\x17.baton.wire.v1.NodeInfoR\x05nodes\"\xf7\x01\n" +
+	"\x05nodes\x18\x04 \x03(\v2\x17.baton.wire.v1.NodeInfoR\x05nodes\"\x90\x02\n" +
 	"\aOpenReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -2879,7 +2906,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\binstance\x18\x06 \x01(\fR\binstance\x12\x15\n" +
 	"\x06ttl_us\x18\a \x01(\x04R\x05ttlUs\x12\x16\n" +
 	"\x06shared\x18\b \x01(\bR\x06shared\x12 \n" +
-	"\vcredentials\x18< \x01(\fR\vcredentials\"\xd9\x03\n" +
+	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x17\n" +
+	"\x06nearby\x18\x88\x04 \x01(\bR\x06nearby\"\xd9\x03\n" +
 	"\tAttachReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -2995,14 +3023,17 @@ const file_wire_client_proto_rawDesc = "" +
 	"\tmigration\x18\x01 \x01(\x04R\tmigration\"P\n" +
 	"\aBounced\x12\x1c\n" +
 	"\tmigration\x18\x01 \x01(\x04R\tmigration\x12'\n" +
-	"\x04code\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\"\xa3\x01\n" +
+	"\x04code\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\"\xeb\x01\n" +
 	"\x03Bye\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12$\n" +
 	"\x0eretry_after_us\x18\x03 \x01(\x04R\fretryAfterUs\x12\x14\n" +
 	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x05 \x01(\fR\tclusterId\"\xe9\x02\n" +
+	"cluster_id\x18\x05 \x01(\fR\tclusterId\x12$\n" +
+	"\rother_session\x18\x88\x04 \x01(\tR\fotherSession\x12 \n" +
+	"\vother_nonce\x18\x89\x04 \x01(\fR\n" +
+	"otherNonce\"\xe9\x02\n" +
 	"\tStreamReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +

@@ -3908,7 +3908,8 @@ type AlarmState struct {
 	Failure           *Reply                 `protobuf:"bytes,2,opt,name=failure,proto3" json:"failure,omitempty"`                             // set after the last permitted run: the failure hook runs next
 	EveryUs           uint64                 `protobuf:"varint,3,opt,name=every_us,json=everyUs,proto3" json:"every_us,omitempty"`             // period of a recurring alarm
 	ScheduledUs       uint64                 `protobuf:"varint,4,opt,name=scheduled_us,json=scheduledUs,proto3" json:"scheduled_us,omitempty"` // log time for which a recurring alarm was due, while it is retried
-	TaskId            uint64                 `protobuf:"varint,10,opt,name=task_id,json=taskId,proto3" json:"task_id,omitempty"`               // position of the Write that started the task; 0 before its first attempt
+	Origin            uint64                 `protobuf:"varint,5,opt,name=origin,proto3" json:"origin,omitempty"`                              // if the alarm was set in another cell: the UniquePosition of that Write
+	TaskId            uint64                 `protobuf:"varint,10,opt,name=task_id,json=taskId,proto3" json:"task_id,omitempty"`               // UniquePosition of the Write that started the task; 0 before its first attempt
 	Attempts          uint32                 `protobuf:"varint,11,opt,name=attempts,proto3" json:"attempts,omitempty"`                         // attempts that have begun
 	Checkpoint        []byte                 `protobuf:"bytes,12,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
 	CheckpointOutputs uint64                 `protobuf:"varint,13,opt,name=checkpoint_outputs,json=checkpointOutputs,proto3" json:"checkpoint_outputs,omitempty"` // outputs that were sent before the checkpoint
@@ -3967,6 +3968,13 @@ func (x *AlarmState) GetEveryUs() uint64 {
 func (x *AlarmState) GetScheduledUs() uint64 {
 	if x != nil {
 		return x.ScheduledUs
+	}
+	return 0
+}
+
+func (x *AlarmState) GetOrigin() uint64 {
+	if x != nil {
+		return x.Origin
 	}
 	return 0
 }
@@ -11988,13 +11996,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"AttemptRef\x12\x14\n" +
 	"\x05alarm\x18\x01 \x01(\tR\x05alarm\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"\xea\x02\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"\x82\x03\n" +
 	"\n" +
 	"AlarmState\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12.\n" +
 	"\afailure\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\afailure\x12\x19\n" +
 	"\bevery_us\x18\x03 \x01(\x04R\aeveryUs\x12!\n" +
-	"\fscheduled_us\x18\x04 \x01(\x04R\vscheduledUs\x12\x17\n" +
+	"\fscheduled_us\x18\x04 \x01(\x04R\vscheduledUs\x12\x16\n" +
+	"\x06origin\x18\x05 \x01(\x04R\x06origin\x12\x17\n" +
 	"\atask_id\x18\n" +
 	" \x01(\x04R\x06taskId\x12\x1a\n" +
 	"\battempts\x18\v \x01(\rR\battempts\x12\x1e\n" +

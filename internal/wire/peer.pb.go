@@ -2050,6 +2050,134 @@ func (x *AssignReq) GetSession() string {
 	return ""
 }
 
+// LocateReq looks up a session in another cell. The node responds from its state machine, which may lag, if that
+// has the session with secret_hash, if set, and with at least epoch. Otherwise it consults the log.
+type LocateReq struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"` // empty: a ping
+	SecretHash    []byte                 `protobuf:"bytes,2,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"`
+	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	InLog         bool                   `protobuf:"varint,4,opt,name=in_log,json=inLog,proto3" json:"in_log,omitempty"` // consult the log in any case
+	Assign        bool                   `protobuf:"varint,5,opt,name=assign,proto3" json:"assign,omitempty"`            // a session without a valid owner gets one
+	Attempt       *AttemptRef            `protobuf:"bytes,6,opt,name=attempt,proto3" json:"attempt,omitempty"`           // of a task; it began in epoch
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LocateReq) Reset() {
+	*x = LocateReq{}
+	mi := &file_wire_peer_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LocateReq) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LocateReq) ProtoMessage() {}
+
+func (x *LocateReq) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *LocateReq) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *LocateReq) GetSecretHash() []byte {
+	if x != nil {
+		return x.SecretHash
+	}
+	return nil
+}
+
+func (x *LocateReq) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *LocateReq) GetInLog() bool {
+	if x != nil {
+		return x.InLog
+	}
+	return false
+}
+
+func (x *LocateReq) GetAssign() bool {
+	if x != nil {
+		return x.Assign
+	}
+	return false
+}
+
+func (x *LocateReq) GetAttempt() *AttemptRef {
+	if x != nil {
+		return x.Attempt
+	}
+	return nil
+}
+
+type LocateResp struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Location      *Location              `protobuf:"bytes,1,opt,name=location,proto3" json:"location,omitempty"`
+	AttemptEnded  bool                   `protobuf:"varint,2,opt,name=attempt_ended,json=attemptEnded,proto3" json:"attempt_ended,omitempty"` // the node knows that the request's attempt is no longer current
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LocateResp) Reset() {
+	*x = LocateResp{}
+	mi := &file_wire_peer_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LocateResp) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LocateResp) ProtoMessage() {}
+
+func (x *LocateResp) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *LocateResp) GetLocation() *Location {
+	if x != nil {
+		return x.Location
+	}
+	return nil
+}
+
+func (x *LocateResp) GetAttemptEnded() bool {
+	if x != nil {
+		return x.AttemptEnded
+	}
+	return false
+}
+
 // ConnectionState is the in-memory state that a move transfers in addition to the
 // replicated row. It includes the row's change position, so that it is valid only with
 // that version of the row.
@@ -2076,7 +2204,7 @@ type ConnectionState struct {
 
 func (x *ConnectionState) Reset() {
 	*x = ConnectionState{}
-	mi := &file_wire_peer_proto_msgTypes[33]
+	mi := &file_wire_peer_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2088,7 +2216,7 @@ func (x *ConnectionState) String() string {
 func (*ConnectionState) ProtoMessage() {}
 
 func (x *ConnectionState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[33]
+	mi := &file_wire_peer_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2206,7 +2334,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_wire_peer_proto_msgTypes[34]
+	mi := &file_wire_peer_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2218,7 +2346,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[34]
+	mi := &file_wire_peer_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2283,7 +2411,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_wire_peer_proto_msgTypes[35]
+	mi := &file_wire_peer_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2295,7 +2423,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[35]
+	mi := &file_wire_peer_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2347,7 +2475,7 @@ type StreamState struct {
 
 func (x *StreamState) Reset() {
 	*x = StreamState{}
-	mi := &file_wire_peer_proto_msgTypes[36]
+	mi := &file_wire_peer_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2359,7 +2487,7 @@ func (x *StreamState) String() string {
 func (*StreamState) ProtoMessage() {}
 
 func (x *StreamState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[36]
+	mi := &file_wire_peer_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2462,7 +2590,7 @@ type Transport struct {
 
 func (x *Transport) Reset() {
 	*x = Transport{}
-	mi := &file_wire_peer_proto_msgTypes[37]
+	mi := &file_wire_peer_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2474,7 +2602,7 @@ func (x *Transport) String() string {
 func (*Transport) ProtoMessage() {}
 
 func (x *Transport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[37]
+	mi := &file_wire_peer_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2537,7 +2665,7 @@ type StateHashReq struct {
 
 func (x *StateHashReq) Reset() {
 	*x = StateHashReq{}
-	mi := &file_wire_peer_proto_msgTypes[38]
+	mi := &file_wire_peer_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2549,7 +2677,7 @@ func (x *StateHashReq) String() string {
 func (*StateHashReq) ProtoMessage() {}
 
 func (x *StateHashReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[38]
+	mi := &file_wire_peer_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2577,7 +2705,7 @@ type StateHashResp struct {
 
 func (x *StateHashResp) Reset() {
 	*x = StateHashResp{}
-	mi := &file_wire_peer_proto_msgTypes[39]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2589,7 +2717,7 @@ func (x *StateHashResp) String() string {
 func (*StateHashResp) ProtoMessage() {}
 
 func (x *StateHashResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[39]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2632,7 +2760,7 @@ type MoveOffer struct {
 
 func (x *MoveOffer) Reset() {
 	*x = MoveOffer{}
-	mi := &file_wire_peer_proto_msgTypes[40]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2644,7 +2772,7 @@ func (x *MoveOffer) String() string {
 func (*MoveOffer) ProtoMessage() {}
 
 func (x *MoveOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[40]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2729,7 +2857,7 @@ type MoveAnswer struct {
 
 func (x *MoveAnswer) Reset() {
 	*x = MoveAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[41]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2741,7 +2869,7 @@ func (x *MoveAnswer) String() string {
 func (*MoveAnswer) ProtoMessage() {}
 
 func (x *MoveAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[41]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2783,7 +2911,7 @@ type ConfirmReq struct {
 
 func (x *ConfirmReq) Reset() {
 	*x = ConfirmReq{}
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2795,7 +2923,7 @@ func (x *ConfirmReq) String() string {
 func (*ConfirmReq) ProtoMessage() {}
 
 func (x *ConfirmReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2822,7 +2950,7 @@ type ConfirmResp struct {
 
 func (x *ConfirmResp) Reset() {
 	*x = ConfirmResp{}
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2834,7 +2962,7 @@ func (x *ConfirmResp) String() string {
 func (*ConfirmResp) ProtoMessage() {}
 
 func (x *ConfirmResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2867,7 +2995,7 @@ type RenewReq struct {
 
 func (x *RenewReq) Reset() {
 	*x = RenewReq{}
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2879,7 +3007,7 @@ func (x *RenewReq) String() string {
 func (*RenewReq) ProtoMessage() {}
 
 func (x *RenewReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2937,7 +3065,7 @@ type RenewResp struct {
 
 func (x *RenewResp) Reset() {
 	*x = RenewResp{}
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2949,7 +3077,7 @@ func (x *RenewResp) String() string {
 func (*RenewResp) ProtoMessage() {}
 
 func (x *RenewResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3000,7 +3128,7 @@ type PromiseReq struct {
 
 func (x *PromiseReq) Reset() {
 	*x = PromiseReq{}
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3012,7 +3140,7 @@ func (x *PromiseReq) String() string {
 func (*PromiseReq) ProtoMessage() {}
 
 func (x *PromiseReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3048,7 +3176,7 @@ type PromiseResp struct {
 
 func (x *PromiseResp) Reset() {
 	*x = PromiseResp{}
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3060,7 +3188,7 @@ func (x *PromiseResp) String() string {
 func (*PromiseResp) ProtoMessage() {}
 
 func (x *PromiseResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3104,7 +3232,7 @@ type WhereReq struct {
 
 func (x *WhereReq) Reset() {
 	*x = WhereReq{}
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3116,7 +3244,7 @@ func (x *WhereReq) String() string {
 func (*WhereReq) ProtoMessage() {}
 
 func (x *WhereReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3154,7 +3282,7 @@ type WhereResp struct {
 
 func (x *WhereResp) Reset() {
 	*x = WhereResp{}
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3166,7 +3294,7 @@ func (x *WhereResp) String() string {
 func (*WhereResp) ProtoMessage() {}
 
 func (x *WhereResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3225,7 +3353,7 @@ type SucceedReq struct {
 
 func (x *SucceedReq) Reset() {
 	*x = SucceedReq{}
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3237,7 +3365,7 @@ func (x *SucceedReq) String() string {
 func (*SucceedReq) ProtoMessage() {}
 
 func (x *SucceedReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3277,7 +3405,7 @@ type SucceedResp struct {
 
 func (x *SucceedResp) Reset() {
 	*x = SucceedResp{}
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3289,7 +3417,7 @@ func (x *SucceedResp) String() string {
 func (*SucceedResp) ProtoMessage() {}
 
 func (x *SucceedResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3317,7 +3445,7 @@ type EnrolReq struct {
 
 func (x *EnrolReq) Reset() {
 	*x = EnrolReq{}
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3329,7 +3457,7 @@ func (x *EnrolReq) String() string {
 func (*EnrolReq) ProtoMessage() {}
 
 func (x *EnrolReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3395,7 +3523,7 @@ type EnrolResp struct {
 
 func (x *EnrolResp) Reset() {
 	*x = EnrolResp{}
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3407,7 +3535,7 @@ func (x *EnrolResp) String() string {
 func (*EnrolResp) ProtoMessage() {}
 
 func (x *EnrolResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3464,7 +3592,7 @@ type MarkerReq struct {
 
 func (x *MarkerReq) Reset() {
 	*x = MarkerReq{}
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3476,7 +3604,7 @@ func (x *MarkerReq) String() string {
 func (*MarkerReq) ProtoMessage() {}
 
 func (x *MarkerReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3510,7 +3638,7 @@ type MarkerResp struct {
 
 func (x *MarkerResp) Reset() {
 	*x = MarkerResp{}
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3522,7 +3650,7 @@ func (x *MarkerResp) String() string {
 func (*MarkerResp) ProtoMessage() {}
 
 func (x *MarkerResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3549,7 +3677,7 @@ type TermReq struct {
 
 func (x *TermReq) Reset() {
 	*x = TermReq{}
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3561,7 +3689,7 @@ func (x *TermReq) String() string {
 func (*TermReq) ProtoMessage() {}
 
 func (x *TermReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3582,7 +3710,7 @@ type TermResp struct {
 
 func (x *TermResp) Reset() {
 	*x = TermResp{}
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3594,7 +3722,7 @@ func (x *TermResp) String() string {
 func (*TermResp) ProtoMessage() {}
 
 func (x *TermResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3631,7 +3759,7 @@ type KeyQueryReq struct {
 
 func (x *KeyQueryReq) Reset() {
 	*x = KeyQueryReq{}
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3643,7 +3771,7 @@ func (x *KeyQueryReq) String() string {
 func (*KeyQueryReq) ProtoMessage() {}
 
 func (x *KeyQueryReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3678,7 +3806,7 @@ type KeyQuery struct {
 
 func (x *KeyQuery) Reset() {
 	*x = KeyQuery{}
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3690,7 +3818,7 @@ func (x *KeyQuery) String() string {
 func (*KeyQuery) ProtoMessage() {}
 
 func (x *KeyQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3726,7 +3854,7 @@ type AgentAnswer struct {
 
 func (x *AgentAnswer) Reset() {
 	*x = AgentAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3738,7 +3866,7 @@ func (x *AgentAnswer) String() string {
 func (*AgentAnswer) ProtoMessage() {}
 
 func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3772,7 +3900,7 @@ type KeyQueryResp struct {
 
 func (x *KeyQueryResp) Reset() {
 	*x = KeyQueryResp{}
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3784,7 +3912,7 @@ func (x *KeyQueryResp) String() string {
 func (*KeyQueryResp) ProtoMessage() {}
 
 func (x *KeyQueryResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3813,7 +3941,7 @@ type LevelReq struct {
 
 func (x *LevelReq) Reset() {
 	*x = LevelReq{}
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3825,7 +3953,7 @@ func (x *LevelReq) String() string {
 func (*LevelReq) ProtoMessage() {}
 
 func (x *LevelReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3853,7 +3981,7 @@ type LevelResp struct {
 
 func (x *LevelResp) Reset() {
 	*x = LevelResp{}
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3865,7 +3993,7 @@ func (x *LevelResp) String() string {
 func (*LevelResp) ProtoMessage() {}
 
 func (x *LevelResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3907,7 +4035,7 @@ type CallReq struct {
 
 func (x *CallReq) Reset() {
 	*x = CallReq{}
-	mi := &file_wire_peer_proto_msgTypes[64]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3919,7 +4047,7 @@ func (x *CallReq) String() string {
 func (*CallReq) ProtoMessage() {}
 
 func (x *CallReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[64]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3984,7 +4112,7 @@ type NodeCall struct {
 
 func (x *NodeCall) Reset() {
 	*x = NodeCall{}
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3996,7 +4124,7 @@ func (x *NodeCall) String() string {
 func (*NodeCall) ProtoMessage() {}
 
 func (x *NodeCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4088,7 +4216,7 @@ type ExternalCaller struct {
 
 func (x *ExternalCaller) Reset() {
 	*x = ExternalCaller{}
-	mi := &file_wire_peer_proto_msgTypes[66]
+	mi := &file_wire_peer_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4100,7 +4228,7 @@ func (x *ExternalCaller) String() string {
 func (*ExternalCaller) ProtoMessage() {}
 
 func (x *ExternalCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[66]
+	mi := &file_wire_peer_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4160,7 +4288,7 @@ type CallResp struct {
 
 func (x *CallResp) Reset() {
 	*x = CallResp{}
-	mi := &file_wire_peer_proto_msgTypes[67]
+	mi := &file_wire_peer_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4172,7 +4300,7 @@ func (x *CallResp) String() string {
 func (*CallResp) ProtoMessage() {}
 
 func (x *CallResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[67]
+	mi := &file_wire_peer_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4375,7 +4503,19 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\rWallClockResp\x12\x17\n" +
 	"\aunix_us\x18\x01 \x01(\x03R\x06unixUs\"%\n" +
 	"\tAssignReq\x12\x18\n" +
-	"\asession\x18\x01 \x01(\tR\asession\"\xd3\x03\n" +
+	"\asession\x18\x01 \x01(\tR\asession\"\xc0\x01\n" +
+	"\tLocateReq\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x1f\n" +
+	"\vsecret_hash\x18\x02 \x01(\fR\n" +
+	"secretHash\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x15\n" +
+	"\x06in_log\x18\x04 \x01(\bR\x05inLog\x12\x16\n" +
+	"\x06assign\x18\x05 \x01(\bR\x06assign\x123\n" +
+	"\aattempt\x18\x06 \x01(\v2\x19.baton.wire.v1.AttemptRefR\aattempt\"f\n" +
+	"\n" +
+	"LocateResp\x123\n" +
+	"\blocation\x18\x01 \x01(\v2\x17.baton.wire.v1.LocationR\blocation\x12#\n" +
+	"\rattempt_ended\x18\x02 \x01(\bR\fattemptEnded\"\xd3\x03\n" +
 	"\x0fConnectionState\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -4563,7 +4703,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\rVERDICT_DEFER\x10\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 68)
+var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 70)
 var file_wire_peer_proto_goTypes = []any{
 	(Verdict)(0),            // 0: baton.wire.v1.Verdict
 	(*PeerHello)(nil),       // 1: baton.wire.v1.PeerHello
@@ -4599,103 +4739,109 @@ var file_wire_peer_proto_goTypes = []any{
 	(*WallClockReq)(nil),    // 31: baton.wire.v1.WallClockReq
 	(*WallClockResp)(nil),   // 32: baton.wire.v1.WallClockResp
 	(*AssignReq)(nil),       // 33: baton.wire.v1.AssignReq
-	(*ConnectionState)(nil), // 34: baton.wire.v1.ConnectionState
-	(*Connection)(nil),      // 35: baton.wire.v1.Connection
-	(*Cursor)(nil),          // 36: baton.wire.v1.Cursor
-	(*StreamState)(nil),     // 37: baton.wire.v1.StreamState
-	(*Transport)(nil),       // 38: baton.wire.v1.Transport
-	(*StateHashReq)(nil),    // 39: baton.wire.v1.StateHashReq
-	(*StateHashResp)(nil),   // 40: baton.wire.v1.StateHashResp
-	(*MoveOffer)(nil),       // 41: baton.wire.v1.MoveOffer
-	(*MoveAnswer)(nil),      // 42: baton.wire.v1.MoveAnswer
-	(*ConfirmReq)(nil),      // 43: baton.wire.v1.ConfirmReq
-	(*ConfirmResp)(nil),     // 44: baton.wire.v1.ConfirmResp
-	(*RenewReq)(nil),        // 45: baton.wire.v1.RenewReq
-	(*RenewResp)(nil),       // 46: baton.wire.v1.RenewResp
-	(*PromiseReq)(nil),      // 47: baton.wire.v1.PromiseReq
-	(*PromiseResp)(nil),     // 48: baton.wire.v1.PromiseResp
-	(*WhereReq)(nil),        // 49: baton.wire.v1.WhereReq
-	(*WhereResp)(nil),       // 50: baton.wire.v1.WhereResp
-	(*SucceedReq)(nil),      // 51: baton.wire.v1.SucceedReq
-	(*SucceedResp)(nil),     // 52: baton.wire.v1.SucceedResp
-	(*EnrolReq)(nil),        // 53: baton.wire.v1.EnrolReq
-	(*EnrolResp)(nil),       // 54: baton.wire.v1.EnrolResp
-	(*MarkerReq)(nil),       // 55: baton.wire.v1.MarkerReq
-	(*MarkerResp)(nil),      // 56: baton.wire.v1.MarkerResp
-	(*TermReq)(nil),         // 57: baton.wire.v1.TermReq
-	(*TermResp)(nil),        // 58: baton.wire.v1.TermResp
-	(*KeyQueryReq)(nil),     // 59: baton.wire.v1.KeyQueryReq
-	(*KeyQuery)(nil),        // 60: baton.wire.v1.KeyQuery
-	(*AgentAnswer)(nil),     // 61: baton.wire.v1.AgentAnswer
-	(*KeyQueryResp)(nil),    // 62: baton.wire.v1.KeyQueryResp
-	(*LevelReq)(nil),        // 63: baton.wire.v1.LevelReq
-	(*LevelResp)(nil),       // 64: baton.wire.v1.LevelResp
-	(*CallReq)(nil),         // 65: baton.wire.v1.CallReq
-	(*NodeCall)(nil),        // 66: baton.wire.v1.NodeCall
-	(*ExternalCaller)(nil),  // 67: baton.wire.v1.ExternalCaller
-	(*CallResp)(nil),        // 68: baton.wire.v1.CallResp
-	(Code)(0),               // 69: baton.wire.v1.Code
-	(*Command)(nil),         // 70: baton.wire.v1.Command
-	(*Result)(nil),          // 71: baton.wire.v1.Result
-	(*Migration)(nil),       // 72: baton.wire.v1.Migration
-	(*Endpoint)(nil),        // 73: baton.wire.v1.Endpoint
-	(*MoveIdle)(nil),        // 74: baton.wire.v1.MoveIdle
-	(*Owner)(nil),           // 75: baton.wire.v1.Owner
-	(Reason)(0),             // 76: baton.wire.v1.Reason
-	(*ReadMarker)(nil),      // 77: baton.wire.v1.ReadMarker
-	(*KeyOp)(nil),           // 78: baton.wire.v1.KeyOp
-	(*KeyAnswer)(nil),       // 79: baton.wire.v1.KeyAnswer
-	(*Grant)(nil),           // 80: baton.wire.v1.Grant
-	(*Reply)(nil),           // 81: baton.wire.v1.Reply
+	(*LocateReq)(nil),       // 34: baton.wire.v1.LocateReq
+	(*LocateResp)(nil),      // 35: baton.wire.v1.LocateResp
+	(*ConnectionState)(nil), // 36: baton.wire.v1.ConnectionState
+	(*Connection)(nil),      // 37: baton.wire.v1.Connection
+	(*Cursor)(nil),          // 38: baton.wire.v1.Cursor
+	(*StreamState)(nil),     // 39: baton.wire.v1.StreamState
+	(*Transport)(nil),       // 40: baton.wire.v1.Transport
+	(*StateHashReq)(nil),    // 41: baton.wire.v1.StateHashReq
+	(*StateHashResp)(nil),   // 42: baton.wire.v1.StateHashResp
+	(*MoveOffer)(nil),       // 43: baton.wire.v1.MoveOffer
+	(*MoveAnswer)(nil),      // 44: baton.wire.v1.MoveAnswer
+	(*ConfirmReq)(nil),      // 45: baton.wire.v1.ConfirmReq
+	(*ConfirmResp)(nil),     // 46: baton.wire.v1.ConfirmResp
+	(*RenewReq)(nil),        // 47: baton.wire.v1.RenewReq
+	(*RenewResp)(nil),       // 48: baton.wire.v1.RenewResp
+	(*PromiseReq)(nil),      // 49: baton.wire.v1.PromiseReq
+	(*PromiseResp)(nil),     // 50: baton.wire.v1.PromiseResp
+	(*WhereReq)(nil),        // 51: baton.wire.v1.WhereReq
+	(*WhereResp)(nil),       // 52: baton.wire.v1.WhereResp
+	(*SucceedReq)(nil),      // 53: baton.wire.v1.SucceedReq
+	(*SucceedResp)(nil),     // 54: baton.wire.v1.SucceedResp
+	(*EnrolReq)(nil),        // 55: baton.wire.v1.EnrolReq
+	(*EnrolResp)(nil),       // 56: baton.wire.v1.EnrolResp
+	(*MarkerReq)(nil),       // 57: baton.wire.v1.MarkerReq
+	(*MarkerResp)(nil),      // 58: baton.wire.v1.MarkerResp
+	(*TermReq)(nil),         // 59: baton.wire.v1.TermReq
+	(*TermResp)(nil),        // 60: baton.wire.v1.TermResp
+	(*KeyQueryReq)(nil),     // 61: baton.wire.v1.KeyQueryReq
+	(*KeyQuery)(nil),        // 62: baton.wire.v1.KeyQuery
+	(*AgentAnswer)(nil),     // 63: baton.wire.v1.AgentAnswer
+	(*KeyQueryResp)(nil),    // 64: baton.wire.v1.KeyQueryResp
+	(*LevelReq)(nil),        // 65: baton.wire.v1.LevelReq
+	(*LevelResp)(nil),       // 66: baton.wire.v1.LevelResp
+	(*CallReq)(nil),         // 67: baton.wire.v1.CallReq
+	(*NodeCall)(nil),        // 68: baton.wire.v1.NodeCall
+	(*ExternalCaller)(nil),  // 69: baton.wire.v1.ExternalCaller
+	(*CallResp)(nil),        // 70: baton.wire.v1.CallResp
+	(Code)(0),               // 71: baton.wire.v1.Code
+	(*Command)(nil),         // 72: baton.wire.v1.Command
+	(*Result)(nil),          // 73: baton.wire.v1.Result
+	(*Migration)(nil),       // 74: baton.wire.v1.Migration
+	(*Endpoint)(nil),        // 75: baton.wire.v1.Endpoint
+	(*MoveIdle)(nil),        // 76: baton.wire.v1.MoveIdle
+	(*AttemptRef)(nil),      // 77: baton.wire.v1.AttemptRef
+	(*Location)(nil),        // 78: baton.wire.v1.Location
+	(*Owner)(nil),           // 79: baton.wire.v1.Owner
+	(Reason)(0),             // 80: baton.wire.v1.Reason
+	(*ReadMarker)(nil),      // 81: baton.wire.v1.ReadMarker
+	(*KeyOp)(nil),           // 82: baton.wire.v1.KeyOp
+	(*KeyAnswer)(nil),       // 83: baton.wire.v1.KeyAnswer
+	(*Grant)(nil),           // 84: baton.wire.v1.Grant
+	(*Reply)(nil),           // 85: baton.wire.v1.Reply
 }
 var file_wire_peer_proto_depIdxs = []int32{
-	69, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
+	71, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
 	3,  // 1: baton.wire.v1.PeerFrame.call:type_name -> baton.wire.v1.PeerCall
 	4,  // 2: baton.wire.v1.PeerFrame.answer:type_name -> baton.wire.v1.PeerAnswer
 	5,  // 3: baton.wire.v1.PeerFrame.cancel:type_name -> baton.wire.v1.PeerCancel
-	69, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
-	70, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
-	71, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
-	70, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
-	72, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
-	72, // 9: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
-	73, // 10: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
-	72, // 11: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
-	72, // 12: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
-	35, // 13: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
-	72, // 14: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
-	69, // 15: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
-	74, // 16: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
-	36, // 17: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
-	37, // 18: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
-	35, // 19: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
-	38, // 20: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
-	69, // 21: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
-	75, // 22: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
-	75, // 23: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
-	76, // 24: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
-	0,  // 25: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
-	41, // 26: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
-	42, // 27: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
-	69, // 28: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
-	69, // 29: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
-	77, // 30: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
-	71, // 31: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
-	60, // 32: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
-	78, // 33: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
-	79, // 34: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
-	79, // 35: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
-	66, // 36: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
-	66, // 37: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
-	67, // 38: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
-	80, // 39: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
-	81, // 40: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
-	81, // 41: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
-	42, // [42:42] is the sub-list for method output_type
-	42, // [42:42] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	71, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
+	72, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
+	73, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
+	72, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
+	74, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
+	74, // 9: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
+	75, // 10: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
+	74, // 11: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
+	74, // 12: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
+	37, // 13: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
+	74, // 14: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
+	71, // 15: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
+	76, // 16: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
+	77, // 17: baton.wire.v1.LocateReq.attempt:type_name -> baton.wire.v1.AttemptRef
+	78, // 18: baton.wire.v1.LocateResp.location:type_name -> baton.wire.v1.Location
+	38, // 19: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
+	39, // 20: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
+	37, // 21: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
+	40, // 22: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
+	71, // 23: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
+	79, // 24: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
+	79, // 25: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
+	80, // 26: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
+	0,  // 27: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
+	43, // 28: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
+	44, // 29: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
+	71, // 30: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
+	71, // 31: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
+	81, // 32: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
+	73, // 33: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
+	62, // 34: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
+	82, // 35: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
+	83, // 36: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
+	83, // 37: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
+	68, // 38: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
+	68, // 39: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
+	69, // 40: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
+	84, // 41: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
+	85, // 42: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	85, // 43: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	44, // [44:44] is the sub-list for method output_type
+	44, // [44:44] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_wire_peer_proto_init() }
@@ -4718,7 +4864,7 @@ func file_wire_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_peer_proto_rawDesc), len(file_wire_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   68,
+			NumMessages:   70,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

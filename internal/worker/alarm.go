@@ -2,6 +2,7 @@ package worker
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -125,6 +126,7 @@ func findAlarm(alarms []*wire.Alarm, name string) *wire.Alarm {
 
 // encodeAlarmState cannot fail: the only text in a state has passed through truncateText.
 func encodeAlarmState(state *wire.AlarmState) []byte {
+	state.Origin = 0 // the alarm is set again, so its next run has another idempotency key
 	b, _ := proto.Marshal(state)
 	return b
 }
@@ -184,8 +186,10 @@ func (s *session) takeAlarmOrSetTimer() *batch {
 	t := s.alarmTimer.lastAttempt(a)
 	t.retryAt = s.w.cfg.Clock.Now() + max(t.pause, alarmRetry)
 	s.alarmTimer.recordAttempt(a, t)
-	r := &request{origin: FromAlarm, method: a.GetName(), seq: a.GetSet(), payload: a.GetPayload(), again: a.GetDueUs() < s.act.since, outcome: t.outcome}
-	return &batch{s: s, act: s.act, reqs: []*request{r}, source: &alarmRun{alarm: a, state: decodeAlarmState(a)}}
+	state := decodeAlarmState(a)
+	seq := cmp.Or(state.GetOrigin(), wire.UniquePosition(s.w.router.ownCell(), a.GetSet()))
+	r := &request{origin: FromAlarm, method: a.GetName(), seq: seq, payload: a.GetPayload(), again: a.GetDueUs() < s.act.since, outcome: t.outcome}
+	return &batch{s: s, act: s.act, reqs: []*request{r}, source: &alarmRun{alarm: a, state: state}}
 }
 
 // soonestAlarm returns the alarm that may run first, and the time until then.

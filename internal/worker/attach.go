@@ -103,7 +103,7 @@ func (w *Worker) handleAttach(link Link, f *wire.AttachReq) (att *attachment) {
 
 func (w *Worker) nodeInfo(id string) (info *wire.NodeInfo) {
 	w.cfg.View(func(st *store.Store) {
-		if row := st.Worker(id); row != nil {
+		if row := st.Cells().AnyWorker(id); row != nil {
 			info = NodeInfo(row)
 		}
 	})
@@ -132,10 +132,15 @@ func (w *Worker) locateOrAssignOwner(f *wire.AttachReq) (*wire.Location, error) 
 func (w *Worker) locateAndCheckAccess(ctx context.Context, f *wire.AttachReq) (*wire.Location, error) {
 	loc := w.localLocation(f.GetSession())
 	if !loc.GetFound() || !secretMatches(f.GetSecret(), loc) || f.GetEpoch() > loc.GetEpoch() {
-		var err error
-		if loc, err = w.lookups.locateSession(ctx, f.GetSession()); err != nil {
+		req := &wire.LocateReq{Session: f.GetSession(), Epoch: f.GetEpoch(), InLog: wire.CheckSecret(f.GetSecret()) != nil}
+		if !req.InLog {
+			req.SecretHash = wire.HashSecret(f.GetSecret())
+		}
+		resp, err := w.router.locate(ctx, req)
+		if err != nil {
 			return nil, err
 		}
+		loc = resp.GetLocation()
 	}
 	if !loc.GetFound() || !secretMatches(f.GetSecret(), loc) {
 		if err := w.checkClusterID(f.GetClusterId()); err != nil {
@@ -159,10 +164,17 @@ func (w *Worker) locateAndCheckAccess(ctx context.Context, f *wire.AttachReq) (*
 }
 
 // ensureOwner returns loc if its owner is valid. Otherwise it has the leader
-// assign an owner.
+// of the session's cell assign an owner.
 func (w *Worker) ensureOwner(ctx context.Context, session string, loc *wire.Location) (*wire.Location, error) {
 	if loc.GetValid() {
 		return loc, nil
+	}
+	if loc.GetCell() != w.router.ownCell() {
+		resp, err := w.router.locate(ctx, &wire.LocateReq{Session: session, Epoch: loc.GetEpoch(), Assign: true})
+		if err == nil && !resp.GetLocation().GetFound() {
+			err = wire.Errorf(wire.Code_RETRY, "the session has ended in the meantime: retry")
+		}
+		return resp.GetLocation(), err
 	}
 	assigned, err := w.cfg.Peers.Assign(ctx, session)
 	if wire.CodeOf(err) == wire.Code_STATE_TOO_NEW {
@@ -313,7 +325,7 @@ func (s *session) handleAttachRefusal(no func(wire.Code, string), code wire.Code
 		inc := loc.GetOwner().GetIncarnation()
 		s.w.spawn(func() { s.w.fenceIfIncarnationEnded(inc) })
 		no(wire.Code_RETRY, "the session has another owner: retry")
-	case wire.Code_STALE_EPOCH:
+	case wire.Code_STALE_EPOCH, wire.Code_OTHER_CELL:
 		no(wire.Code_RETRY, "the session has another owner: retry")
 	case wire.Code_DISPLACED:
 		no(code, "another client attached to the session while this one was away; resume the session to take it back")

@@ -19,25 +19,51 @@ func (w *Worker) Backend() Backend { return Backend{w} }
 // Incarnation returns the worker's current incarnation, or 0.
 func (b Backend) Incarnation() uint64 { return b.w.Incarnation() }
 
-// Find returns where a session is served. The local state machine may not know a new session
-// yet, so a missing session is looked up in the log.
+// Find returns where a session is served, in any cell. The local state machine may not know a new session
+// yet, so a missing session is looked up in the log. The location of a session in another cell, with its
+// secret's hash, may be as old as cacheLife. The caller must not modify it.
 func (b Backend) Find(ctx context.Context, session string) (*wire.Location, error) {
 	if loc := b.w.localLocation(session); loc.GetFound() {
 		return b.w.ensureOwner(ctx, session, loc)
 	}
-	return b.FindInLog(ctx, session)
+	loc, wrong := b.w.router.cache.get(b.w.cfg.Clock.Now(), session)
+	if loc != nil && !b.w.router.hasEnded(loc.GetOwner()) {
+		return loc, nil
+	}
+	return b.locate(ctx, &wire.LocateReq{Session: session, InLog: wrong})
 }
 
 // FindInLog is Find for a caller that must not get an earlier session of the same id.
 func (b Backend) FindInLog(ctx context.Context, session string) (*wire.Location, error) {
-	loc, err := b.w.lookups.locateSession(ctx, session)
+	return b.locate(ctx, &wire.LocateReq{Session: session, InLog: true})
+}
+
+func (b Backend) locate(ctx context.Context, req *wire.LocateReq) (*wire.Location, error) {
+	session, router := req.GetSession(), &b.w.router
+	resp, err := router.locate(ctx, req)
+	loc := resp.GetLocation()
 	switch {
+	case wire.CodeOf(err) == wire.Code_RETRY:
+		return nil, err
 	case err != nil:
 		return nil, wire.Errorf(wire.Code_RETRY, "the log does not answer: %v", err)
 	case !loc.GetFound():
+		router.cache.forget(session)
 		return nil, wire.Errorf(loc.GetGone(), "there is no session %q", session)
 	}
-	return b.w.ensureOwner(ctx, session, loc)
+	if loc, err = b.w.ensureOwner(ctx, session, loc); err == nil && loc.GetCell() != router.ownCell() {
+		router.cache.put(b.w.cfg.Clock.Now(), session, loc)
+	}
+	return loc, err
+}
+
+// Forget makes the next Find of a session in another cell consult that cell's log. Call it when the owner that Find
+// has returned does not serve the session.
+func (b Backend) Forget(session string) { b.w.router.cache.forget(session) }
+
+// ChooseID is Router.ChooseID for a session that this node opens.
+func (b Backend) ChooseID(ctx context.Context, id string) string {
+	return b.w.router.ChooseID(ctx, id, true)
 }
 
 // AwaitOwnerLoss returns when the local state machine shows that the owner in loc is fenced or
@@ -46,7 +72,8 @@ func (b Backend) AwaitOwnerLoss(ctx context.Context, session string, loc *wire.L
 	for {
 		changed := b.w.changed.nextWake()
 		now := b.w.localLocation(session)
-		if now.GetEpoch() > loc.GetEpoch() || now.GetEpoch() == loc.GetEpoch() && !now.GetValid() {
+		if now.GetEpoch() > loc.GetEpoch() || now.GetEpoch() == loc.GetEpoch() && !now.GetValid() ||
+			now.GetGone() == wire.Code_OTHER_CELL && b.w.router.hasEnded(loc.GetOwner()) {
 			return
 		}
 		select {
@@ -70,7 +97,7 @@ func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string, cli
 	}
 	open := &wire.OpenSession{
 		Session: f.GetSession(), Nonce: f.GetNonce(), SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttlOrDefault(f),
-		Shared: f.GetShared(), Owner: w.chooseFirstOwner(f.GetSession()), By: "node", Identity: identity,
+		Shared: f.GetShared(), By: "node", Identity: identity,
 		IssuedUs: w.cfg.Wall().UnixMicro(),
 	}
 	byToken := client != nil && client.Nonce != nil
@@ -80,7 +107,7 @@ func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string, cli
 	if byToken {
 		open.Nonce, open.DeadlineUs = client.Nonce, client.DeadlineUS
 	}
-	res, err := w.proposeOpen(ctx, open)
+	res, err := w.router.open(ctx, open)
 	if err != nil {
 		return err
 	}

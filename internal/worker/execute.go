@@ -362,6 +362,8 @@ func refusalMessage(code wire.Code) string {
 		return "the open token was used already, and is valid for one session: get another one"
 	case wire.Code_TOKEN_EXPIRED:
 		return "the open token has expired: get another one"
+	case wire.Code_RETRY:
+		return "the cluster cannot accept this at the moment: retry"
 	}
 	return "refused by the cluster"
 }

@@ -215,7 +215,8 @@ func (b *batch) applyResult(cmd *wire.Command, res *wire.Result) bool {
 // endsOwnership reports whether the log refused a command because its epoch is over.
 func endsOwnership(code wire.Code) bool {
 	switch code {
-	case wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION, wire.Code_UNKNOWN_SESSION, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
+	case wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION, wire.Code_UNKNOWN_SESSION, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED,
+		wire.Code_OTHER_CELL:
 		return true
 	}
 	return false

@@ -3,6 +3,7 @@ package worker
 import (
 	"cmp"
 	"context"
+	"crypto/subtle"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -24,13 +25,13 @@ type Admission struct {
 	Renew func() (*wire.Grant, error)
 	// Nonce, if set, comes from the client's open token and replaces the client's
 	// own nonce, so that the token opens only one session. DeadlineUS is the
-	// token's expiry in log time.
+	// token's expiry on the open clock.
 	Nonce      []byte
 	DeadlineUS uint64
 }
 
-// handleOpen opens a session owned by this worker and attaches the client. It returns nil if it has
-// ended the stream.
+// handleOpen opens a session, and attaches the client here or directs it to the owner. It returns nil if it
+// has ended the stream.
 func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *attachment) {
 	if err := w.checkOpen(f); err != nil {
 		endWithError(link, err)
@@ -48,18 +49,18 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 	nonce := f.GetNonce()
 	if who.Nonce != nil {
 		nonce = who.Nonce
-		if w.isNonceUsedByOtherClient(f.GetSession(), nonce, f.GetSecret()) {
-			link.Bye(wire.Code_TOKEN_USED, refusalMessage(wire.Code_TOKEN_USED))
-			return
-		}
+	} else if f.GetNearby() && !w.router.ids.accepts(w.ctx, f.GetSession(), true) && w.router.ids.offerOtherID(link, "the id is in another cell: use this one") {
+		return
 	}
-	res, err := w.proposeOpen(w.ctx, &wire.OpenSession{
+	res, err := w.router.open(w.ctx, &wire.OpenSession{
 		Session: f.GetSession(), Nonce: nonce, DeadlineUs: who.DeadlineUS, SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttlOrDefault(f),
-		Shared: f.GetShared(), Owner: w.chooseFirstOwner(f.GetSession()), By: "client",
+		Shared: f.GetShared(), By: "client",
 		Identity: grant.GetIdentity(), Address: grant.GetAddress(), IssuedUs: grant.GetIssuedUs(),
 	})
 	if err != nil {
-		endWithError(link, err)
+		if wire.CodeOf(err) != wire.Code_RETRY || who.Nonce != nil || !w.router.ids.offerOtherID(link, errorMessage(err)) {
+			endWithError(link, err)
+		}
 		return
 	}
 	code, row := res.GetCode(), res.GetRow()
@@ -73,9 +74,9 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 	case wire.Code_OK:
 		req := &wire.AttachReq{Session: f.GetSession(), Instance: f.GetInstance(), Secret: f.GetSecret(), Fresh: true, Grant: grant}
 		grant.FirstEpoch, grant.SecretVersion = row.GetFirstEpoch(), row.GetSecretVersion()
-		if row.GetOwner().GetIncarnation() != w.Incarnation() {
-			// This node drains; or this is a repeated Open whose first response was
-			// lost, and the session has or had an owner.
+		if !w.isOwner(row.GetOwner()) {
+			// The session is in another cell; this node drains; or this is a repeated Open
+			// whose first response was lost, and the session has or had an owner.
 			return w.handleAttach(link, req)
 		}
 		return w.attachLocally(link, req, &wire.Location{Found: true, SecretHash: row.GetSecretHash(), Owner: row.GetOwner(), Epoch: row.GetEpoch(), Valid: true})
@@ -124,10 +125,10 @@ func openTokenCode(code wire.Code) wire.Code {
 // isNonceUsedByOtherClient reports whether this node knows that a session was opened with
 // the nonce by a client with another secret. This saves the log entry that
 // would return the same refusal.
-func (w *Worker) isNonceUsedByOtherClient(session string, nonce, secret []byte) (used bool) {
+func (w *Worker) isNonceUsedByOtherClient(o *wire.OpenSession) (used bool) {
 	w.cfg.View(func(st *store.Store) {
-		hash, opened := st.LookupOpen(session, nonce)
-		used = opened && !secretMatches(secret, &wire.Location{SecretHash: hash})
+		hash, opened := st.LookupOpen(o.GetSession(), o.GetNonce())
+		used = opened && subtle.ConstantTimeCompare(o.GetSecretHash(), hash) == 0
 	})
 	return used
 }
@@ -148,14 +149,17 @@ func (w *Worker) checkOpen(f *wire.OpenReq) error {
 	return nil
 }
 
-// proposeOpen gives an Open a deadline, if it has none, and proposes it. The
-// log time that this node knows may be old: in an idle cluster only the next
+// openHere gives an Open an owner, and a deadline unless it has its open token's, and proposes it in
+// this cell. The open clock that this node knows may be old: in an idle cluster only the next
 // entry advances it. An Open that the log refuses as too late is therefore
 // proposed once more, with the time that the refusal carries.
-func (w *Worker) proposeOpen(ctx context.Context, o *wire.OpenSession) (*wire.Result, error) {
-	ctx, cancel := context.WithTimeout(ctx, attachTimeout)
-	defer cancel()
+func (w *Worker) openHere(ctx context.Context, o *wire.OpenSession, forwarded bool) (*wire.Result, error) {
+	o = proto.CloneOf(o)
+	o.Owner = w.chooseFirstOwner(o.GetSession(), forwarded)
 	if o.GetDeadlineUs() != 0 {
+		if w.isNonceUsedByOtherClient(o) {
+			return &wire.Result{Code: wire.Code_TOKEN_USED}, nil
+		}
 		res, err := w.proposeAndWait(ctx, &wire.Command{Kind: &wire.Command_Open{Open: o}})
 		if err != nil {
 			return nil, err
@@ -163,7 +167,7 @@ func (w *Worker) proposeOpen(ctx context.Context, o *wire.OpenSession) (*wire.Re
 		return res[0], nil
 	}
 	var known uint64
-	w.cfg.View(func(st *store.Store) { known = st.TimeUS() })
+	w.cfg.View(func(st *store.Store) { known = st.Cells().OpenClockUS() })
 	for again := false; ; again = true {
 		o := proto.CloneOf(o) // copied, because the log may still reference the previous command
 		o.DeadlineUs = known + uint64(openGrace/time.Microsecond)
@@ -178,13 +182,13 @@ func (w *Worker) proposeOpen(ctx context.Context, o *wire.OpenSession) (*wire.Re
 	}
 }
 
-// chooseFirstOwner returns the owner of a new session: this worker, or another one
-// that seems alive while this one drains. (A client that cannot reach that
-// worker can use a relay.)
-func (w *Worker) chooseFirstOwner(session string) *wire.Owner {
+// chooseFirstOwner returns the owner of a new session: this worker, or any worker
+// that seems alive if this one drains or another cell has forwarded the Open. (A client that
+// cannot reach that worker can use a relay.)
+func (w *Worker) chooseFirstOwner(session string, forwarded bool) *wire.Owner {
 	owner := w.selfAsOwner()
 	w.cfg.View(func(st *store.Store) {
-		if st.Worker(w.cfg.ID).GetState() != wire.WorkerState_WORKER_STATE_DRAINING {
+		if !forwarded && st.Worker(w.cfg.ID).GetState() != wire.WorkerState_WORKER_STATE_DRAINING {
 			return
 		}
 		workers := st.Workers()

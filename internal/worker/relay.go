@@ -81,10 +81,10 @@ func (r *relays) relayStream(link Link, first *wire.ClientFrame, to *wire.NodeIn
 
 const ownerLost = "the owner was lost: retry"
 
-// validIncarnation returns the incarnation of a worker that may act, 0 if there is none.
+// validIncarnation returns the incarnation of a worker of any cell that may act, 0 if there is none.
 func (r *relays) validIncarnation(id string) (n uint64) {
 	r.w.cfg.View(func(st *store.Store) {
-		if now := st.Worker(id).GetIncarnation(); st.IsValidOwner(&wire.Owner{Worker: id, Incarnation: now}) {
+		if now := st.Cells().AnyWorker(id).GetIncarnation(); st.Cells().IsValidCaller(&wire.Owner{Worker: id, Incarnation: now}) {
 			n = now
 		}
 	})

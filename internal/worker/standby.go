@@ -202,6 +202,13 @@ func (b *standbys) serveStandby(link Link, f *wire.AttachReq, renew func() (*wir
 		endWithError(link, err)
 		return
 	}
+	if loc.GetCell() != b.w.router.ownCell() { // no node of this cell can become its owner
+		if to := b.w.nodeInfo(loc.GetOwner().GetWorker()); to != nil && loc.GetValid() {
+			_ = link.Send(redirectFrame(to, loc.GetEpoch()))
+		}
+		link.Bye(wire.Code_NOT_OWNER, "attach at the owner")
+		return
+	}
 	sb := &standby{att: newAttachmentFromRequest(link, f), req: f, identity: f.GetGrant().GetIdentity(), renew: renew, owner: loc.GetOwner(), epoch: loc.GetEpoch()}
 	if f.GetEpoch() > 0 && f.GetEpoch() < loc.GetEpoch() && loc.GetValid() {
 		// The client has missed a change of owner. Keep its older epoch, so that
@@ -250,6 +257,8 @@ func (b *standbys) followFailover(sb *standby) {
 	})
 	here := loc.GetOwner().GetWorker() == b.w.cfg.ID
 	switch {
+	case loc.GetGone() == wire.Code_OTHER_CELL:
+		sb.disconnectLocked(wire.Code_RETRY, "the session has moved to another cell: it has another successor")
 	case !loc.GetFound() || loc.GetFirstEpoch() > sb.att.grant.GetFirstEpoch():
 		sb.disconnectLocked(wire.Code_RETRY, "the session has ended")
 	case loc.GetEpoch() <= sb.epoch || !loc.GetValid():

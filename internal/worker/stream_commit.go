@@ -129,7 +129,7 @@ func (b *batch) reportStreamCommits(res []*wire.Result) {
 		case wire.Code_OK:
 		case wire.Code_SEQ_MISMATCH, wire.Code_REPLY_GONE, wire.Code_NOT_ATTACHED, wire.Code_DISPLACED,
 			wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION, wire.Code_UNKNOWN_SESSION,
-			wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
+			wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED, wire.Code_OTHER_CELL:
 			continue // no outcome yet: the commit runs again, or the byte stream ends
 		default:
 			code, text = c, refusalMessage(c)

@@ -62,7 +62,7 @@ type TaskAttempt struct {
 	Traceparent        string // of the handler that started the task, or empty
 	Identity           string // of the client that opened the session
 	Epoch              uint64 // in which the attempt began
-	ID                 uint64 // the same for all attempts of a task: the position of the Write that started it
+	ID                 uint64 // the same for all attempts of a task: it identifies the Write that started it
 	Number             uint32 // from 1
 	Ref                *wire.AttemptRef
 	Runner             *wire.Owner
@@ -154,7 +154,9 @@ func (v *View) Tasks() (ids []TaskID) {
 // local state machine.
 func (w *Worker) hasLostRunner(a *wire.Alarm) (lost bool) {
 	if runner := a.GetAttempt().GetRunner(); runner != nil {
-		w.cfg.View(func(st *store.Store) { lost = st.Index() >= a.GetSet()>>store.PositionBits && !st.IsValidOwner(runner) })
+		w.cfg.View(func(st *store.Store) {
+			lost = st.Index() >= a.GetSet()>>store.PositionBits && !st.Cells().IsValidCaller(runner)
+		})
 	}
 	return lost
 }
@@ -187,10 +189,10 @@ func (run *alarmRun) advanceTask(b *batch) *wire.Write {
 	if !w.cfg.Tasks.HasRoom() {
 		return nil
 	}
-	state.TaskId = cmp.Or(state.GetTaskId(), run.alarm.GetSet())
+	state.TaskId = cmp.Or(state.GetTaskId(), b.reqs[0].seq)
 	state.Attempts++
 	next.State, next.AfterUs = encodeAlarmState(state), microseconds(policy.Timeout+reportGrace)
-	next.Attempt = &wire.Attempt{Runner: b.act.owner, Token: run.alarm.GetSet()}
+	next.Attempt = &wire.Attempt{Runner: b.act.owner, Token: b.reqs[0].seq}
 	if state.GetAttempts() > 1 {
 		write.Pushes = [][]byte{topic.EncodeOutput(name, topic.Output{Key: key, Attempt: int(state.GetAttempts()), Index: state.GetCheckpointOutputs(), Discard: true})}
 	}

@@ -99,6 +99,8 @@ type Config struct {
 	Tracer trace.Tracer
 	// Meter, if set, counts the runs of handlers and the pauses of clients.
 	Meter *meter.Meter
+	// Cells is required if the cluster may have several cells.
+	Cells Cells
 	// SourceCells is required if sessions arrive from other cells.
 	SourceCells SourceCells
 	// Tasks, if set, runs the application's tasks.
@@ -167,6 +169,7 @@ type Worker struct {
 	standbys   standbys
 	relays     relays
 	lookups    lookups
+	router     Router
 	successors successors
 	departures departures
 	access     access
@@ -213,6 +216,7 @@ func New(cfg Config) *Worker {
 	w.source.w, w.standbys.w, w.relays.w, w.lookups.w = w, w, w, w
 	w.successors.w, w.access.w, w.markers.w, w.live.w, w.wakeups.w = w, w, w, w, w
 	w.target = Target{w: w, incoming: make(map[incomingKey]*incoming)}
+	w.router.w, w.router.ids.r, w.router.ids.silentUntil = w, &w.router, map[uint32]time.Duration{}
 	w.streams = streams{w: w, of: make(map[string]*sessionStreams)}
 	w.spawn(w.watchProgress)
 	w.wakeups.start()
@@ -313,6 +317,8 @@ func (w *Worker) Observe(events []store.Event) {
 			if e.Worker == w.cfg.ID {
 				w.fenceIfIncarnationEnded(w.Incarnation())
 			}
+		case store.EventForeignWorker:
+			w.relays.endStaleRelays(e.Worker)
 		case store.EventAccess:
 			w.access.expelDeniedClients(e.Session, e.Identity)
 		case store.EventTimeJumped:

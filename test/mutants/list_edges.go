@@ -43,7 +43,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "opens-here", Fault: "a node that drains gets new sessions", Package: "internal/worker", Tests: "TestOpenAtADrainingNode",
-		Edits: []Edit{{"internal/worker/open.go", "Owner: w.chooseFirstOwner(f.GetSession())", "Owner: w.selfAsOwner()"}},
+		Edits: []Edit{{"internal/worker/open.go", "o.Owner = w.chooseFirstOwner(o.GetSession(), forwarded)", "o.Owner = w.selfAsOwner()"}},
 	},
 	{
 		Name: "reads-without-room", Fault: "a query behind a write that is refused for want of room is not run", Package: "internal/worker", Tests: "TestQueriesBehindARefusedWrite",

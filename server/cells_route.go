@@ -1,0 +1,43 @@
+package server
+
+import (
+	"sync/atomic"
+
+	"github.com/baton-cluster/baton/internal/cells"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/store"
+)
+
+// serveRouter serves the lookups and Opens of other cells' nodes. Clients cause them, so they are limited like calls
+// of sessions, whose connection they share.
+func (n *Node) serveRouter() {
+	n.services.SetLimit(worker.LocateMethod, sessionCallLimit)
+	n.services.SetLimit(worker.OpenMethod, sessionCallLimit)
+	cells.Register(n.cells, worker.LocateMethod, n.worker.Router().ServeLocate)
+	cells.Register(n.cells, worker.OpenMethod, n.worker.Router().ServeOpen)
+}
+
+// foreignNodesMax bounds the nodes of other cells in a response to Hello.
+const foreignNodesMax = 32
+
+// foreignNodes lists nodes of other cells for clients, so that their sessions spread over the cells, and so that they
+// survive the loss of this cell.
+type foreignNodes struct{ turn atomic.Uint32 }
+
+// list returns up to foreignNodesMax nodes of the cells that have slots. Each call begins with the next cell.
+func (f *foreignNodes) list(state store.Cells) (nodes []*wire.NodeInfo) {
+	others, turn := state.Others(), int(f.turn.Add(1)%wire.CellsMax)
+	for i := range others {
+		cell := others[(turn+i)%len(others)]
+		if len(cell.GetSlots()) == 0 {
+			continue
+		}
+		for _, w := range cell.GetWorkers() {
+			if w.GetState() != wire.WorkerState_WORKER_STATE_FENCED && len(nodes) < foreignNodesMax {
+				nodes = append(nodes, worker.NodeInfo(w))
+			}
+		}
+	}
+	return nodes
+}
