@@ -41,6 +41,9 @@ type APITokenInfo struct {
 	At time.Time `json:"at"`
 	// ExpiresInUS is in log time. It is 0 if the token never expires.
 	ExpiresInUS int64 `json:"expires_in_us"`
+	// MissingIn is set only by CreateAPIToken. It names the cells that did not confirm the token, such as
+	// "cell b, cell c". They accept the token once they have caught up.
+	MissingIn string `json:"missing_in,omitempty"`
 }
 
 // APITokenReq is the request of MethodCreateAPIToken; see APITokenRequest. The token's text is
@@ -63,7 +66,8 @@ type APITokenRef struct {
 // APITokenChange describes a token that was created or revoked.
 type APITokenChange struct {
 	APITokenInfo
-	// Unreachable lists the nodes that are not fenced and did not confirm the change.
+	// Unreachable lists the nodes that are not fenced and did not confirm the change, and such cells
+	// as "cell NAME".
 	Unreachable []string `json:"unreachable,omitempty"`
 }
 

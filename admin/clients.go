@@ -59,7 +59,7 @@ type DisconnectRequest struct {
 type Disconnected struct {
 	Clients int  `json:"clients"` // how many were connected
 	Revoked bool `json:"revoked"` // false for a single anonymous client
-	// Unreachable names the nodes that did not confirm. They act when they apply the
+	// Unreachable names the nodes that did not confirm, and such cells as "cell NAME". They act when they apply the
 	// revocation, or lose their sessions.
 	Unreachable []string `json:"unreachable,omitempty"`
 }

@@ -10,7 +10,8 @@ type Upgrade struct {
 
 // FinalizeUpgrade raises the cluster's feature level to that of its nodes' build. New features then take
 // effect, and older builds cannot return. Errors: WRONG_VERSION while a node runs an older build than
-// another, UNAVAILABLE while a node does not respond, CHANGE_UNDER_WAY while nodes join or leave.
+// another, UNAVAILABLE while a node does not respond, CHANGE_UNDER_WAY while nodes join or leave, RETRY
+// while a cell is down. It covers all cells, and changes none unless all of them are ready.
 func (a *Client) FinalizeUpgrade(ctx context.Context) (Upgrade, error) {
 	return call(ctx, a, MethodFinalizeUpgrade, struct{}{})
 }

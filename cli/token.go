@@ -47,6 +47,9 @@ func newTokenCreateCmd(con *console) *cobra.Command {
 	}, func(con *console, t createdAPITokenJSON) {
 		con.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Token) })
 		con.logf("token %s was created; it is not shown again", t.Name)
+		if t.MissingIn != "" {
+			con.logf("not confirmed by %s: a cell accepts the token as soon as it reaches the others again", t.MissingIn)
+		}
 	})
 	cmd.Flags().StringVar(&req.Role, "role", admin.RoleBackend, "backend, app or dashboard")
 	cmd.Flags().StringVar(&req.Prefix, "prefix", "", "cover only the sessions whose ids begin with this text (default: all)")

@@ -80,6 +80,11 @@ func (l *Levels) serveLevel(_ context.Context, req *wire.LevelReq) (*wire.LevelR
 	return &wire.LevelResp{Level: wire.FeatureLevel, Node: l.cfg.ID}, l.prepare(req.GetPrepare())
 }
 
+// Check returns the levels and the refusals of Finalize, and changes nothing.
+func (l *Levels) Check(ctx context.Context) (from, to uint32, err error) {
+	return l.applied.Load(), wire.FeatureLevel, l.group.Voters().WithChangeLock(func() error { return l.callServers(ctx, 0) })
+}
+
 // Finalize raises the cluster's feature level to that of this build, and returns the levels before
 // and after. It runs on the leader. It fails with WRONG_VERSION if the servers' builds have different
 // levels, and with UNAVAILABLE if a server does not respond, because that server might return with an

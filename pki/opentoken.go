@@ -64,7 +64,7 @@ func openTokenMAC(key []byte, signed string) []byte {
 
 // ReadOpenToken verifies and decodes a token from SignOpenToken. It fails with
 // TOKEN_UNKNOWN if this cluster did not sign the token or has since dropped the
-// key. It does not check expiry.
+// key; t then has only the Generation that the text names. It does not check expiry.
 func (r *Ring) ReadOpenToken(text string) (t OpenToken, err error) {
 	unknown := wire.Errorf(wire.Code_TOKEN_UNKNOWN, "this cluster did not make the open token, or has dropped its key since: get another one")
 	signed, sum := text, ""
@@ -83,7 +83,7 @@ func (r *Ring) ReadOpenToken(text string) (t OpenToken, err error) {
 	}
 	given, err := base64.RawURLEncoding.DecodeString(sum)
 	if !ok || err != nil || !hmac.Equal(given, openTokenMAC(key, signed)) {
-		return OpenToken{}, unknown
+		return OpenToken{Generation: t.Generation}, unknown
 	}
 	return t, nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/internal/cells"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/roster"
@@ -22,16 +23,16 @@ import (
 // Access lists the clients of the whole cluster, disconnects them and revokes
 // their credentials. [Node.Access] returns it; [admin.Client] has the same
 // methods for programs that run no node. It is safe for concurrent use. All
-// methods fail with UNAVAILABLE if the node cannot reach a quorum.
+// methods fail with UNAVAILABLE if the node cannot reach a quorum, and with RETRY
+// if they need a cell that is down. Revocations of identities need the first cell.
 type Access struct {
-	node      string // this node's name
-	worker    *worker.Worker
-	view      func(func(*store.Store))
-	propose   func(context.Context, ...*wire.Command) ([]*wire.Result, error)
-	catchUp   func(context.Context) error
-	recordAct func(context.Context, *wire.NoteAct) error
-	// broadcast runs Access.serve on all workers that are not fenced. It returns
-	// their responses, and the names of the workers that failed.
+	node    string // this node's name
+	worker  *worker.Worker
+	view    func(func(*store.Store))
+	cells   *cells.Client
+	catchUp func(context.Context) error
+	// broadcast runs Access.serve on all workers that are not fenced and may have
+	// such clients. It returns their responses, and the names of the workers that failed.
 	broadcast func(context.Context, clientsRequest) (map[string]clientsResponse, []string)
 	wall      func() time.Time
 	log       *slog.Logger
@@ -69,7 +70,7 @@ func (a *Access) Disconnect(ctx context.Context, req admin.DisconnectRequest) (a
 	}
 	req.By = cmp.Or(req.By, "operator")
 	if req.Session != "" {
-		err := a.recordAct(ctx, &wire.NoteAct{Session: req.Session, Act: "disconnect", Detail: cmp.Or(req.Client, req.Identity), By: req.By})
+		err := operator.CommitAuditRecord(ctx, accessLog{a.cells}, &wire.NoteAct{Session: req.Session, Act: "disconnect", Detail: cmp.Or(req.Client, req.Identity), By: req.By})
 		if err != nil && (req.Identity == "" || !wire.CodeOf(err).EndsSession()) {
 			return admin.Disconnected{}, err
 		}
@@ -92,7 +93,11 @@ func (a *Access) Disconnect(ctx context.Context, req admin.DisconnectRequest) (a
 		}
 	}
 	a.log.Info("clients were disconnected", "session", f.Session, "identity", f.Identity, "clients", out.Clients, "revoked", out.Revoked, "by", req.By)
-	out.Unreachable = a.enforce(ctx, f)
+	var lagging []string
+	if f.Session == "" {
+		lagging = a.cells.Labels(a.cells.SpreadSettings(ctx))
+	}
+	out.Unreachable = append(a.enforce(ctx, f), lagging...)
 	return out, nil
 }
 
@@ -146,7 +151,7 @@ func (a *Access) ReplaceSecret(ctx context.Context, req admin.ReplaceSecretReque
 	if len(req.Secret) != wire.SecretBytes {
 		return admin.ReplacedSecret{}, wire.Errorf(wire.Code_BAD_SECRET, "a session's secret has %d bytes, this one %d", wire.SecretBytes, len(req.Secret))
 	}
-	if err := a.recordAct(ctx, &wire.NoteAct{Session: req.Session, Act: "replace secret", By: req.By}); err != nil {
+	if err := operator.CommitAuditRecord(ctx, accessLog{a.cells}, &wire.NoteAct{Session: req.Session, Act: "replace secret", By: req.By}); err != nil {
 		return admin.ReplacedSecret{}, err
 	}
 	res, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: req.Session}}})
@@ -165,20 +170,54 @@ func (a *Access) ReplaceSecret(ctx context.Context, req admin.ReplaceSecretReque
 // Revocations returns a page of up to 1,000 revocations, ordered by session and
 // identity, starting after the given key. The zero key selects the first page.
 func (a *Access) Revocations(ctx context.Context, after admin.RevocationKey) ([]admin.Revocation, error) {
+	var members []*wire.CellMember
+	a.view(func(st *store.Store) { members = st.Cells().List().GetMembers() })
+	start := &wire.Revocation{Session: after.Session, Identity: after.Identity}
+	own, err := a.serveRevocations(ctx, start)
+	if err != nil {
+		return nil, err
+	}
+	all := own.Revocations
+	for _, m := range members {
+		if page := (&wire.RevocationPage{}); m.GetId() != a.cells.ID() {
+			if err := a.cells.Call(ctx, m.GetId(), callRevocations, start, page); err != nil {
+				return nil, err
+			}
+			all = append(all, page.Revocations...)
+		}
+	}
+	list := make([]admin.Revocation, len(all))
+	for i, v := range all {
+		key := admin.RevocationKey{Session: v.GetSession(), Identity: v.GetIdentity()}
+		list[i] = admin.Revocation{RevocationKey: key, At: timeOf(v.GetIssuedUs()), By: v.GetBy(), EndsInUS: int64(v.GetUntilUs())}
+	}
+	slices.SortFunc(list, func(a, b admin.Revocation) int {
+		return cmp.Or(cmp.Compare(a.Session, b.Session), cmp.Compare(a.Identity, b.Identity))
+	})
+	// During a handoff two cells may have the same record.
+	list = slices.CompactFunc(list, func(a, b admin.Revocation) bool { return a.RevocationKey == b.RevocationKey })
+	return list[:min(len(list), admin.RevocationsPage)], nil
+}
+
+// serveRevocations returns a page of this cell's revocations, without its copies of the first cell's.
+func (a *Access) serveRevocations(ctx context.Context, after *wire.Revocation) (*wire.RevocationPage, error) {
 	if err := a.catchUp(ctx); err != nil {
 		return nil, err
 	}
-	list := []admin.Revocation{}
+	page := &wire.RevocationPage{}
 	a.view(func(st *store.Store) {
-		for _, v := range st.Revocations(after.Session, after.Identity, admin.RevocationsPage) {
-			r := admin.Revocation{RevocationKey: admin.RevocationKey{Session: v.GetSession(), Identity: v.GetIdentity()}, At: timeOf(v.GetIssuedUs()), By: v.GetBy()}
-			if until := v.GetUntilUs(); until != 0 {
-				r.EndsInUS = max(1, int64(until-st.TimeUS()))
+		session := after.GetSession()
+		if st.Cells().ID() != wire.FirstCell {
+			session = cmp.Or(session, "\x00") // before all ids
+		}
+		page.Revocations = st.Revocations(session, after.GetIdentity(), admin.RevocationsPage)
+		for _, v := range page.Revocations {
+			if v.UntilUs != 0 {
+				v.UntilUs = uint64(max(1, int64(v.UntilUs-st.TimeUS())))
 			}
-			list = append(list, r)
 		}
 	})
-	return list, nil
+	return page, nil
 }
 
 // LiftRevocation removes a revocation, so that the credentials which it covered are accepted
@@ -189,6 +228,9 @@ func (a *Access) LiftRevocation(ctx context.Context, key admin.RevocationKey) (b
 		return false, err
 	}
 	a.log.Info("a revocation was lifted", "session", key.Session, "identity", key.Identity)
+	if key.Session == "" {
+		a.cells.SpreadSettings(ctx)
+	}
 	return true, nil
 }
 
@@ -196,9 +238,13 @@ func (a *Access) LiftRevocation(ctx context.Context, key admin.RevocationKey) (b
 func (a *Access) apply(ctx context.Context, cmd *wire.Command) (*wire.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTime)
 	defer cancel()
-	res, err := a.propose(ctx, cmd)
+	res, err := accessLog{a.cells}.ProposeWait(ctx, cmd)
 	if err != nil {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the change may or may not have been made: repeat it (%v)", err)
+		code := wire.Code_UNAVAILABLE
+		if wire.CodeOf(err) == wire.Code_RETRY { // another cell is at fault, not this node
+			code = wire.Code_RETRY
+		}
+		return nil, wire.Errorf(code, "the change may or may not have been made: repeat it (%v)", err)
 	}
 	switch code := res[0].GetCode(); code {
 	case wire.Code_OK:
@@ -275,11 +321,37 @@ func (n *Node) Access() *Access { return n.access }
 // callClients carries a clientsRequest to another node.
 const callClients peer.JSONMethod[clientsRequest, clientsResponse] = "node.clients"
 
-func newAccess(node string, c *cluster.Cluster, w *worker.Worker, nodes *roster.Roster, catchUp func(context.Context) error, wall func() time.Time, log *slog.Logger) *Access {
-	a := &Access{node: node, worker: w, view: c.FSM().View, propose: c.ProposeWait, catchUp: catchUp, wall: wall, log: log}
-	a.recordAct = func(ctx context.Context, act *wire.NoteAct) error { return operator.CommitAuditRecord(ctx, c, act) }
+// callRevocations requests a page of revocations from another cell.
+const callRevocations = "cell.revocations"
+
+// accessLog commits each command in the cell of its session, or in the first cell if it names no session.
+type accessLog struct{ cells *cells.Client }
+
+func (l accessLog) ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error) {
+	cmd := cmds[0] // Access proposes one command at a time
+	if cmd.Session() == "" {
+		return l.cells.Propose(ctx, wire.FirstCell, cmd)
+	}
+	res, err := l.cells.ProposeForSession(ctx, cmd)
+	return []*wire.Result{res}, err
+}
+
+// cellsServing returns a filter for the cells that may serve clients of a session: its cell if that responds,
+// and otherwise all. An empty id stands for all sessions.
+func (a *Access) cellsServing(ctx context.Context, session string) func(cell uint32) bool {
+	if session != "" && a.cells.Enabled() {
+		if res, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: session}}}); err == nil {
+			return func(cell uint32) bool { return cell == res.GetCell() }
+		}
+	}
+	return func(uint32) bool { return true }
+}
+
+func newAccess(node string, c *cluster.Cluster, client *cells.Client, w *worker.Worker, nodes *roster.Roster, catchUp func(context.Context) error, wall func() time.Time, log *slog.Logger) *Access {
+	a := &Access{node: node, worker: w, view: c.FSM().View, cells: client, catchUp: catchUp, wall: wall, log: log}
+	cells.Register(client, callRevocations, a.serveRevocations)
 	a.broadcast = func(ctx context.Context, req clientsRequest) (map[string]clientsResponse, []string) {
-		return roster.CallWorkers(ctx, nodes, nodes.UnfencedWorkers(), callClients, req, a.serve)
+		return roster.CallWorkers(ctx, nodes, nodes.UnfencedWorkersOf(a.cellsServing(ctx, req.Session)), callClients, req, a.serve)
 	}
 	return a
 }

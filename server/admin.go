@@ -24,7 +24,7 @@ func (n *Node) Connections() []admin.ConnectionInfo { return n.operator.Connecti
 
 // openOperator prepares the admin API on the management port.
 func (n *Node) openOperator(context.Context) error {
-	n.access = newAccess(n.cfg.Name, n.cluster, n.worker, n.roster, n.catchUpBriefly, n.wall, n.cfg.Log)
+	n.access = newAccess(n.cfg.Name, n.cluster, n.cells, n.worker, n.roster, n.catchUpBriefly, n.wall, n.cfg.Log)
 	callClients.Register(n.services, n.access.serve)
 	n.operator = operator.New(operator.Config{
 		ID: n.id, Name: n.cfg.Name, Data: n.cfg.Data, ClusterID: n.record.ClusterID,

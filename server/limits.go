@@ -99,8 +99,14 @@ func (n *Node) applyLimits(ctx context.Context) error {
 		switch resolveLimit(l.configured, last[l.name], inForce, l.initial, remembered, isNew) {
 		case limitChanges:
 			n.cfg.Log.Warn("the node's configuration changes a limit of the cluster", attrs...)
-			if _, err := n.proposeWithRetry(ctx, l.command("start of "+n.cfg.Name)); err != nil {
-				return err
+			cmd := l.command("start of " + n.cfg.Name)
+			if n.cells.ID() == wire.FirstCell {
+				if _, err := n.proposeWithRetry(ctx, cmd); err != nil {
+					return err
+				}
+			} else if _, err := n.cells.Propose(ctx, wire.FirstCell, cmd); err != nil { // a node starts while the first cell is down
+				n.cfg.Log.Warn("the limit may be unchanged: use `baton limits set` later, or restart this node", append(attrs, "err", err)...)
+				configured[l.name] = last[l.name]
 			}
 		case limitIsOlder:
 			n.cfg.Log.Warn("a limit of the cluster was changed since it was configured here, and stays: correct this node's configuration, or use `baton limits set`", attrs...)

@@ -326,7 +326,7 @@ func (n *Node) openKeyring(context.Context) (err error) {
 	n.keys, err = keyring.Open(keyring.Config{
 		Identity: n.identity, PKI: n.cfg.PKI, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View,
 		ChooseID: func(ctx context.Context, id string) string { return n.worker.Router().ChooseID(ctx, id, false) },
-		Roster:   n.roster, Ready: n.serves.Load, Clock: n.cfg.Clock, Wall: n.wall, Logger: n.cfg.Log,
+		Roster:   n.roster, Cells: n.cells, Ready: n.serves.Load, Clock: n.cfg.Clock, Wall: n.wall, Logger: n.cfg.Log,
 	})
 	if err != nil {
 		return err

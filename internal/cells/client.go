@@ -135,6 +135,12 @@ func (c *Client) ID() (id uint32) {
 	return id
 }
 
+// Enabled reports whether the cluster has ever had a second cell.
+func (c *Client) Enabled() (yes bool) {
+	c.read(func(cells store.Cells) { yes = cells.Enabled() })
+	return yes
+}
+
 // Name returns a cell's name, or its id as text if the cell is unknown.
 func (c *Client) Name(cell uint32) (name string) {
 	c.read(func(cells store.Cells) { name = cells.List().Member(cell).GetName() })

@@ -15,12 +15,13 @@ type Leader struct {
 	exchange *exchange
 	mover    *mover
 	courier  *courier
+	settings *settingsCopier
 }
 
 // NewLeader returns a Leader, and serves the calls that the leaders of other cells make.
 func NewLeader(c *Client, director Director) *Leader {
 	e := newExchange(c)
-	return &Leader{exchange: e, mover: newMover(c, e, director), courier: &courier{client: c, wake: newSignal()}}
+	return &Leader{exchange: e, mover: newMover(c, e, director), courier: &courier{client: c, wake: newSignal()}, settings: newSettingsCopier(c)}
 }
 
 // Run runs until ctx ends. Call it while this node leads.
@@ -29,6 +30,7 @@ func (l *Leader) Run(ctx context.Context) {
 	defer wg.Wait()
 	wg.Go(func() { l.exchange.run(ctx) })
 	wg.Go(func() { l.mover.run(ctx) })
+	wg.Go(func() { l.settings.run(ctx) })
 	l.courier.run(ctx)
 }
 
@@ -39,6 +41,7 @@ func (l *Leader) Observe(events []store.Event) {
 		case store.EventCells, store.EventRestored:
 			l.exchange.wake.notify()
 			l.mover.wake.notify()
+			l.settings.wake.notify()
 			l.courier.wake.notify()
 		case store.EventOutgoingMessage:
 			l.courier.wake.notify()

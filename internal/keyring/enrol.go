@@ -18,7 +18,7 @@ func (k *Keyring) ServeEnrol(ctx context.Context, req *wire.EnrolReq) (*wire.Enr
 		return k.enrol(ctx, req)
 	}
 	var unreachable []string
-	for _, w := range k.cfg.Roster.Workers() {
+	for _, w := range k.cfg.Roster.ClusterWorkers() {
 		if w.GetId() == k.cfg.Roster.Self {
 			continue
 		}
@@ -35,7 +35,7 @@ func (k *Keyring) ServeEnrol(ctx context.Context, req *wire.EnrolReq) (*wire.Enr
 	return nil, errNoAuthority(unreachable)
 }
 
-// enrol consumes the token in the log, and then signs the certificate. If this node dies in
+// enrol consumes the token in the first cell's log, and then signs the certificate. If this node dies in
 // between, the new node retries with the same key, which counts as the same use. The signing
 // node checks the token itself, because not every node is trusted with the authority's key.
 func (k *Keyring) enrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolResp, error) {
@@ -52,7 +52,7 @@ func (k *Keyring) enrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolRes
 	if err != nil {
 		return nil, err
 	}
-	res, err := k.cfg.Log.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_UseJoinToken{UseJoinToken: &wire.UseJoinToken{
+	res, err := k.cfg.Cells.Propose(ctx, wire.FirstCell, &wire.Command{Kind: &wire.Command_UseJoinToken{UseJoinToken: &wire.UseJoinToken{
 		Id: req.GetToken(), SecretHash: pki.SecretHash(req.GetSecret()), Name: req.GetName(), KeyHash: key,
 	}}})
 	if err != nil {

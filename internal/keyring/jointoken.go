@@ -3,6 +3,7 @@ package keyring
 import (
 	"context"
 	"encoding/hex"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,13 +14,15 @@ import (
 )
 
 // CreateJoinToken records a join token by the hash of its secret. It fails unless some node
-// can issue certificates. It runs on the leader.
+// can issue certificates. It runs on the first cell's leader.
 func (k *Keyring) CreateJoinToken(ctx context.Context, req admin.JoinTokenReq) (admin.JoinTokenResp, error) {
 	if req.Name != "" {
 		if err := pki.CheckRequest(req.Name, ""); err != nil {
 			return admin.JoinTokenResp{}, err
 		}
-		if w, err := k.cfg.Roster.FindWorker(req.Name); err == nil && w.GetState() != wire.WorkerState_WORKER_STATE_FENCED {
+		if slices.ContainsFunc(k.cfg.Roster.ClusterWorkers(), func(w *wire.WorkerRow) bool {
+			return (w.GetName() == req.Name || w.GetId() == req.Name) && w.GetState() != wire.WorkerState_WORKER_STATE_FENCED
+		}) {
 			return admin.JoinTokenResp{}, wire.Errorf(wire.Code_NAME_IN_USE, "there is a node %s: choose another name", req.Name)
 		}
 	}
@@ -50,7 +53,7 @@ func errNoAuthority(unreachable []string) error {
 	return wire.Errorf(wire.Code_NO_AUTHORITY, "no node has the authority's key: "+remedy)
 }
 
-// RevokeJoinToken invalidates a join token. It runs on the leader.
+// RevokeJoinToken invalidates a join token. It runs on the first cell's leader.
 func (k *Keyring) RevokeJoinToken(ctx context.Context, req admin.JoinTokenReq) (admin.JoinTokenResp, error) {
 	return k.commitToken(ctx, req.ID, &wire.Command{Kind: &wire.Command_RevokeJoinToken{RevokeJoinToken: &wire.RevokeJoinToken{Id: req.ID}}})
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/cells"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/roster"
@@ -35,6 +36,7 @@ type Config struct {
 	Log       Log
 	View      func(func(*store.Store))
 	Roster    *roster.Roster
+	Cells     *cells.Client
 	// ChooseID, which is optional, may replace the random session id of an open token; see worker.Router.ChooseID.
 	ChooseID func(ctx context.Context, id string) string
 	// Ready reports whether the node has finished starting.
@@ -63,12 +65,6 @@ func Open(cfg Config) (*Keyring, error) {
 // Ring returns the current keys.
 func (k *Keyring) Ring() *pki.Ring { return k.ring.Load() }
 
-// cell returns the id of this node's cell.
-func (k *Keyring) cell() (id uint32) {
-	k.cfg.View(func(st *store.Store) { id = st.Cells().ID() })
-	return id
-}
-
 // Calls between nodes.
 const (
 	callKeyState peer.JSONMethod[struct{}, keyState] = "node.keys"
@@ -91,9 +87,9 @@ func (k *Keyring) localState(context.Context, struct{}) (keyState, error) {
 	return keyState{Generation: k.Ring().Generation(), CanSign: pki.CanSign(k.cfg.PKI)}, nil
 }
 
-// gatherStates returns the keyState of each node by id, and the names of unreachable nodes.
+// gatherStates returns the keyState of each node of all cells by id, and the names of unreachable nodes.
 func (k *Keyring) gatherStates(ctx context.Context) (states map[string]keyState, unreachable []string) {
-	return roster.CallWorkers(ctx, k.cfg.Roster, k.cfg.Roster.Workers(), callKeyState, struct{}{}, k.localState)
+	return roster.CallWorkers(ctx, k.cfg.Roster, k.cfg.Roster.ClusterWorkers(), callKeyState, struct{}{}, k.localState)
 }
 
 // Newest returns the key with which the worker seals live state for a move.

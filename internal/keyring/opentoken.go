@@ -56,8 +56,11 @@ func (k *Keyring) CreateOpenToken(ctx context.Context, req admin.OpenTokenReques
 // RedeemOpenToken checks an open token for a session, and returns the admission that it
 // grants. The log checks later whether the token has been used.
 func (k *Keyring) RedeemOpenToken(token []byte, session string, resume bool) (worker.Admission, error) {
-	t, err := k.Ring().ReadOpenToken(string(token))
+	ring := k.Ring()
+	t, err := ring.ReadOpenToken(string(token))
 	switch {
+	case t.Generation > ring.Generation() && k.cfg.Cells.Enabled(): // another cell may be ahead of this node
+		return worker.Admission{}, wire.Errorf(wire.Code_RETRY, "the open token needs generation %d of the keys, which this node does not have yet: retry", t.Generation)
 	case err != nil:
 		return worker.Admission{}, err
 	case t.Session != session:

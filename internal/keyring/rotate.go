@@ -79,7 +79,7 @@ func kindNames(set uint32) []string {
 	return names
 }
 
-// Rotate begins a new generation of keys, and returns the ring. It runs on the leader.
+// Rotate begins a new generation of keys, and returns the ring. It runs on the first cell's leader.
 func (k *Keyring) Rotate(ctx context.Context, req admin.KeyRotation) (admin.KeyRing, error) {
 	kinds, err := parseKinds(req.Kinds)
 	if err == nil && len(req.Nonce) == 0 {
@@ -108,6 +108,7 @@ func (k *Keyring) Rotate(ctx context.Context, req admin.KeyRotation) (admin.KeyR
 			if err := k.awaitApplied(ctx); err != nil {
 				return admin.KeyRing{}, err
 			}
+			k.cfg.Cells.SpreadSettings(ctx) // Describe shows the nodes that lag
 			return k.Describe(ctx), nil
 		case wire.Code_KEYS_ROTATED: // a concurrent rotation came first: use the next generation
 			next = res[0].GetCurrent() + 1
@@ -121,7 +122,7 @@ func (k *Keyring) Rotate(ctx context.Context, req admin.KeyRotation) (admin.KeyR
 // the newest is wrapped with a cluster key that `baton pki replace --finish` has retired. Only the
 // first cell does so.
 func (k *Keyring) RotateAwayFromFormerSecret(ctx context.Context) {
-	for k.cell() == wire.FirstCell {
+	for k.cfg.Cells.ID() == wire.FirstCell {
 		err := k.Reload() // include the rotations of earlier leaders
 		if err == nil && k.ring.Load().Former() {
 			_, err = k.Rotate(ctx, admin.KeyRotation{By: "a new cluster.key"})
@@ -143,13 +144,11 @@ func (k *Keyring) Describe(ctx context.Context) admin.KeyRing {
 	now := k.cfg.Log.LogTimeUS()
 	var keys []*wire.KeyGeneration
 	out := admin.KeyRing{Generations: []admin.KeyGeneration{}, Nodes: []admin.KeysInUse{}}
-	k.cfg.View(func(st *store.Store) {
-		keys, now = st.Keyring(), max(now, st.TimeUS())
-		for _, w := range k.cfg.Roster.WorkersIn(st) {
-			l, reachable := states[w.GetId()]
-			out.Nodes = append(out.Nodes, admin.KeysInUse{Node: w.GetName(), Generation: l.Generation, Reachable: reachable})
-		}
-	})
+	k.cfg.View(func(st *store.Store) { keys, now = st.Keyring(), max(now, st.TimeUS()) })
+	for _, w := range k.cfg.Roster.ClusterWorkers() {
+		l, reachable := states[w.GetId()]
+		out.Nodes = append(out.Nodes, admin.KeysInUse{Node: w.GetName(), Generation: l.Generation, Reachable: reachable})
+	}
 	if len(keys) == 0 {
 		keys = []*wire.KeyGeneration{{Kinds: wire.KeyKindsAll}}
 	}

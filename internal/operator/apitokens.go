@@ -41,7 +41,8 @@ func (a apiTokens) create(ctx context.Context, req admin.APITokenReq) (out admin
 	if err := t.Check(); err != nil {
 		return out, err
 	}
-	out.Unreachable, err = a.commit(ctx, &wire.Command{Kind: &wire.Command_CreateApiToken{CreateApiToken: &wire.CreateAPIToken{Token: t, LifeUs: req.LifeUS}}})
+	var lagging []string
+	out.Unreachable, lagging, err = a.commit(ctx, &wire.Command{Kind: &wire.Command_CreateApiToken{CreateApiToken: &wire.CreateAPIToken{Token: t, LifeUs: req.LifeUS}}})
 	if err != nil {
 		return out, err
 	}
@@ -49,6 +50,7 @@ func (a apiTokens) create(ctx context.Context, req admin.APITokenReq) (out admin
 	a.cfg.State.View(func(st *store.Store) {
 		out.APITokenInfo = describeAPIToken(cmp.Or(st.APITokenByHash(t.Hash), t), st.TimeUS())
 	})
+	out.MissingIn = strings.Join(lagging, ", ")
 	return out, nil
 }
 
@@ -64,31 +66,34 @@ func (a apiTokens) revoke(ctx context.Context, req admin.APITokenRef) (out admin
 	if hash == nil {
 		return out, wire.Errorf(wire.Code_TOKEN_UNKNOWN, "no token has the name %q: `baton token list` lists them", req.Name)
 	}
-	if out.Unreachable, err = a.commit(ctx, &wire.Command{Kind: &wire.Command_RevokeApiToken{RevokeApiToken: &wire.RevokeAPIToken{Hash: hash}}}); err == nil {
+	if out.Unreachable, _, err = a.commit(ctx, &wire.Command{Kind: &wire.Command_RevokeApiToken{RevokeApiToken: &wire.RevokeAPIToken{Hash: hash}}}); err == nil {
 		a.cfg.Log.Info("an API token was revoked", "name", req.Name)
 	}
 	return out, err
 }
 
 // commit commits cmd, and waits until all workers that are not fenced have applied it. It returns
-// the names of the workers that did not confirm that.
-func (a apiTokens) commit(ctx context.Context, cmd *wire.Command) (unreachable []string, _ error) {
+// the names of the workers and cells that did not confirm that, and those of the cells alone.
+func (a apiTokens) commit(ctx context.Context, cmd *wire.Command) (unreachable, cells []string, _ error) {
 	commitCtx, cancel := context.WithTimeout(ctx, tokenCommitTime)
 	defer cancel()
 	res, err := a.cfg.Group.ProposeWait(commitCtx, cmd)
 	if err != nil {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the change may or may not have been made: check with `baton token list` (%v)", err)
+		return nil, nil, wire.Errorf(wire.Code_UNAVAILABLE, "the change may or may not have been made: check with `baton token list` (%v)", err)
 	}
 	switch code := res[0].GetCode(); code {
 	case wire.Code_OK:
 	case wire.Code_TOO_MANY:
-		return nil, wire.Errorf(code, "the cluster has %d API tokens, which is the most: revoke some", wire.APITokensMax)
+		return nil, nil, wire.Errorf(code, "the cluster has %d API tokens, which is the most: revoke some", wire.APITokensMax)
 	default:
-		return nil, wire.Errorf(code, "a token of this name exists, or a token of the same text: choose another name, or revoke it first (see `baton token list`)")
+		return nil, nil, wire.Errorf(code, "a token of this name exists, or a token of the same text: choose another name, or revoke it first (see `baton token list`)")
 	}
-	_, unreachable = roster.CallWorkers(ctx, a.cfg.Roster, a.cfg.Roster.UnfencedWorkers(), callCatchUp, struct{}{}, a.catchUp)
+	lagging := a.cfg.Cells.SpreadSettings(ctx)
+	workers := a.cfg.Roster.UnfencedWorkersOf(func(cell uint32) bool { return !slices.Contains(lagging, cell) })
+	_, unreachable = roster.CallWorkers(ctx, a.cfg.Roster, workers, callCatchUp, struct{}{}, a.catchUp)
 	slices.Sort(unreachable)
-	return unreachable, nil
+	cells = a.cfg.Cells.Labels(lagging)
+	return append(unreachable, cells...), cells, nil
 }
 
 func (a apiTokens) catchUp(ctx context.Context, _ struct{}) (struct{}, error) {

@@ -49,6 +49,7 @@ func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.L
 			return admin.Limits{}, err
 		}
 	}
+	o.cfg.Cells.SpreadSettings(ctx)
 	return o.getLimits(ctx, struct{}{})
 }
 

@@ -105,7 +105,7 @@ func startOperators(t *testing.T, edit func(*testLog, *Config)) (*testLog, *admi
 		peers := peer.New(peer.Config{Self: id, Services: services, TLS: identity.PeerClient(rpcnet.ALPNPeer)})
 		cfg := Config{
 			ID: id, Name: id, Data: t.TempDir(), ClusterID: func() []byte { return nil }, Group: group, State: log,
-			CatchUp: func(context.Context) error { return nil }, Director: idleDirector{}, Keys: struct{ Keys }{}, Access: struct{ Access }{},
+			CatchUp: func(context.Context) error { return nil }, Director: idleDirector{}, Keys: struct{ Keys }{}, Access: struct{ Access }{}, Levels: struct{ Levels }{},
 			Local:  Local{Ready: func() error { return nil }, Status: func() LocalStatus { return LocalStatus{LeaseUS: 7} }},
 			Roster: &roster.Roster{Self: id, View: log.View, Servers: group.Servers, Peers: peers},
 			Alive:  func(string) (alive, known bool) { return true, true }, Services: services, Clock: env.OSClock{}, Log: quiet,
@@ -194,7 +194,7 @@ func TestStatusHasAllNodes(t *testing.T) {
 // node is starting.
 func TestEveryMethodIsServed(t *testing.T) {
 	t.Parallel()
-	o := New(Config{Keys: struct{ Keys }{}, Access: struct{ Access }{}, Services: peer.NewServices(), Local: Local{
+	o := New(Config{Keys: struct{ Keys }{}, Access: struct{ Access }{}, Levels: struct{ Levels }{}, Services: peer.NewServices(), Local: Local{
 		Ready: func() error { return wire.Errorf(wire.Code_NOT_LEADER, "starting") },
 		Debug: func(context.Context, struct{}) (admin.Debug, error) { return admin.Debug{}, nil },
 	}})

@@ -22,8 +22,8 @@ func (o *Operator) addRoutes() {
 	addRoute(o, admin.MethodTop, o.cfg.Journals.Top)
 	addRoute(o, admin.MethodReport, o.cfg.Journals.Report)
 	addRoute(o, admin.MethodLimits, o.getLimits)
-	addRoute(o, admin.MethodSetLimits, o.setLimits)
-	addRoute(o, admin.MethodFinalizeUpgrade, o.finalizeUpgrade)
+	addFirstCellRoute(o, admin.MethodSetLimits, o.setLimits)
+	addUpgradeRoutes(o)
 	addRoute(o, admin.MethodDecideTimeJump, o.decideTimeJump)
 	o.routes[admin.MethodDebug.Path] = jsonRoute(o.cfg.Local.Debug) // also while the node is starting
 	o.routes[admin.MethodBackup.Path] = o.serveBackup
@@ -63,18 +63,18 @@ func (o *Operator) addRoutes() {
 	addRoute(o, admin.MethodRemoveServer, o.removeServer)
 
 	addRoute(o, admin.MethodKeys, asHandler(keys.Describe))
-	addRoute(o, admin.MethodRotateKeys, keys.Rotate)
+	addFirstCellRoute(o, admin.MethodRotateKeys, keys.Rotate)
 	addRoute(o, admin.MethodWebHashes, o.webHashes)
 	addRoute(o, admin.MethodCreateOpenToken, keys.CreateOpenToken)
-	addRoute(o, admin.MethodJoinTokens, asHandler(func(context.Context) []admin.JoinTokenInfo { return keys.JoinTokens() }))
-	addRoute(o, admin.MethodCreateJoinToken, keys.CreateJoinToken)
-	addRoute(o, admin.MethodRevokeJoinToken, keys.RevokeJoinToken)
+	addFirstCellRoute(o, admin.MethodJoinTokens, asHandler(func(context.Context) []admin.JoinTokenInfo { return keys.JoinTokens() }))
+	addFirstCellRoute(o, admin.MethodCreateJoinToken, keys.CreateJoinToken)
+	addFirstCellRoute(o, admin.MethodRevokeJoinToken, keys.RevokeJoinToken)
 
 	tokens := apiTokens{cfg: &o.cfg}
 	callCatchUp.Register(o.cfg.Services, tokens.catchUp)
 	addRoute(o, admin.MethodAPITokens, tokens.list)
-	addRoute(o, admin.MethodCreateAPIToken, tokens.create)
-	addRoute(o, admin.MethodRevokeAPIToken, tokens.revoke)
+	addFirstCellRoute(o, admin.MethodCreateAPIToken, tokens.create)
+	addFirstCellRoute(o, admin.MethodRevokeAPIToken, tokens.revoke)
 }
 
 // Calls between the Operators of different nodes. See also ForwardingMethod.

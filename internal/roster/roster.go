@@ -50,6 +50,30 @@ func (r *Roster) UnfencedWorkers() []*wire.WorkerRow {
 	return slices.DeleteFunc(r.Workers(), func(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED })
 }
 
+// ClusterWorkers returns Workers, followed by the workers of the other cells.
+func (r *Roster) ClusterWorkers() []*wire.WorkerRow {
+	return r.workersOf(func(uint32) bool { return true })
+}
+
+// UnfencedWorkersOf returns the workers that are not fenced, in the cells that match selects.
+func (r *Roster) UnfencedWorkersOf(match func(cell uint32) bool) []*wire.WorkerRow {
+	return slices.DeleteFunc(r.workersOf(match), func(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED })
+}
+
+func (r *Roster) workersOf(match func(cell uint32) bool) (rows []*wire.WorkerRow) {
+	r.View(func(st *store.Store) {
+		if match(st.Cells().ID()) {
+			rows = r.WorkersIn(st)
+		}
+		for _, other := range st.Cells().Others() {
+			if match(other.GetId()) {
+				rows = append(rows, other.GetWorkers()...)
+			}
+		}
+	})
+	return rows
+}
+
 // FindWorker returns the worker with the given name or id, or UNKNOWN_WORKER.
 func (r *Roster) FindWorker(name string) (*wire.WorkerRow, error) {
 	var found *wire.WorkerRow

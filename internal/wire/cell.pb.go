@@ -182,6 +182,102 @@ func (x *RosterResp) GetCopy() *CopyRoster {
 	return nil
 }
 
+// RevocationRangesReq requests the ranges of revocations in which the sender's cell differs. The response is a CopyRoster.
+type RevocationRangesReq struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Sums          []uint64               `protobuf:"fixed64,1,rep,packed,name=sums,proto3" json:"sums,omitempty"` // of the sender's buckets
+	From          uint64                 `protobuf:"fixed64,2,opt,name=from,proto3" json:"from,omitempty"`        // the hash at which to continue
+	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`   // the lowest version of the first cell's record that the sender accepts
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevocationRangesReq) Reset() {
+	*x = RevocationRangesReq{}
+	mi := &file_wire_cell_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevocationRangesReq) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevocationRangesReq) ProtoMessage() {}
+
+func (x *RevocationRangesReq) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_cell_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *RevocationRangesReq) GetSums() []uint64 {
+	if x != nil {
+		return x.Sums
+	}
+	return nil
+}
+
+func (x *RevocationRangesReq) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *RevocationRangesReq) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+// RevocationPage is a page of a cell's revocations. Their until_us is the time left.
+type RevocationPage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Revocations   []*Revocation          `protobuf:"bytes,1,rep,name=revocations,proto3" json:"revocations,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevocationPage) Reset() {
+	*x = RevocationPage{}
+	mi := &file_wire_cell_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevocationPage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevocationPage) ProtoMessage() {}
+
+func (x *RevocationPage) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_cell_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *RevocationPage) GetRevocations() []*Revocation {
+	if x != nil {
+		return x.Revocations
+	}
+	return nil
+}
+
 // ExportReq is the target's request for the pivot of a move between cells.
 type ExportReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -193,7 +289,7 @@ type ExportReq struct {
 
 func (x *ExportReq) Reset() {
 	*x = ExportReq{}
-	mi := &file_wire_cell_proto_msgTypes[3]
+	mi := &file_wire_cell_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -205,7 +301,7 @@ func (x *ExportReq) String() string {
 func (*ExportReq) ProtoMessage() {}
 
 func (x *ExportReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_cell_proto_msgTypes[3]
+	mi := &file_wire_cell_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -240,7 +336,7 @@ type ExportResp struct {
 
 func (x *ExportResp) Reset() {
 	*x = ExportResp{}
-	mi := &file_wire_cell_proto_msgTypes[4]
+	mi := &file_wire_cell_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -252,7 +348,7 @@ func (x *ExportResp) String() string {
 func (*ExportResp) ProtoMessage() {}
 
 func (x *ExportResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_cell_proto_msgTypes[4]
+	mi := &file_wire_cell_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -287,7 +383,7 @@ type MigrationReq struct {
 
 func (x *MigrationReq) Reset() {
 	*x = MigrationReq{}
-	mi := &file_wire_cell_proto_msgTypes[5]
+	mi := &file_wire_cell_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -299,7 +395,7 @@ func (x *MigrationReq) String() string {
 func (*MigrationReq) ProtoMessage() {}
 
 func (x *MigrationReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_cell_proto_msgTypes[5]
+	mi := &file_wire_cell_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -328,7 +424,7 @@ type MissingImports struct {
 
 func (x *MissingImports) Reset() {
 	*x = MissingImports{}
-	mi := &file_wire_cell_proto_msgTypes[6]
+	mi := &file_wire_cell_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -340,7 +436,7 @@ func (x *MissingImports) String() string {
 func (*MissingImports) ProtoMessage() {}
 
 func (x *MissingImports) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_cell_proto_msgTypes[6]
+	mi := &file_wire_cell_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -381,7 +477,13 @@ const file_wire_cell_proto_rawDesc = "" +
 	"\n" +
 	"RosterResp\x126\n" +
 	"\bversions\x18\x01 \x03(\v2\x1a.baton.wire.v1.CellVersionR\bversions\x12-\n" +
-	"\x04copy\x18\x02 \x01(\v2\x19.baton.wire.v1.CopyRosterR\x04copy\"q\n" +
+	"\x04copy\x18\x02 \x01(\v2\x19.baton.wire.v1.CopyRosterR\x04copy\"W\n" +
+	"\x13RevocationRangesReq\x12\x12\n" +
+	"\x04sums\x18\x01 \x03(\x06R\x04sums\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\x06R\x04from\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"M\n" +
+	"\x0eRevocationPage\x12;\n" +
+	"\vrevocations\x18\x01 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"q\n" +
 	"\tExportReq\x120\n" +
 	"\x05pivot\x18\x01 \x01(\v2\x1a.baton.wire.v1.CommitPivotR\x05pivot\x122\n" +
 	"\x06roster\x18\x02 \x03(\v2\x1a.baton.wire.v1.CellVersionR\x06roster\"r\n" +
@@ -395,37 +497,41 @@ const file_wire_cell_proto_rawDesc = "" +
 	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12\x1a\n" +
 	"\bsessions\x18\x02 \x03(\tR\bsessionsB.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
-var file_wire_cell_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_wire_cell_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_wire_cell_proto_goTypes = []any{
-	(*CellCall)(nil),       // 0: baton.wire.v1.CellCall
-	(*RosterReq)(nil),      // 1: baton.wire.v1.RosterReq
-	(*RosterResp)(nil),     // 2: baton.wire.v1.RosterResp
-	(*ExportReq)(nil),      // 3: baton.wire.v1.ExportReq
-	(*ExportResp)(nil),     // 4: baton.wire.v1.ExportResp
-	(*MigrationReq)(nil),   // 5: baton.wire.v1.MigrationReq
-	(*MissingImports)(nil), // 6: baton.wire.v1.MissingImports
-	(*CellVersion)(nil),    // 7: baton.wire.v1.CellVersion
-	(*CopyRoster)(nil),     // 8: baton.wire.v1.CopyRoster
-	(*CommitPivot)(nil),    // 9: baton.wire.v1.CommitPivot
-	(*Result)(nil),         // 10: baton.wire.v1.Result
-	(*ImportSessions)(nil), // 11: baton.wire.v1.ImportSessions
-	(*Handoff)(nil),        // 12: baton.wire.v1.Handoff
+	(*CellCall)(nil),            // 0: baton.wire.v1.CellCall
+	(*RosterReq)(nil),           // 1: baton.wire.v1.RosterReq
+	(*RosterResp)(nil),          // 2: baton.wire.v1.RosterResp
+	(*RevocationRangesReq)(nil), // 3: baton.wire.v1.RevocationRangesReq
+	(*RevocationPage)(nil),      // 4: baton.wire.v1.RevocationPage
+	(*ExportReq)(nil),           // 5: baton.wire.v1.ExportReq
+	(*ExportResp)(nil),          // 6: baton.wire.v1.ExportResp
+	(*MigrationReq)(nil),        // 7: baton.wire.v1.MigrationReq
+	(*MissingImports)(nil),      // 8: baton.wire.v1.MissingImports
+	(*CellVersion)(nil),         // 9: baton.wire.v1.CellVersion
+	(*CopyRoster)(nil),          // 10: baton.wire.v1.CopyRoster
+	(*Revocation)(nil),          // 11: baton.wire.v1.Revocation
+	(*CommitPivot)(nil),         // 12: baton.wire.v1.CommitPivot
+	(*Result)(nil),              // 13: baton.wire.v1.Result
+	(*ImportSessions)(nil),      // 14: baton.wire.v1.ImportSessions
+	(*Handoff)(nil),             // 15: baton.wire.v1.Handoff
 }
 var file_wire_cell_proto_depIdxs = []int32{
-	7,  // 0: baton.wire.v1.RosterReq.versions:type_name -> baton.wire.v1.CellVersion
-	8,  // 1: baton.wire.v1.RosterReq.copy:type_name -> baton.wire.v1.CopyRoster
-	7,  // 2: baton.wire.v1.RosterResp.versions:type_name -> baton.wire.v1.CellVersion
-	8,  // 3: baton.wire.v1.RosterResp.copy:type_name -> baton.wire.v1.CopyRoster
-	9,  // 4: baton.wire.v1.ExportReq.pivot:type_name -> baton.wire.v1.CommitPivot
-	7,  // 5: baton.wire.v1.ExportReq.roster:type_name -> baton.wire.v1.CellVersion
-	10, // 6: baton.wire.v1.ExportResp.result:type_name -> baton.wire.v1.Result
-	11, // 7: baton.wire.v1.ExportResp.import:type_name -> baton.wire.v1.ImportSessions
-	12, // 8: baton.wire.v1.MissingImports.handoff:type_name -> baton.wire.v1.Handoff
-	9,  // [9:9] is the sub-list for method output_type
-	9,  // [9:9] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	9,  // 0: baton.wire.v1.RosterReq.versions:type_name -> baton.wire.v1.CellVersion
+	10, // 1: baton.wire.v1.RosterReq.copy:type_name -> baton.wire.v1.CopyRoster
+	9,  // 2: baton.wire.v1.RosterResp.versions:type_name -> baton.wire.v1.CellVersion
+	10, // 3: baton.wire.v1.RosterResp.copy:type_name -> baton.wire.v1.CopyRoster
+	11, // 4: baton.wire.v1.RevocationPage.revocations:type_name -> baton.wire.v1.Revocation
+	12, // 5: baton.wire.v1.ExportReq.pivot:type_name -> baton.wire.v1.CommitPivot
+	9,  // 6: baton.wire.v1.ExportReq.roster:type_name -> baton.wire.v1.CellVersion
+	13, // 7: baton.wire.v1.ExportResp.result:type_name -> baton.wire.v1.Result
+	14, // 8: baton.wire.v1.ExportResp.import:type_name -> baton.wire.v1.ImportSessions
+	15, // 9: baton.wire.v1.MissingImports.handoff:type_name -> baton.wire.v1.Handoff
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_wire_cell_proto_init() }
@@ -440,7 +546,7 @@ func file_wire_cell_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_cell_proto_rawDesc), len(file_wire_cell_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

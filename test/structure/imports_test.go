@@ -72,7 +72,7 @@ var importTable = map[string]string{
 	"internal/roster":            "cluster internal/peer internal/wire store",
 	"internal/meter":             "internal/wire",
 	"internal/journal":           "admin internal/env internal/meter internal/peer internal/roster internal/wire store",
-	"internal/keyring":           "admin internal/env internal/peer internal/roster internal/wire internal/worker migrate pki store",
+	"internal/keyring":           "admin internal/cells internal/env internal/peer internal/roster internal/wire internal/worker migrate pki store",
 	"internal/incarnation":       "cluster internal/env internal/lease internal/peer internal/roster internal/supervise internal/wire membership store",
 	"internal/monitor":           "admin cluster internal/app internal/gateway/httpapi internal/task internal/worker internal/connlimit internal/director internal/env internal/journal internal/meter internal/httphost internal/httppace internal/raftlog internal/wire rpcnet store",
 	"internal/operator":          "admin cluster internal/cells internal/director internal/env internal/journal internal/lease internal/peer internal/raftlog internal/roster internal/wire internal/worker membership migrate rpcnet store",
