@@ -22,8 +22,13 @@ func (st *Status) Advice() (out []string) {
 	if st.FeatureLevel != 0 && st.BuildFeatureLevel > st.FeatureLevel {
 		out = append(out, "the upgrade is not final, so the previous build can return and new features are off: baton upgrade finalize")
 	}
-	if us := st.TimeJump.PendingUS; us != 0 {
-		out = append(out, fmt.Sprintf("log time is %s behind the voters' clocks, so alarms are late: if the clocks are right, baton time-jump confirm", (time.Duration(us)*time.Microsecond).Round(time.Second)))
+	if us := st.TimeJump.PendingUS; us != 0 && len(st.Cells) == 0 {
+		out = append(out, jumpAdvice(us, st.Cell))
+	}
+	for _, c := range st.Cells {
+		if c.PendingJumpUS != 0 {
+			out = append(out, jumpAdvice(c.PendingJumpUS, c.Name))
+		}
 	}
 	for _, n := range st.Nodes {
 		if n.DrainedBy != "" && n.Sessions > 0 {
@@ -39,4 +44,13 @@ func (st *Status) Advice() (out []string) {
 		}
 	}
 	return out
+}
+
+// jumpAdvice describes the pending jump of a cell's log time. cell may be empty.
+func jumpAdvice(us uint64, cell string) string {
+	text := fmt.Sprintf("log time is %s behind the voters' clocks, so alarms are late: if the clocks are right, baton time-jump confirm", (time.Duration(us) * time.Microsecond).Round(time.Second))
+	if cell != "" {
+		text += " --cell " + cell
+	}
+	return text
 }

@@ -42,6 +42,10 @@ type CellStatus struct {
 	Sessions  int    `json:"sessions"`
 	// Obstacle is why the cell's current or next handoff makes no progress.
 	Obstacle string `json:"obstacle,omitempty"`
+	// Trouble is why the cell is not healthy, and PendingJumpUS is its TimeJump.PendingUS. Only Client.Status
+	// sets them.
+	Trouble       string `json:"trouble,omitempty"`
+	PendingJumpUS uint64 `json:"pending_jump_us,omitempty"`
 }
 
 // Handoff is the transfer of a run of slots, with their sessions, to another cell.
@@ -97,10 +101,15 @@ func (s CellsStatus) Obstacles() string {
 	return strings.Join(why, "; ")
 }
 
-// InCell returns a Client whose methods cover only the named cell, at whichever node they arrive; with "" they
-// cover the cluster. The ids of jobs and migrations are unique only within a cell. Methods that name a session or
-// change a setting of the cluster ignore the cell; the others return UNKNOWN_CELL if there is no such cell. Both
-// Clients share their connections, so closing either closes both.
+// InCell returns a Client whose methods cover only the named cell, at whichever node they arrive. Both Clients
+// share their connections, so closing either closes both.
+//
+// Without a cell, or with "", a method that names a session or a node runs in its cell, and the lists and checks
+// cover all cells. Methods that concern one log then return BAD_REQUEST if there are several cells: Rebalance,
+// TransferLeader, DecideTimeJump, and the methods that take the id of a job or a migration.
+//
+// Methods that name a session or change a setting of the cluster ignore the cell. The others return UNKNOWN_CELL
+// if there is no such cell. A request for a cell that is down returns RETRY.
 func (a *Client) InCell(name string) *Client {
 	scoped := *a
 	scoped.cell = name

@@ -226,7 +226,7 @@ func (a *Client) RotateKeys(ctx context.Context, req KeyRotation) (KeyRing, erro
 
 // Migrate moves a session, and returns when the move has ended. After DEADLINE_EXCEEDED and
 // UNAVAILABLE the outcome is unknown; see Migrations. After any other error the session has
-// not moved.
+// not moved. It returns BAD_REQUEST if the target is in another cell than the session.
 func (a *Client) Migrate(ctx context.Context, req MigrateRequest) (MigrationInfo, error) {
 	return call(ctx, a, MethodMigrate, req)
 }
@@ -249,12 +249,14 @@ func (a *Client) Fence(ctx context.Context, node string) error {
 	return err
 }
 
-// Verify compares the state hashes and ownership intervals of all reachable nodes.
+// Verify compares the state hashes and ownership intervals of all reachable nodes, within each cell. With
+// several cells it also checks that each slot has one home, and each session is in the cell of its slot.
 func (a *Client) Verify(ctx context.Context) (Verdict, error) {
 	return call(ctx, a, MethodVerify, struct{}{})
 }
 
-// OwnershipIntervals lists the intervals in which the reachable nodes have served sessions.
+// OwnershipIntervals lists the intervals in which the reachable nodes of one cell have served sessions:
+// the cell of InCell, or else that of the responding node.
 func (a *Client) OwnershipIntervals(ctx context.Context) ([]OwnershipInterval, error) {
 	return call(ctx, a, MethodOwnershipIntervals, struct{}{})
 }

@@ -68,11 +68,12 @@ func (a *Client) Drain(ctx context.Context, node string, opt DrainOptions, progr
 	if err != nil {
 		return DrainReport{Node: node}, err
 	}
-	return a.FollowJob(ctx, j.Job, progress)
+	return a.InCell(j.Cell).FollowJob(ctx, j.Job, progress)
 }
 
 // FollowJob waits for the end of a job, as Drain does. If ctx ends after the job but before
 // the check for lost sessions, it returns the job's final state with DEADLINE_EXCEEDED.
+// With several cells, call it on InCell of the job's Cell.
 func (a *Client) FollowJob(ctx context.Context, job uint64, progress func(DrainReport)) (DrainReport, error) {
 	var r DrainReport
 	for {

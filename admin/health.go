@@ -8,6 +8,9 @@ import (
 // WhyUnhealthy describes why the cluster is not healthy, or has fewer than the expected number
 // of nodes.
 func (st *Status) WhyUnhealthy(nodes int) string {
+	if len(st.Cells) > 0 {
+		return st.whyCellsUnhealthy(nodes)
+	}
 	var why []string
 	if st.Leader == "" {
 		why = append(why, "no leader")
@@ -49,9 +52,30 @@ func (st *Status) WhyUnhealthy(nodes int) string {
 	return strings.Join(why, "; ")
 }
 
+func (st *Status) whyCellsUnhealthy(nodes int) string {
+	var why []string
+	if len(st.Nodes) < nodes {
+		why = append(why, fmt.Sprintf("%d of %d nodes", len(st.Nodes), nodes))
+	}
+	for _, c := range st.Cells {
+		if c.Trouble != "" {
+			why = append(why, fmt.Sprintf("cell %s: %s", c.Name, c.Trouble))
+		}
+	}
+	return strings.Join(why, "; ")
+}
+
+// LeaderOf returns the name of the leader of a node's cell, or "" if it has none.
+func (st *Status) LeaderOf(n NodeStatus) string {
+	if c := (CellsStatus{Cells: st.Cells}).Cell(n.Cell); c != nil {
+		return c.Leader
+	}
+	return st.Leader
+}
+
 // Fault is one reason why a running node cannot do its work. Code is one of starting, stopped,
 // disk_stalled, snapshot_failed, no_leader, not_committing, not_joined, no_lease, stalled,
-// certificate_expired and, only in a Status, behind.
+// certificate_expired, cell_removed and, only in a Status, behind.
 type Fault struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`

@@ -72,7 +72,8 @@ func (a *Client) CloseSession(ctx context.Context, req SessionAct) error {
 }
 
 // EachSession yields all sessions that f selects, by id, and fetches them page by page.
-// f.Limit bounds the whole listing; 0 means no bound. The iteration ends after an error.
+// f.Limit bounds the whole listing; 0 means no bound. The iteration ends after an error. A session
+// that is between two cells at that moment is missing.
 func (a *Client) EachSession(ctx context.Context, f SessionFilter) iter.Seq2[SessionInfo, error] {
 	return a.sessionPages(ctx, MethodSessions, f)
 }

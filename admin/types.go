@@ -11,8 +11,15 @@ import (
 // --json. Names are stable, durations are integer microseconds, sizes bytes.
 
 // Status is one node's view of the cluster, combined with a report from each node.
+//
+// If Cells is not empty, it covers these cells. Then Leader, LeaderAddr, Term, AppliedIndex and Quorum describe
+// the cell of the responding node. Counts are sums over the cells that respond, and the other figures are
+// those of the worst cell.
 type Status struct {
-	ClusterID    string `json:"cluster_id"`
+	ClusterID string `json:"cluster_id"`
+	// Cell is the cell of the responding node. Like each field Cell in this package, it is empty until the
+	// cluster has had a second cell.
+	Cell         string `json:"cell,omitempty"`
 	Leader       string `json:"leader"` // name, empty while there is none
 	LeaderAddr   string `json:"leader_addr"`
 	Term         uint64 `json:"term"`
@@ -38,6 +45,9 @@ type Status struct {
 	Nodes      []NodeStatus `json:"nodes"`
 	// Detection sums the counts of all nodes since their start. A node counts only while it leads.
 	Detection DetectionCounts `json:"detection"`
+	// Cells and HandoffsPaused are as in CellsStatus. They are zero if the status covers one cell.
+	Cells          []CellStatus `json:"cells,omitempty"`
+	HandoffsPaused bool         `json:"handoffs_paused,omitempty"`
 }
 
 // DetectionCounts counts suspicions that proved wrong, and fences.
@@ -78,10 +88,12 @@ func (e Endpoint) MgmtAddr() string {
 }
 
 // NodeStatus is one node in a Status. The fields that the node reports itself, such as
-// FsyncP99US, LogWrites, Batch and Conns, are zero if it is unreachable.
+// FsyncP99US, LogWrites, Batch and Conns, are zero if it is unreachable. If its whole cell is, so are
+// Voter, Sessions and Attached.
 type NodeStatus struct {
 	Name        string   `json:"name"`
 	ID          string   `json:"id"`
+	Cell        string   `json:"cell,omitempty"`
 	Incarnation uint64   `json:"incarnation"`
 	Roles       []string `json:"roles"` // server, worker
 	Voter       bool     `json:"voter"`
@@ -156,6 +168,7 @@ type BatchBucket struct {
 type Member struct {
 	ID            string   `json:"id"`
 	Name          string   `json:"name"`
+	Cell          string   `json:"cell,omitempty"`
 	Incarnation   uint64   `json:"incarnation"`
 	Zone          string   `json:"zone"`
 	Voter         bool     `json:"voter"`
@@ -169,6 +182,7 @@ type Member struct {
 // SessionInfo describes a session, as `session show` and `session list` print it.
 type SessionInfo struct {
 	ID           string `json:"id"`
+	Cell         string `json:"cell,omitempty"`
 	Owner        string `json:"owner"` // node name, empty: none that is valid
 	Incarnation  uint64 `json:"incarnation"`
 	Epoch        uint64 `json:"epoch"`
@@ -219,17 +233,20 @@ type OwnerChange struct {
 
 // MigrationInfo is a migration, under way or ended.
 type MigrationInfo struct {
-	Migration uint64 `json:"migration"`
-	Session   string `json:"session"`
-	State     string `json:"state"`
-	From      string `json:"from"`
-	To        string `json:"to"`
-	Epoch     uint64 `json:"epoch"` // after the pivot, else the source's
-	Reason    string `json:"reason"`
-	By        string `json:"by"`
-	Why       string `json:"why,omitempty"`  // of an abort
-	Code      string `json:"code,omitempty"` // of a failure, where several moves are reported at once
-	PauseUS   uint64 `json:"pause_us"`
+	Migration uint64 `json:"migration"` // unique within Cell
+	Cell      string `json:"cell,omitempty"`
+	// At is when it began. Only Migrations sets it, and only together with Cell.
+	At      time.Time `json:"at,omitzero"`
+	Session string    `json:"session"`
+	State   string    `json:"state"`
+	From    string    `json:"from"`
+	To      string    `json:"to"`
+	Epoch   uint64    `json:"epoch"` // after the pivot, else the source's
+	Reason  string    `json:"reason"`
+	By      string    `json:"by"`
+	Why     string    `json:"why,omitempty"`  // of an abort
+	Code    string    `json:"code,omitempty"` // of a failure, where several moves are reported at once
+	PauseUS uint64    `json:"pause_us"`
 	// Parts is set in the response to Migrate.
 	Parts *PauseParts `json:"parts,omitempty"`
 	// Connections lists the clients' connections at the source. It is set together with Parts.
@@ -308,7 +325,8 @@ func (r DrainReport) Ended() bool {
 
 // JobInfo is a drain or a rebalance.
 type JobInfo struct {
-	Job         uint64    `json:"job"`
+	Job         uint64    `json:"job"` // unique within Cell
+	Cell        string    `json:"cell,omitempty"`
 	Kind        string    `json:"kind"`  // drain, rebalance
 	State       string    `json:"state"` // running, paused, done, cancelled, failed
 	Node        string    `json:"node,omitempty"`
@@ -339,6 +357,7 @@ type JobInfo struct {
 type RebalancePlan struct {
 	DryRun  bool   `json:"dry_run"`
 	Job     uint64 `json:"job"` // 0: none was started
+	Cell    string `json:"cell,omitempty"`
 	Planned int    `json:"planned"`
 	Left    int    `json:"left"` // moves beyond the limit
 	// Moves, Before and After are empty if the job was started by an earlier attempt whose
@@ -359,25 +378,32 @@ type PlannedMove struct {
 type Verdict struct {
 	OK          bool        `json:"ok"`
 	Checked     int         `json:"checked"` // serving intervals compared
-	Index       uint64      `json:"index"`   // at which the hashes were compared
+	Index       uint64      `json:"index"`   // at which the hashes were compared; 0 for several cells
 	Hashes      []StateHash `json:"hashes"`
 	DoubleOwned int         `json:"double_owned"`
 	Overlaps    int         `json:"overlaps"`
 	Violations  []string    `json:"violations"`
 	Unreachable []string    `json:"unreachable"` // nodes that did not respond
+	// UnreachableCells names the cells that could not be checked, because they have no majority or do not respond.
+	UnreachableCells []string `json:"unreachable_cells,omitempty"`
+	// Slots is the number of slots that were checked to have exactly one home. It is 0 if the verdict covers one
+	// cell, a cell is unreachable, or slots moved too fast to be compared.
+	Slots int `json:"slots,omitempty"`
 }
 
 // StateHash is a node's hash of the replicated state at a log index.
 type StateHash struct {
 	Node  string `json:"node"`
+	Cell  string `json:"cell,omitempty"`
 	Index uint64 `json:"index"`
 	Hash  string `json:"hash"`
 }
 
 // OwnershipInterval is one node's record of serving a session in one epoch. First and Last are
 // the log positions of the first and last command or read marker that the node saw committed
-// for it.
+// for it. Positions of different cells cannot be compared.
 type OwnershipInterval struct {
+	Cell        string `json:"cell,omitempty"`
 	Session     string `json:"session"`
 	Epoch       uint64 `json:"epoch"`
 	Worker      string `json:"worker"`

@@ -181,3 +181,12 @@ func printCellsTable(w io.Writer, s admin.CellsStatus) {
 		fmt.Fprintf(w, "without slots until `baton cells balance`: %s\n", strings.Join(fresh, ", "))
 	}
 }
+
+// checkCellsReached returns the error of a command that has printed a result without the named cells, or nil if
+// there are none. Its exit code is 3.
+func checkCellsReached(missing []string) error {
+	if len(missing) == 0 {
+		return nil
+	}
+	return printedError{unreachableCells(missing)}
+}

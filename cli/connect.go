@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
@@ -32,13 +33,42 @@ type clusterFlags struct {
 	addrs   []string
 	pki     string
 	timeout time.Duration
+	all     *pflag.FlagSet // of the command, or nil
 }
 
 func (r *clusterFlags) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
+	r.all = f
 	f.StringSliceVar(&r.addrs, "addr", []string{defaultMgmtAddr}, "management addresses HOST:PORT[,…] of any nodes")
 	f.StringVar(&r.pki, "pki", defaultPKI, "directory with the cluster's certificates; if the default does not exist, --pki and --addr are taken\nfrom this machine's node")
 	f.DurationVar(&r.timeout, "timeout", defaultTimeout, "timeout of a request")
+}
+
+// cellSelector is the value of the flag that withCellFlag adds. Only the command line sets it, because in a node's
+// environment BATON_CELL is that node's cell.
+type cellSelector string
+
+func (c *cellSelector) String() string { return string(*c) }
+func (c *cellSelector) Type() string   { return "string" }
+
+func (c *cellSelector) Set(name string) error {
+	*c = cellSelector(name)
+	return nil
+}
+
+// withCellFlag adds --cell to a command that has clusterFlags. The flag limits its admin client to one cell.
+func withCellFlag(cmd *cobra.Command) *cobra.Command {
+	cmd.Flags().Var(new(cellSelector), "cell", "apply to this cell only, if the cluster has several")
+	return cmd
+}
+
+// isCellSelector reports whether withCellFlag has added f, which may be nil.
+func isCellSelector(f *pflag.Flag) bool {
+	if f == nil {
+		return false
+	}
+	_, ok := f.Value.(*cellSelector)
+	return ok
 }
 
 // dialAdmin returns a client of the admin API.
@@ -49,6 +79,9 @@ func (r *clusterFlags) dialAdmin(ctx context.Context) (*admin.Client, error) {
 	a, err := admin.Dial(ctx, admin.Config{Addrs: r.addrs, PKI: r.pki})
 	if err != nil {
 		return nil, localError{toUsageError(err, "baton")} // Dial only reads the certificates; it connects later
+	}
+	if r.all != nil && isCellSelector(r.all.Lookup("cell")) {
+		a = a.InCell(r.all.Lookup("cell").Value.String())
 	}
 	return a, nil
 }

@@ -47,7 +47,7 @@ func newConnectionsCmd(con *console) *cobra.Command {
 		})
 	})
 	cmd.AddCommand(newMoveConnectionCmd(con))
-	return cmd
+	return withCellFlag(cmd)
 }
 
 func printConnections(con *console, list []admin.ConnectionInfo) {

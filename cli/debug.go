@@ -151,6 +151,19 @@ const bundleJobs = 100
 
 func addClusterFiles(ctx context.Context, a *admin.Client, st admin.Status, to archive) error {
 	err := to.addJSON("status", st, nil)
+	if len(st.Cells) == 0 && err == nil {
+		return addCellFiles(ctx, a, "", to)
+	}
+	for _, c := range st.Cells {
+		if c.Reachable && err == nil {
+			err = addCellFiles(ctx, a.InCell(c.Name), "cell-"+c.Name+"/", to)
+		}
+	}
+	return err
+}
+
+// addCellFiles adds the lists that a covers, under names that begin with prefix.
+func addCellFiles(ctx context.Context, a *admin.Client, prefix string, to archive) (err error) {
 	for _, part := range []struct {
 		name string
 		get  func() (any, error)
@@ -162,7 +175,7 @@ func addClusterFiles(ctx context.Context, a *admin.Client, st admin.Status, to a
 	} {
 		if err == nil {
 			v, failed := part.get()
-			err = to.addJSON(part.name, v, failed)
+			err = to.addJSON(prefix+part.name, v, failed)
 		}
 	}
 	return err

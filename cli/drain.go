@@ -125,7 +125,7 @@ func runDrain(ctx context.Context, con *console, r *clusterFlags, node string, j
 		})
 		return nil
 	}
-	return followJob(ctx, con, a, job.Job, fmt.Sprintf("the drain of %s continues; `baton drain %s --cancel` stops it", node, node),
+	return followJob(ctx, con, a.InCell(job.Cell), job.Job, fmt.Sprintf("the drain of %s continues; `baton drain %s --cancel` stops it", node, node),
 		func(d admin.DrainReport) { printDrain(con, d) })
 }
 

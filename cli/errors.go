@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/demo"
@@ -48,6 +49,13 @@ type violation struct{ msg string }
 
 func (e violation) Error() string { return e.msg }
 
+// unreachableCells is the error for cells that have no leader or do not respond. Its exit code is 3.
+type unreachableCells []string
+
+func (e unreachableCells) Error() string {
+	return "these cells are unreachable or have no leader, so their sessions are not served: " + strings.Join(e, ", ") + "; start their nodes"
+}
+
 // exitCode returns the process's exit code for the error of a command.
 func exitCode(err error) int {
 	var (
@@ -74,7 +82,7 @@ func exitCode(err error) int {
 			return exitFailed
 		}
 		return exitRefused
-	case errors.Is(err, context.DeadlineExceeded):
+	case errors.Is(err, context.DeadlineExceeded), errors.As(err, new(unreachableCells)):
 		return exitNoCluster
 	}
 	return exitFailed

@@ -29,6 +29,18 @@ func printTable(w io.Writer, head string, rows [][]string) {
 	_ = tw.Flush()
 }
 
+// printTableByCell is printTable for rows that begin with a cell's name. It omits that column if it is empty.
+func printTableByCell(w io.Writer, head string, rows [][]string) {
+	if len(rows) > 0 && rows[0][0] != "" {
+		printTable(w, "CELL "+head, rows)
+		return
+	}
+	for i := range rows {
+		rows[i] = rows[i][1:]
+	}
+	printTable(w, head, rows)
+}
+
 func formatInt[T ~int | ~int64 | ~uint64 | ~uint32](n T) string {
 	return strconv.FormatInt(int64(n), 10)
 }

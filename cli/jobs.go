@@ -51,7 +51,7 @@ func newJobsCmd(con *console) *cobra.Command {
 		newJobActionCmd(con, "cancel", "End a job; moved sessions stay where they are, and a drained node takes sessions again"),
 		newJobActionCmd(con, "pace", "Replace the pace of a job"),
 	)
-	return cmd
+	return withCellFlag(cmd)
 }
 
 func printJobs(con *console, list []admin.JobInfo) {
@@ -70,11 +70,11 @@ func printJobs(con *console, list []admin.JobInfo) {
 			}
 		}
 		rows = append(rows, []string{
-			formatInt(j.Job), j.Kind, j.Node, j.State, formatInt(j.Priority), formatInt(j.Moved), formatInt(j.Failed), formatInt(j.Remaining), formatInt(j.Active),
+			j.Cell, formatInt(j.Job), j.Kind, j.Node, j.State, formatInt(j.Priority), formatInt(j.Moved), formatInt(j.Failed), formatInt(j.Remaining), formatInt(j.Active),
 			formatMicros(j.PauseUS.P99), formatMicros(j.TookUS), j.By, why,
 		})
 	}
-	printTable(con.Stdout, "JOB KIND NODE STATE PRIORITY MOVED FAILED LEFT ACTIVE P99 TOOK BY WHY", rows)
+	printTableByCell(con.Stdout, "JOB KIND NODE STATE PRIORITY MOVED FAILED LEFT ACTIVE P99 TOOK BY WHY", rows)
 }
 
 func newJobActionCmd(con *console, action, short string) *cobra.Command {
@@ -110,5 +110,5 @@ func newJobActionCmd(con *console, action, short string) *cobra.Command {
 			return err
 		})
 	})
-	return cmd
+	return withCellFlag(cmd)
 }

@@ -113,7 +113,7 @@ func newMigrationsCmd(con *console) *cobra.Command {
 		if limit < 1 {
 			return usageError{errors.New("--limit must be at least 1"), "baton migrations"}
 		}
-		seen := map[uint64]string{}
+		seen := map[string]string{}
 		show := func() error {
 			return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 				list, err := a.Migrations(ctx, limit+1)
@@ -133,12 +133,12 @@ func newMigrationsCmd(con *console) *cobra.Command {
 		return con.runPeriodically(ctx, watchEvery, show)
 	})
 	cmd.AddCommand(newMigrationAbortCmd(con))
-	return cmd
+	return withCellFlag(cmd)
 }
 
 // printMigrations prints a list of migrations. With watch it prints only migrations whose state
 // differs from the state recorded in seen, oldest first, and updates seen.
-func printMigrations(con *console, list []admin.MigrationInfo, watch bool, seen map[uint64]string) {
+func printMigrations(con *console, list []admin.MigrationInfo, watch bool, seen map[string]string) {
 	if !watch {
 		if con.global.json {
 			for _, m := range list {
@@ -148,20 +148,20 @@ func printMigrations(con *console, list []admin.MigrationInfo, watch bool, seen 
 		}
 		var rows [][]string
 		for _, m := range list {
-			rows = append(rows, []string{formatInt(m.Migration), m.Session, m.State, m.From, m.To, formatInt(m.Epoch), formatMicros(m.PauseUS), m.Reason, m.By, m.Why})
+			rows = append(rows, []string{m.Cell, formatInt(m.Migration), m.Session, m.State, m.From, m.To, formatInt(m.Epoch), formatMicros(m.PauseUS), m.Reason, m.By, m.Why})
 		}
-		printTable(con.Stdout, "MIGRATION SESSION STATE FROM TO EPOCH PAUSE REASON BY WHY", rows)
+		printTableByCell(con.Stdout, "MIGRATION SESSION STATE FROM TO EPOCH PAUSE REASON BY WHY", rows)
 		return
 	}
 	for i := len(list) - 1; i >= 0; i-- {
 		m := list[i]
-		id := m.Migration
+		id := strings.TrimSpace(m.Cell + "  " + formatInt(m.Migration))
 		if seen[id] == m.State {
 			continue
 		}
 		seen[id] = m.State
 		con.print(m, func(w io.Writer) {
-			fmt.Fprintf(w, "%d  %s  %s -> %s  %s  epoch %d  paused %s  %s\n", id, m.Session, m.From, m.To, m.State, m.Epoch, formatMicros(m.PauseUS), m.Why)
+			fmt.Fprintf(w, "%s  %s  %s -> %s  %s  epoch %d  paused %s  %s\n", id, m.Session, m.From, m.To, m.State, m.Epoch, formatMicros(m.PauseUS), m.Why)
 		})
 	}
 }
@@ -188,5 +188,5 @@ func newMigrationAbortCmd(con *console) *cobra.Command {
 			return err
 		})
 	})
-	return cmd
+	return withCellFlag(cmd)
 }

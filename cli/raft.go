@@ -28,13 +28,14 @@ func newRaftCmd(con *console) *cobra.Command {
 type peerJSON struct {
 	ID       string         `json:"id"`
 	Name     string         `json:"name"`
+	Cell     string         `json:"cell,omitempty"`
 	Voter    bool           `json:"voter"`
 	Leader   bool           `json:"leader"`
 	Endpoint admin.Endpoint `json:"endpoint"`
 }
 
 func newRaftPeersCmd(con *console) *cobra.Command {
-	return bindAdminCall(con, &cobra.Command{
+	return withCellFlag(bindAdminCall(con, &cobra.Command{
 		Use:     "peers",
 		Short:   "List the servers of the Raft group",
 		Example: "  baton raft peers --json",
@@ -43,23 +44,23 @@ func newRaftPeersCmd(con *console) *cobra.Command {
 		peers := []peerJSON{}
 		var rows [][]string
 		for _, n := range st.Nodes {
-			leads := n.Name == st.Leader
-			peers = append(peers, peerJSON{n.ID, n.Name, n.Voter, leads, n.Endpoint})
-			rows = append(rows, []string{n.Name, n.ID, strconv.FormatBool(n.Voter), strconv.FormatBool(leads), formatEndpoint(n.Endpoint)})
+			leads := n.Name == st.LeaderOf(n)
+			peers = append(peers, peerJSON{n.ID, n.Name, n.Cell, n.Voter, leads, n.Endpoint})
+			rows = append(rows, []string{n.Cell, n.Name, n.ID, strconv.FormatBool(n.Voter), strconv.FormatBool(leads), formatEndpoint(n.Endpoint)})
 		}
-		con.print(peers, func(w io.Writer) { printTable(w, "NAME ID VOTER LEADER ENDPOINT", rows) })
-	})
+		con.print(peers, func(w io.Writer) { printTableByCell(w, "NAME ID VOTER LEADER ENDPOINT", rows) })
+	}))
 }
 
 func newTransferLeaderCmd(con *console) *cobra.Command {
-	return bindAdminCall(con, &cobra.Command{
+	return withCellFlag(bindAdminCall(con, &cobra.Command{
 		Use:     "transfer-leader",
 		Short:   "Hand leadership to the voter that is best prepared",
 		Example: "  baton raft transfer-leader",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, a *admin.Client, _ []string) (string, error) {
 		return "leadership handed on", a.TransferLeader(ctx)
-	}, printDone)
+	}, printDone))
 }
 
 // bindServerChange makes cmd call fn, which changes the Raft configuration, and print the result.
@@ -115,7 +116,7 @@ func newRaftReplaceCmd(con *console) *cobra.Command {
 }
 
 func newRaftRemoveCmd(con *console) *cobra.Command {
-	return bindServerChange(con, &clusterFlags{}, &cobra.Command{
+	return withCellFlag(bindServerChange(con, &clusterFlags{}, &cobra.Command{
 		Use:     "remove NODE",
 		Short:   "Take a dead node out of the cluster",
 		Long:    "Refused if too few voters would be left, and if the node is running: a running node must leave\n(baton leave). A removed node that is started again joins without a vote.",
@@ -124,7 +125,7 @@ func newRaftRemoveCmd(con *console) *cobra.Command {
 	}, func(c admin.ServerChange) string { return c.Node + " was removed from the cluster" },
 		func(ctx context.Context, a *admin.Client, args []string) (admin.ServerChange, error) {
 			return a.RemoveServer(ctx, args[0])
-		})
+		}))
 }
 
 // leaveTimeout is the default timeout of "leave". It is long because the node's sessions must move

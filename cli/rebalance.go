@@ -45,7 +45,7 @@ func newRebalanceCmd(con *console) *cobra.Command {
 			PaceOptions: j.paceOptions(), DryRun: dryRun, MaxMoves: maxMoves, Deadline: j.deadline, Priority: j.priority, Placement: j.placement,
 		})
 	})
-	return cmd
+	return withCellFlag(cmd)
 }
 
 // rebalanceJSON is a rebalance's plan and, once the job has ended, its report.
@@ -79,7 +79,11 @@ func runRebalance(ctx context.Context, con *console, r *clusterFlags, j jobFlags
 	if !con.global.json {
 		printPlan(con.Stdout, plan)
 	}
-	return followJob(ctx, con, a, plan.Job, fmt.Sprintf("the rebalance continues; `baton jobs cancel %d` stops it", plan.Job), func(d admin.DrainReport) {
+	job := formatInt(plan.Job)
+	if plan.Cell != "" {
+		job += " --cell " + plan.Cell
+	}
+	return followJob(ctx, con, a, plan.Job, fmt.Sprintf("the rebalance continues; `baton jobs cancel %s` stops it", job), func(d admin.DrainReport) {
 		if con.global.json {
 			con.printJSON(rebalanceJSON{plan, &d, plan.Job})
 			return

@@ -44,7 +44,7 @@ func newReportCmd(con *console) *cobra.Command {
 			return err
 		})
 	})
-	return cmd
+	return withCellFlag(cmd)
 }
 
 func printCostReport(w io.Writer, r admin.Report) {

@@ -133,7 +133,7 @@ func newSessionListCmd(con *console) *cobra.Command {
 		defer a.Close()
 		return listSessions(ctx, con, a, r.timeout, f)
 	})
-	return cmd
+	return withCellFlag(cmd)
 }
 
 // sessionsListed is the default of --limit for "session list".
@@ -165,11 +165,11 @@ func listSessions(ctx context.Context, con *console, a *admin.Client, timeout ti
 		if con.global.json {
 			con.printJSON(s)
 		} else {
-			rows = append(rows, []string{s.ID, s.Owner, formatInt(s.Epoch), formatInt(s.Attached), formatExpiry(s), formatSize(s.Bytes)})
+			rows = append(rows, []string{s.Cell, s.ID, s.Owner, formatInt(s.Epoch), formatInt(s.Attached), formatExpiry(s), formatSize(s.Bytes)})
 		}
 	}
 	if !con.global.json {
-		printTable(con.Stdout, "ID OWNER EPOCH ATTACHED EXPIRES_IN BYTES", rows)
+		printTableByCell(con.Stdout, "ID OWNER EPOCH ATTACHED EXPIRES_IN BYTES", rows)
 	}
 	if more {
 		con.logf("there are more sessions: continue with --after %q, or list all with --limit 0", last)
@@ -201,6 +201,9 @@ func printSessionText(w io.Writer, s admin.SessionInfo) {
 	fmt.Fprintf(w, "session %s\nowner %s (incarnation %d), epoch %d\nattached %d, ttl %s, expires in %s\n",
 		s.ID, cmp.Or(s.Owner, "none"), s.Incarnation, s.Epoch, s.Attached, time.Duration(s.TTLS)*time.Second, formatExpiry(s))
 	fmt.Fprintf(w, "%s, next seq %d, acknowledged %d, migration %d, state %s\n", formatSize(s.Bytes), s.NextSeq, s.AckedSeq, s.Migration, s.StateHash)
+	if s.Cell != "" {
+		fmt.Fprintf(w, "in cell %s\n", s.Cell)
+	}
 	if s.Identity != "" {
 		fmt.Fprintf(w, "opened by %s\n", s.Identity)
 	}

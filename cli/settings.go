@@ -36,7 +36,7 @@ func (p *program) applySettings(cmd *cobra.Command) error {
 	}
 	var errs []error
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if f.Changed || commandLineOnly[f.Name] || commandLineOnly[cmd.CommandPath()+" "+f.Name] {
+		if f.Changed || isCellSelector(f) || commandLineOnly[f.Name] || commandLineOnly[cmd.CommandPath()+" "+f.Name] {
 			return
 		}
 		name := envName(f.Name)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -46,10 +47,17 @@ func newStatusCmd(con *console) *cobra.Command {
 		show := func() error {
 			return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 				st, err := a.Status(ctx)
-				if err == nil {
-					printStatus(con, st)
+				if err != nil {
+					return err
 				}
-				return err
+				printStatus(con, st)
+				var down []string
+				for _, c := range st.Cells {
+					if !c.Reachable {
+						down = append(down, c.Name)
+					}
+				}
+				return checkCellsReached(down)
 			})
 		}
 		if !watch {
@@ -57,7 +65,7 @@ func newStatusCmd(con *console) *cobra.Command {
 		}
 		return con.runPeriodically(ctx, watchEvery, show)
 	})
-	return cmd
+	return withCellFlag(cmd)
 }
 
 // runPeriodically calls fn at once and then every period, until ctx ends. If fn cannot reach the
@@ -119,16 +127,12 @@ func printStatus(con *console, st admin.Status) {
 		if !st.Healthy {
 			health = con.colorize(w, ansiRed, "not healthy: "+st.WhyUnhealthy(0))
 		}
-		leader := st.Leader
-		if leader == "" {
-			leader = "none"
-		}
 		fmt.Fprintf(w, "cluster %s  %s\n", st.ClusterID, health)
-		survives := fmt.Sprintf("survives the loss of %d", st.FailureTolerance)
-		if st.FailureTolerance < 0 {
-			survives = fmt.Sprintf("%d short of it: nothing can be written", -st.FailureTolerance)
+		if len(st.Cells) > 0 {
+			printCellsTable(w, admin.CellsStatus{Cells: st.Cells, Paused: st.HandoffsPaused})
+		} else {
+			fmt.Fprintln(w, formatRaftStatus(st))
 		}
-		fmt.Fprintf(w, "leader %s, term %d, index %d, quorum %d, %s\n", leader, st.Term, st.AppliedIndex, st.Quorum, survives)
 		fmt.Fprintf(w, "sessions %d (%d attached, %d moving), Redis keys %d, %s of %s\n",
 			st.Sessions.Total, st.Sessions.Attached, st.Sessions.Migrating, st.Keys, formatSize(st.ByteBudget.Used), formatSize(st.ByteBudget.Limit))
 		if st.Backup.Target != "" {
@@ -140,14 +144,23 @@ func printStatus(con *console, st admin.Status) {
 			if !n.Reachable {
 				state += "?"
 			}
-			rows = append(rows, []string{n.Name, n.ID, state, strconv.FormatBool(n.Voter), formatInt(n.Incarnation), formatInt(n.Sessions), formatInt(n.Attached),
+			rows = append(rows, []string{n.Cell, n.Name, n.ID, state, strconv.FormatBool(n.Voter), formatInt(n.Incarnation), formatInt(n.Sessions), formatInt(n.Attached),
 				formatInt(n.AppliedIndex), formatMicros(n.LeaseLeftUS), formatMicros(n.FsyncP99US), formatEndpoint(n.Endpoint), formatVersions(n)})
 		}
-		printTable(w, "NAME ID STATE VOTER INCARNATION SESSIONS ATTACHED APPLIED LEASE_LEFT FSYNC_P99 ENDPOINT VERSION", rows)
+		printTableByCell(w, "NAME ID STATE VOTER INCARNATION SESSIONS ATTACHED APPLIED LEASE_LEFT FSYNC_P99 ENDPOINT VERSION", rows)
 		for _, a := range st.Advice() {
 			fmt.Fprintln(w, a)
 		}
 	})
+}
+
+// formatRaftStatus returns the line of "status" about the Raft group.
+func formatRaftStatus(st admin.Status) string {
+	survives := fmt.Sprintf("survives the loss of %d", st.FailureTolerance)
+	if st.FailureTolerance < 0 {
+		survives = fmt.Sprintf("%d short of it: nothing can be written", -st.FailureTolerance)
+	}
+	return fmt.Sprintf("leader %s, term %d, index %d, quorum %d, %s", cmp.Or(st.Leader, "none"), st.Term, st.AppliedIndex, st.Quorum, survives)
 }
 
 // formatBackupStatus returns the line of "status" about scheduled backups.
@@ -182,7 +195,7 @@ func formatEndpoint(e admin.Endpoint) string {
 }
 
 func newMembersCmd(con *console) *cobra.Command {
-	return bindAdminCall(con, &cobra.Command{
+	return withCellFlag(bindAdminCall(con, &cobra.Command{
 		Use:     "members",
 		Short:   "Gossip's view of the nodes beside Raft's",
 		Example: "  baton members --json",
@@ -191,9 +204,9 @@ func newMembersCmd(con *console) *cobra.Command {
 		con.print(nonNil(list), func(w io.Writer) {
 			var rows [][]string
 			for _, m := range list {
-				rows = append(rows, []string{m.Name, m.ID, m.Gossip, m.State, strconv.FormatBool(m.Voter), formatInt(m.Incarnation), m.Zone, formatMicros(m.LastContactUS), formatEndpoint(m.Endpoint), m.Version})
+				rows = append(rows, []string{m.Cell, m.Name, m.ID, m.Gossip, m.State, strconv.FormatBool(m.Voter), formatInt(m.Incarnation), m.Zone, formatMicros(m.LastContactUS), formatEndpoint(m.Endpoint), m.Version})
 			}
-			printTable(w, "NAME ID GOSSIP STATE VOTER INCARNATION ZONE LAST_CONTACT ENDPOINT VERSION", rows)
+			printTableByCell(w, "NAME ID GOSSIP STATE VOTER INCARNATION ZONE LAST_CONTACT ENDPOINT VERSION", rows)
 		})
-	})
+	}))
 }

@@ -27,18 +27,18 @@ func newTimeJumpCmd(con *console) *cobra.Command {
 		newTimeJumpDecisionCmd(con, "confirm", "Apply the pending jump: overdue alarms run, and sessions and keys expire", false),
 		newTimeJumpDecisionCmd(con, "dismiss", "Drop the pending jump: alarms and TTLs go on as if no time had passed", true),
 	)
-	return cmd
+	return withCellFlag(cmd)
 }
 
 func newTimeJumpDecisionCmd(con *console, verb, short string, dismiss bool) *cobra.Command {
-	return bindAdminCall(con, &cobra.Command{Use: verb, Short: short, Example: "  baton time-jump " + verb, Args: cobra.NoArgs},
+	return withCellFlag(bindAdminCall(con, &cobra.Command{Use: verb, Short: short, Example: "  baton time-jump " + verb, Args: cobra.NoArgs},
 		func(ctx context.Context, a *admin.Client, _ []string) (admin.TimeJump, error) {
 			st, err := a.Status(ctx)
 			if err != nil {
 				return admin.TimeJump{}, err
 			}
 			return a.DecideTimeJump(ctx, admin.TimeJumpDecision{PendingUS: st.TimeJump.PendingUS, Dismiss: dismiss})
-		}, printTimeJump)
+		}, printTimeJump))
 }
 
 func printTimeJump(con *console, j admin.TimeJump) {

@@ -71,7 +71,7 @@ func newTopCmd(con *console) *cobra.Command {
 		}
 		return con.runPeriodically(ctx, topEvery, show)
 	})
-	return cmd
+	return withCellFlag(cmd)
 }
 
 func printTop(w io.Writer, top admin.Top, req admin.TopRequest) {

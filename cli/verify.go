@@ -59,7 +59,7 @@ func newVerifyCmd(con *console) *cobra.Command {
 		}
 		return con.runPeriodically(ctx, verifyEvery, check)
 	})
-	return cmd
+	return withCellFlag(cmd)
 }
 
 // runVerify checks once and prints the verdict.
@@ -92,7 +92,7 @@ func runVerify(ctx context.Context, con *console, u *clientFlags, h *checker.His
 	if !out.OK {
 		return violation{fmt.Sprintf("verify found %d violations", max(1, len(out.Violations)))}
 	}
-	return nil
+	return checkCellsReached(out.UnreachableCells)
 }
 
 func printVerdict(con *console, w io.Writer, v verdictJSON) {
@@ -100,8 +100,18 @@ func printVerdict(con *console, w io.Writer, v verdictJSON) {
 	if !v.OK {
 		word = con.colorize(w, ansiRed, "VIOLATED")
 	}
-	fmt.Fprintf(w, "%s: %d serving intervals compared, double owned %d, overlaps %d; hashes at index %d:", word, v.Checked, v.DoubleOwned, v.Overlaps, v.Index)
-	for _, h := range v.Hashes {
+	fmt.Fprintf(w, "%s: %d serving intervals compared, double owned %d, overlaps %d", word, v.Checked, v.DoubleOwned, v.Overlaps)
+	if v.Index == 0 {
+		fmt.Fprintf(w, "; %d slots checked", v.Slots)
+	}
+	for i, h := range v.Hashes {
+		if i == 0 || h.Cell != v.Hashes[i-1].Cell {
+			of := ""
+			if h.Cell != "" {
+				of = " of cell " + h.Cell
+			}
+			fmt.Fprintf(w, "; hashes%s at index %d:", of, h.Index)
+		}
 		fmt.Fprintf(w, " %s=%s", h.Node, h.Hash)
 	}
 	if v.Lost != nil {
@@ -110,6 +120,9 @@ func printVerdict(con *console, w io.Writer, v verdictJSON) {
 	fmt.Fprintln(w)
 	for _, n := range v.Unreachable {
 		fmt.Fprintf(w, "  not checked, unreachable: %s\n", n)
+	}
+	for _, c := range v.UnreachableCells {
+		fmt.Fprintf(w, "  not checked, unreachable: cell %s\n", c)
 	}
 	for _, x := range v.Violations {
 		fmt.Fprintf(w, "  %s\n", x)

@@ -75,6 +75,7 @@ func (n *Node) monitorSources() *monitor.Sources {
 	src.Shortfall = n.spreader.Shortfall
 	src.Backups = n.backups.Status
 	src.Dashboard = n.dashboard
+	src.CellStats = n.cellLeader.Stats
 	if n.web.api != nil {
 		src.HTTP = n.web.api.Stats
 	}

@@ -16,6 +16,7 @@ type Leader struct {
 	mover    *mover
 	courier  *courier
 	settings *settingsCopier
+	removal  sync.Once // logs that this cell has been removed
 }
 
 // NewLeader returns a Leader, and serves the calls that the leaders of other cells make.
@@ -43,9 +44,21 @@ func (l *Leader) Observe(events []store.Event) {
 			l.mover.wake.notify()
 			l.settings.wake.notify()
 			l.courier.wake.notify()
+			l.logRemoval()
 		case store.EventOutgoingMessage:
 			l.courier.wake.notify()
 		}
+	}
+}
+
+// logRemoval logs, once, that this node's cell has been removed.
+func (l *Leader) logRemoval() {
+	c, removed := l.exchange.client, false
+	c.read(func(cells store.Cells) { removed = cells.List().HasRemoved(cells.ID()) })
+	if removed {
+		l.removal.Do(func() {
+			c.cfg.Logger.Warn("this node's cell has been removed from the cluster; the node may be stopped")
+		})
 	}
 }
 

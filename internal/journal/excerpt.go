@@ -27,6 +27,7 @@ type excerpt struct {
 	Restarts    []admin.Restart     `json:"restarts"`
 	Failovers   map[uint64]failover `json:"failovers"` // by incarnation
 	Timeline    timeline            `json:"timeline,omitempty"`
+	Owners      map[string]string   `json:"owners,omitempty"` // node names, by the session ids of Load
 }
 
 // readExcerpt sums the requested records and the current interval.

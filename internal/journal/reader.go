@@ -28,21 +28,40 @@ const callExcerpt peer.JSONMethod[excerptRequest, excerpt] = "node.journal"
 
 var measures = map[string]meter.Measure{admin.ByCalls: meter.ByCalls, admin.ByTime: meter.ByTime, admin.ByBytes: meter.ByBytes}
 
-// Reader merges the journals of all nodes.
+// Reader merges the journals of the nodes of this node's cell.
 type Reader struct {
 	local  *Journal
 	roster *roster.Roster
+	nodes  func() []*wire.WorkerRow
 }
 
 // NewReader returns a Reader, and serves local to the Readers of other nodes.
 func NewReader(local *Journal, nodes *roster.Roster, services *peer.Services) *Reader {
-	callExcerpt.Register(services, local.readExcerpt)
-	return &Reader{local, nodes}
+	r := &Reader{local, nodes, nodes.Workers}
+	callExcerpt.Register(services, r.readExcerpt)
+	return r
+}
+
+// OfAllCells returns a Reader that merges the journals of the nodes of all cells.
+func (r *Reader) OfAllCells() *Reader { return &Reader{r.local, r.roster, r.roster.WorkersOfAllCells} }
+
+// readExcerpt returns this node's excerpt. With several cells it adds the owners, which the caller may not know.
+func (r *Reader) readExcerpt(ctx context.Context, req excerptRequest) (excerpt, error) {
+	e, err := r.local.readExcerpt(ctx, req)
+	var hasCells bool
+	r.roster.View(func(st *store.Store) { hasCells = st.Cells().Enabled() })
+	if hasCells && !req.Events {
+		e.Owners = map[string]string{}
+		for id := range e.Load.Sessions {
+			e.Owners[id] = r.ownerName(id)
+		}
+	}
+	return e, err
 }
 
 // collectExcerpts returns the excerpts of the nodes that respond, and the names of the other nodes.
 func (r *Reader) collectExcerpts(ctx context.Context, req excerptRequest) (_ []excerpt, unreachable []string) {
-	byID, unreachable := roster.CallWorkers(ctx, r.roster, r.roster.Workers(), callExcerpt, req, r.local.readExcerpt)
+	byID, unreachable := roster.CallWorkers(ctx, r.roster, r.nodes(), callExcerpt, req, r.readExcerpt)
 	slices.Sort(unreachable)
 	return slices.SortedFunc(maps.Values(byID), func(a, b excerpt) int { return cmp.Compare(a.Node, b.Node) }), unreachable
 }
@@ -69,8 +88,11 @@ func (r *Reader) Top(ctx context.Context, req admin.TopRequest) (admin.Top, erro
 		top.WindowUS = max(top.WindowUS, e.Covered.Microseconds())
 	}
 	for _, id := range load.Hottest(by, cmp.Or(req.Limit, sessionsDefault)) {
-		s := load.Sessions[id]
-		top.Sessions = append(top.Sessions, admin.SessionLoad{Session: id, Node: r.ownerName(id), Calls: s.Calls, HandlerUS: s.Time.Microseconds(), Bytes: s.Bytes})
+		s, owner := load.Sessions[id], r.ownerName(id)
+		for _, e := range excerpts {
+			owner = cmp.Or(owner, e.Owners[id])
+		}
+		top.Sessions = append(top.Sessions, admin.SessionLoad{Session: id, Node: owner, Calls: s.Calls, HandlerUS: s.Time.Microseconds(), Bytes: s.Bytes})
 	}
 	top.Methods = listMethods(load)
 	return top, nil
@@ -158,11 +180,15 @@ func mergeFailovers(excerpts []excerpt) []admin.FailoverReport {
 		all = slices.AppendSeq(all, maps.Values(e.Failovers))
 	}
 	slices.SortFunc(all, func(a, b failover) int { return a.At.Compare(b.At) })
-	list, places := []admin.FailoverReport{}, map[uint64]int{}
+	type key struct {
+		node        string // incarnations are unique only within a cell
+		incarnation uint64
+	}
+	list, places := []admin.FailoverReport{}, map[key]int{}
 	for _, f := range all {
-		i, seen := places[f.Incarnation]
+		i, seen := places[key{f.Node, f.Incarnation}]
 		if !seen {
-			places[f.Incarnation], list = len(list), append(list, f.FailoverReport)
+			places[key{f.Node, f.Incarnation}], list = len(list), append(list, f.FailoverReport)
 			continue
 		}
 		list[i].Sessions += f.Sessions

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -89,9 +90,7 @@ func (m *Monitor) Handler() http.Handler {
 		_, _ = io.WriteString(w, "/readyz\n/livez\n/metrics\n/dashboard/\n/debug/pprof/ (on the loopback address only)\n")
 	})
 	mux.HandleFunc("/dashboard/", m.serveDashboard)
-	registry := prometheus.NewPedanticRegistry()
-	registry.MustRegister(collector{m}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	mux.Handle("GET /metrics", httppace.Handler(promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), scrapesPerSecond))
+	mux.Handle("GET /metrics", httppace.Handler(m.metricsHandler(), scrapesPerSecond))
 	for path, fn := range map[string]http.HandlerFunc{
 		"/debug/pprof/": pprof.Index, "/debug/pprof/profile": pprof.Profile, "/debug/pprof/symbol": pprof.Symbol,
 		"/debug/pprof/trace": pprof.Trace, "/debug/pprof/cmdline": pprof.Cmdline,
@@ -100,6 +99,28 @@ func (m *Monitor) Handler() http.Handler {
 		mux.Handle(path, httphost.RequireTrustedHost(loopbackOnly(fn), m.cfg.Addr))
 	}
 	return mux
+}
+
+// metricsHandler serves the metrics. Once the cluster has had a second cell, all of Baton's have the label "cell".
+func (m *Monitor) metricsHandler() http.Handler {
+	newHandler := func(labels prometheus.Labels) http.Handler {
+		registry := prometheus.NewPedanticRegistry()
+		registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+		prometheus.WrapRegistererWith(labels, registry).MustRegister(collector{m})
+		return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
+	}
+	var once sync.Once // a node never changes its cell
+	var withCell http.Handler
+	withoutCell := newHandler(nil)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		cell := m.cellName()
+		if cell == "" {
+			withoutCell.ServeHTTP(w, r)
+			return
+		}
+		once.Do(func() { withCell = newHandler(prometheus.Labels{"cell": cell}) })
+		withCell.ServeHTTP(w, r)
+	})
 }
 
 func (m *Monitor) serveDashboard(w http.ResponseWriter, r *http.Request) {

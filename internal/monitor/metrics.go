@@ -67,7 +67,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (c collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{
+	for _, d := range append([]*prometheus.Desc{
 		metricReady, metricFault, metricLeader, metricVoters, metricTerm, metricCommit, metricApplied, metricLast, metricContact, metricWrites,
 		metricBytes, metricFsync, metricCommitTime, metricEntries, metricCommands, metricPending, metricSessions, metricUnreadable, metricOwned, metricKeys, metricBudget, metricKeyQuota,
 		metricLease, metricHandshake, metricConns, metricRefused, metricDenied, metricUserPaced, metricRevoked, metricAlarms, metricFences, metricClock, metricTimeJump, metricCert,
@@ -79,7 +79,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricMethodTime, metricMethodErrors, metricPanics, metricCutOff, metricMoves, metricMovePause, metricClientPause, metricFailovers, metricJournal,
 		metricBuild, metricFeatureLevel, metricLag, metricGatewayConns, metricRedisCommands, metricRedisFailed,
 		metricBackupLast, metricBackupInterval, metricBackupFailures,
-	} {
+	}, cellMetrics...) {
 		ch <- d
 	}
 }
@@ -119,6 +119,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	src.collectReplication(to)
 	src.collectGateways(to)
 	src.collectBackups(to)
+	src.collectCells(to)
 	found := src.Detection()
 	to.counter(metricAlarms, uint64(found.FalseAlarms))
 	to.counter(metricFences, uint64(found.Fences))

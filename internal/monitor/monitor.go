@@ -11,6 +11,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/app"
+	"github.com/baton-cluster/baton/internal/cells"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
@@ -73,6 +74,8 @@ type Sources struct {
 	UserDelay func() uint64
 	// Shortfall returns how many sessions spreading has still to move.
 	Shortfall func() int
+	// CellStats describes the work with other cells.
+	CellStats func() cells.Stats
 	// Backups returns the zero value if the node has no schedule.
 	Backups func() admin.BackupStatus
 	// Dashboard is served below /dashboard/. It authenticates its requests.
@@ -115,6 +118,11 @@ func (m *Monitor) Faults() []admin.Fault {
 	if src.Worker.Stalled() {
 		out = append(out, admin.Fault{Code: "stalled", Message: "the worker's proposals get no results: its clients are sent to other nodes"})
 	}
+	src.View(func(s *store.Store) {
+		if all := s.Cells(); all.List().HasRemoved(all.ID()) {
+			out = append(out, admin.Fault{Code: "cell_removed", Message: "this node's cell has been removed from the cluster: stop the node, and delete its data directory"})
+		}
+	})
 	return append(out, m.certFault()...)
 }
 

@@ -107,6 +107,8 @@ func (o *Operator) closeSession(ctx context.Context, req admin.SessionAct) (stru
 		case wire.Code_OK, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED, wire.Code_UNKNOWN_SESSION:
 			return struct{}{}, nil // it existed when the act was recorded
 		case wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION, wire.Code_RETRY, wire.Code_NO_TARGET, wire.Code_OVERLOADED:
+		case wire.Code_OTHER_CELL:
+			return struct{}{}, wire.Errorf(code, "session %q has moved to another cell", req.ID)
 		default:
 			return struct{}{}, err
 		}

@@ -35,6 +35,11 @@ func (o *Operator) Connections() []admin.ConnectionInfo {
 }
 
 func (o *Operator) listConnections(ctx context.Context, f admin.ConnectionFilter) ([]admin.ConnectionInfo, error) {
+	return o.listConnectionsOf(ctx, o.cfg.Roster.Workers(), f)
+}
+
+// listConnectionsOf merges the connections of the reachable nodes among workers.
+func (o *Operator) listConnectionsOf(ctx context.Context, workers []*wire.WorkerRow, f admin.ConnectionFilter) ([]admin.ConnectionInfo, error) {
 	only := ""
 	if f.Node != "" {
 		w, err := o.cfg.Roster.FindWorker(f.Node)
@@ -43,7 +48,7 @@ func (o *Operator) listConnections(ctx context.Context, f admin.ConnectionFilter
 		}
 		only = w.GetId()
 	}
-	all, unreachable := roster.CallWorkers(ctx, o.cfg.Roster, o.cfg.Roster.Workers(), callConns, f, o.localConnections)
+	all, unreachable := roster.CallWorkers(ctx, o.cfg.Roster, workers, callConns, f, o.localConnections)
 	if _, answered := all[only]; only != "" && !answered {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "node %s is unreachable: its connections are not known", f.Node)
 	}

@@ -29,14 +29,17 @@ type killReq struct {
 // the connection to the node breaks.
 func (o *Operator) killNode(ctx context.Context, ref admin.NodeRef) (admin.Killed, error) {
 	none := admin.Killed{}
-	w, err := o.cfg.Roster.FindWorker(ref.Node)
+	w, cell, err := o.cells.findWorker(ref.Node)
 	if err != nil {
 		return none, err
 	}
 	if w.GetId() == o.cfg.ID {
 		return none, wire.Errorf(wire.Code_BAD_REQUEST, "node %s cannot report its own end: send the request to another node", ref.Node)
 	}
-	st := o.Status(ctx)
+	st, err := callCell(ctx, o, cell, admin.MethodStatus, struct{}{})
+	if err != nil {
+		return none, err
+	}
 	if !st.Healthy || st.FailureTolerance < 1 {
 		return none, wire.Errorf(wire.Code_QUORUM_AT_RISK, "the cluster is not healthy, or cannot lose a voter: see `baton status`, and rehearse when it can")
 	}

@@ -85,7 +85,7 @@ func (o *Operator) rebalance(ctx context.Context, req admin.JobReq) (admin.Rebal
 		return admin.RebalancePlan{}, err
 	}
 	plan := o.cfg.Director.PlanRebalance(director.RebalanceOptions{Policy: c.Placement, MovesMax: req.MaxMoves})
-	out := admin.RebalancePlan{DryRun: req.DryRun, Planned: len(plan.Moves), Left: plan.Left, Before: map[string]int{}, After: map[string]int{}}
+	out := admin.RebalancePlan{Cell: o.cells.ownName(), DryRun: req.DryRun, Planned: len(plan.Moves), Left: plan.Left, Before: map[string]int{}, After: map[string]int{}}
 	names := map[string]string{}
 	for id := range plan.Before {
 		names[id] = o.cfg.Roster.WorkerName(id)
@@ -113,7 +113,7 @@ func (o *Operator) rebalance(ctx context.Context, req admin.JobReq) (admin.Rebal
 	switch code := res[0].GetCode(); {
 	case code == wire.Code_OK && res[0].GetDuplicate():
 		// The response to an earlier attempt was lost. Its job is running or done.
-		return admin.RebalancePlan{Job: res[0].GetJob().GetId(), Planned: int(res[0].GetJob().GetPlanned()), Before: map[string]int{}, After: map[string]int{}}, nil
+		return admin.RebalancePlan{Cell: out.Cell, Job: res[0].GetJob().GetId(), Planned: int(res[0].GetJob().GetPlanned()), Before: map[string]int{}, After: map[string]int{}}, nil
 	case code != wire.Code_OK && len(plan.Moves) == 0:
 		return out, nil // the empty plan was proposed only to detect an earlier attempt
 	case code != wire.Code_OK:
@@ -218,7 +218,7 @@ func (o *Operator) jobRows(req admin.JobRef) (rows []*wire.Job) {
 
 func (o *Operator) jobInfo(j *wire.Job) admin.JobInfo {
 	info := admin.JobInfo{
-		Job: j.GetId(), Kind: "rebalance", State: jobState(j.GetState()), Priority: j.GetPriority(), By: j.GetBy(),
+		Job: j.GetId(), Cell: o.cells.ownName(), Kind: "rebalance", State: jobState(j.GetState()), Priority: j.GetPriority(), By: j.GetBy(),
 		Placement:  director.PolicyName(j.GetPlacement()),
 		MaxPauseUS: int64(j.GetPace().GetMaxPauseUs()), Rate: j.GetPace().GetRate(), Concurrency: j.GetPace().GetConcurrency(),
 		At: time.UnixMicro(j.GetWallUs()).UTC(), Planned: j.GetPlanned(), Moved: j.GetMoved(), Aborted: j.GetAborted(),

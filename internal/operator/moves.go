@@ -31,9 +31,12 @@ func ReasonName(r wire.Reason) string {
 	return strings.ToLower(strings.TrimPrefix(r.String(), "REASON_"))
 }
 
-// Migrate moves a session through the leader, and returns when the move has ended. It returns
-// NOT_LEADER if there is no leader.
+// Migrate moves a session through the leader of its cell, and returns when the move has ended. It returns
+// NOT_LEADER if this node's cell has no leader.
 func (o *Operator) Migrate(ctx context.Context, req admin.MigrateRequest) (admin.MigrationInfo, error) {
+	if o.cells.enabled() {
+		return callSessionCell(ctx, o, req.Session, admin.MethodMigrate, req)
+	}
 	return viaLeader(o, admin.MethodMigrate, o.migrateSession)(ctx, req)
 }
 
@@ -44,7 +47,10 @@ func (o *Operator) migrateSession(ctx context.Context, req admin.MigrateRequest)
 	}
 	target := ""
 	if req.To != "" {
-		w, err := o.cfg.Roster.FindWorker(req.To)
+		w, cell, err := o.cells.findWorker(req.To)
+		if err == nil && cell != o.cells.id() {
+			err = o.refuseForeignTarget(ctx, req, cell)
+		}
 		if err != nil {
 			return admin.MigrationInfo{}, err
 		}
@@ -63,9 +69,19 @@ func (o *Operator) migrateSession(ctx context.Context, req admin.MigrateRequest)
 	return o.reportInfo(rep), nil
 }
 
+// refuseForeignTarget returns the error of a move whose target is in another cell, the one given.
+func (o *Operator) refuseForeignTarget(ctx context.Context, req admin.MigrateRequest, cell uint32) error {
+	if _, _, _, err := o.loadSession(ctx, req.Session); err != nil {
+		return err // the session may be in the target's cell
+	}
+	own := o.cells.ownName()
+	return wire.Errorf(wire.Code_BAD_REQUEST, "session %q is in cell %s, and node %s in cell %s: the id of a session determines its cell, so choose a node of cell %s",
+		req.Session, own, req.To, o.cfg.Cells.Name(cell), own)
+}
+
 func (o *Operator) reportInfo(r migrate.Report) admin.MigrationInfo {
 	info := admin.MigrationInfo{
-		Migration: r.Migration, Session: r.Session, State: r.State.String(), From: o.cfg.Roster.WorkerName(r.From), To: o.cfg.Roster.WorkerName(r.To),
+		Migration: r.Migration, Cell: o.cells.ownName(), Session: r.Session, State: r.State.String(), From: o.cfg.Roster.WorkerName(r.From), To: o.cfg.Roster.WorkerName(r.To),
 		Epoch: r.Epoch, Reason: ReasonName(r.Reason), By: r.By, Why: r.Why, PauseUS: r.PauseUS,
 		Priority: r.Priority, Metadata: metadataOf(r.Metadata), Steps: []admin.MigrationStep{},
 	}
@@ -101,11 +117,14 @@ func (o *Operator) listMigrations(_ context.Context, req admin.MigrationsReq) ([
 	o.cfg.State.View(func(st *store.Store) { rows = st.Migrations(req.Limit) })
 	out := make([]admin.MigrationInfo, 0, len(rows))
 	for _, m := range rows {
+		info := o.migrationInfo(m)
 		if r, ok := active[m.GetId()]; ok {
-			out = append(out, o.reportInfo(r))
-			continue
+			info = o.reportInfo(r)
 		}
-		out = append(out, o.migrationInfo(m))
+		if info.Cell != "" {
+			info.At = time.UnixMicro(m.GetWallUs()).UTC()
+		}
+		out = append(out, info)
 	}
 	return out, nil
 }
@@ -116,7 +135,7 @@ func (o *Operator) migrationInfo(m *wire.Migration) admin.MigrationInfo {
 		epoch = m.GetSourceEpoch()
 	}
 	return admin.MigrationInfo{
-		Migration: m.GetId(), Session: m.GetSession(), State: migrate.StateOf(m.GetPhase()).String(),
+		Migration: m.GetId(), Cell: o.cells.ownName(), Session: m.GetSession(), State: migrate.StateOf(m.GetPhase()).String(),
 		From: o.cfg.Roster.WorkerName(m.GetSource().GetWorker()), To: o.cfg.Roster.WorkerName(m.GetTarget().GetWorker()), Epoch: epoch,
 		Reason: ReasonName(m.GetReason()), By: m.GetBy(), Why: m.GetWhy(), PauseUS: m.GetPauseUs(),
 		Priority: m.GetPriority(), Metadata: metadataOf(m.GetMetadata()), Steps: []admin.MigrationStep{},

@@ -14,53 +14,55 @@ import (
 func (o *Operator) addRoutes() {
 	keys, access := o.cfg.Keys, o.cfg.Access
 
-	addRoute(o, admin.MethodStatus, asHandler(o.Status))
-	addRoute(o, admin.MethodMembers, asHandler(func(context.Context) []admin.Member { return o.listMembers() }))
-	addRoute(o, admin.MethodVerify, o.verifyCluster)
+	all := allCells{o}
+	addCellMethod(o, methodClaims, all.readClaims)
+	addClusterRoute(o, admin.MethodStatus, asHandler(o.Status), all.status)
+	addClusterRoute(o, admin.MethodMembers, asHandler(func(context.Context) []admin.Member { return o.listMembers() }), all.listMembers)
+	addClusterRoute(o, admin.MethodVerify, o.verifyCluster, all.verify)
 	addRoute(o, admin.MethodOwnershipIntervals, o.listIntervals)
-	addRoute(o, admin.MethodFailovers, asHandler(func(context.Context) []admin.Failover { return o.Failovers() }))
-	addRoute(o, admin.MethodTop, o.cfg.Journals.Top)
-	addRoute(o, admin.MethodReport, o.cfg.Journals.Report)
+	addClusterRoute(o, admin.MethodFailovers, asHandler(func(context.Context) []admin.Failover { return o.Failovers() }), all.listFailovers)
+	addClusterRoute(o, admin.MethodTop, o.cfg.Journals.Top, all.top)
+	addClusterRoute(o, admin.MethodReport, o.cfg.Journals.Report, all.report)
 	addRoute(o, admin.MethodLimits, o.getLimits)
 	addFirstCellRoute(o, admin.MethodSetLimits, o.setLimits)
 	addUpgradeRoutes(o)
-	addRoute(o, admin.MethodDecideTimeJump, o.decideTimeJump)
+	addClusterRoute(o, admin.MethodDecideTimeJump, o.decideTimeJump, requireCell(o, admin.MethodDecideTimeJump))
 	o.routes[admin.MethodDebug.Path] = jsonRoute(o.cfg.Local.Debug) // also while the node is starting
 	o.routes[admin.MethodBackup.Path] = o.serveBackup
 
-	addRoute(o, admin.MethodSessions, o.listSessions)
-	addRoute(o, admin.MethodUnownedSessions, o.listUnowned)
-	addRoute(o, admin.MethodSession, o.showSession)
-	addRoute(o, admin.MethodExplain, o.explainSession)
-	addRoute(o, admin.MethodReadSession, o.readSession)
-	addRoute(o, admin.MethodCloseSession, o.closeSession)
+	addClusterRoute(o, admin.MethodSessions, o.listSessions, all.listSessions(admin.MethodSessions))
+	addClusterRoute(o, admin.MethodUnownedSessions, o.listUnowned, all.listSessions(admin.MethodUnownedSessions))
+	addSessionRoute(o, admin.MethodSession, o.showSession, sessionOfRef)
+	addSessionRoute(o, admin.MethodExplain, o.explainSession, sessionOfRef)
+	addSessionRoute(o, admin.MethodReadSession, o.readSession, func(r admin.ReadRequest) string { return r.ID })
+	addSessionRoute(o, admin.MethodCloseSession, o.closeSession, func(r admin.SessionAct) string { return r.ID })
 	addRoute(o, admin.MethodReplaceSecret, access.ReplaceSecret)
 
 	addRoute(o, admin.MethodClients, access.Clients)
 	addRoute(o, admin.MethodDisconnect, access.Disconnect)
 	addRoute(o, admin.MethodRevocations, access.Revocations)
 	addRoute(o, admin.MethodLiftRevocation, access.LiftRevocation)
-	addRoute(o, admin.MethodConnections, o.listConnections)
-	addRoute(o, admin.MethodMigrateConnection, o.migrateConnection)
+	addClusterRoute(o, admin.MethodConnections, o.listConnections, all.listConnections)
+	addNodeRoute(o, admin.MethodMigrateConnection, o.migrateConnection, func(r admin.ConnMoveReq) string { return r.Node })
 
 	o.addCellRoutes()
 
-	addRoute(o, admin.MethodMigrate, o.migrateSession)
-	addRoute(o, admin.MethodMigrations, o.listMigrations)
-	addRoute(o, admin.MethodAbortMigration, o.abortMigration)
-	addRoute(o, admin.MethodDrain, o.startDrain)
-	addRoute(o, admin.MethodUndrain, o.undrainNode)
-	addRoute(o, admin.MethodRebalance, o.rebalance)
-	addRoute(o, admin.MethodJobs, o.listJobs)
-	addRoute(o, admin.MethodUpdateJob, o.updateJob)
+	addSessionRoute(o, admin.MethodMigrate, o.migrateSession, func(r admin.MigrateRequest) string { return r.Session })
+	addClusterRoute(o, admin.MethodMigrations, o.listMigrations, all.listMigrations)
+	addClusterRoute(o, admin.MethodAbortMigration, o.abortMigration, requireCell(o, admin.MethodAbortMigration))
+	addNodeRoute(o, admin.MethodDrain, o.startDrain, func(r admin.JobReq) string { return r.Node })
+	addNodeRoute(o, admin.MethodUndrain, o.undrainNode, nodeOfRef)
+	addClusterRoute(o, admin.MethodRebalance, o.rebalance, requireCell(o, admin.MethodRebalance))
+	addClusterRoute(o, admin.MethodJobs, o.listJobs, all.listJobs)
+	addClusterRoute(o, admin.MethodUpdateJob, o.updateJob, requireCell(o, admin.MethodUpdateJob))
 
-	addRoute(o, admin.MethodFence, o.fenceNode)
-	addRoute(o, admin.MethodKill, o.killNode)
-	addRoute(o, admin.MethodLeave, o.makeNodeLeave)
-	addRoute(o, admin.MethodTransferLeader, o.transferLeader)
-	addRoute(o, admin.MethodPromote, o.promoteServer)
-	addRoute(o, admin.MethodReplace, o.replaceVoter)
-	addRoute(o, admin.MethodRemoveServer, o.removeServer)
+	addNodeRoute(o, admin.MethodFence, o.fenceNode, nodeOfRef)
+	o.routes[admin.MethodKill.Path] = jsonRoute(whenReady(o, o.killNode)) // forwarding could choose the victim
+	addNodeRoute(o, admin.MethodLeave, o.makeNodeLeave, nodeOfRef)
+	addClusterRoute(o, admin.MethodTransferLeader, o.transferLeader, requireCell(o, admin.MethodTransferLeader))
+	addNodeRoute(o, admin.MethodPromote, o.promoteServer, nodeOfRef)
+	addNodeRoute(o, admin.MethodReplace, o.replaceVoter, func(r admin.ReplaceRequest) string { return r.Node })
+	addNodeRoute(o, admin.MethodRemoveServer, o.removeServer, func(r admin.RemoveRequest) string { return r.Node })
 
 	addRoute(o, admin.MethodKeys, asHandler(keys.Describe))
 	addFirstCellRoute(o, admin.MethodRotateKeys, keys.Rotate)
@@ -76,6 +78,9 @@ func (o *Operator) addRoutes() {
 	addFirstCellRoute(o, admin.MethodCreateAPIToken, tokens.create)
 	addFirstCellRoute(o, admin.MethodRevokeAPIToken, tokens.revoke)
 }
+
+func sessionOfRef(r admin.SessionRef) string { return r.ID }
+func nodeOfRef(r admin.NodeRef) string       { return r.Node }
 
 // Calls between the Operators of different nodes. See also ForwardingMethod.
 const (

@@ -3,7 +3,6 @@ package operator
 import (
 	"cmp"
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -24,16 +23,12 @@ func addRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[
 // addClusterRoute is addRoute, but whole serves the requests whose path names no cell, typically with
 // callAllCells. whole may be nil.
 func addClusterRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn, whole handler[Req, Resp]) {
-	addRouteVia(o, m, fn, func(ctx context.Context, req Req) (resp Resp, err error) {
+	addRouteVia(o, m, fn, func(ctx context.Context, req Req) (Resp, error) {
 		name := namedCell(ctx)
 		if name == "" && whole != nil {
 			return whole(ctx, req)
 		}
-		cell, err := o.cells.findID(name)
-		if err != nil {
-			return resp, err
-		}
-		return callCell(ctx, o, cell, m, req)
+		return callNamedCell(ctx, o, name, m, req)
 	})
 }
 
@@ -43,9 +38,14 @@ func addFirstCellRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn
 }
 
 // addNodeRoute makes fn the handler of m. A request goes to the cell that its path names, or else to the cell of
-// the node whose name or id node returns.
+// the node whose name or id node returns. A request that names no node stays here.
 func addNodeRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp], node func(Req) string) {
-	addClusterRoute(o, m, fn, func(ctx context.Context, req Req) (Resp, error) { return callNodeCell(ctx, o, node(req), m, req) })
+	addRouteVia(o, m, fn, func(ctx context.Context, req Req) (Resp, error) {
+		if name := namedCell(ctx); name != "" && node(req) != "" {
+			return callNamedCell(ctx, o, name, m, req)
+		}
+		return callNodeCell(ctx, o, node(req), m, req)
+	})
 }
 
 // addSessionRoute makes fn the handler of m. A request goes to the cell of the session whose id session returns.
@@ -121,11 +121,20 @@ func callCell[Req, Resp any](ctx context.Context, o *Operator, cell uint32, m ad
 	return resp, err
 }
 
+// callNamedCell executes m in the cell with the given name, or in this node's cell for "".
+func callNamedCell[Req, Resp any](ctx context.Context, o *Operator, name string, m admin.Method[Req, Resp], req Req) (resp Resp, err error) {
+	cell, err := o.cells.findID(name)
+	if err != nil {
+		return resp, err
+	}
+	return callCell(ctx, o, cell, m, req)
+}
+
 // callNodeCell executes m in the cell of the node with the given name or id. If no cell has that node, it uses
 // this node's cell.
 func callNodeCell[Req, Resp any](ctx context.Context, o *Operator, node string, m admin.Method[Req, Resp], req Req) (resp Resp, err error) {
-	cell, err := o.cells.ofNode(node)
-	if err != nil {
+	_, cell, err := o.cells.findWorker(node)
+	if err != nil && wire.CodeOf(err) != wire.Code_UNKNOWN_WORKER {
 		return resp, err
 	}
 	return callCell(ctx, o, cell, m, req)
@@ -191,6 +200,12 @@ func (d cellDirectory) id() (id uint32) {
 	return id
 }
 
+// ownName returns the name of this node's cell for responses. It is "" until the cluster has had a second cell.
+func (d cellDirectory) ownName() (name string) {
+	d.read(func(cells store.Cells) { name = cells.Row().GetRecord().GetName() })
+	return name
+}
+
 // members returns all cells, sorted by id.
 func (d cellDirectory) members() (list []*wire.CellMember) {
 	d.read(func(cells store.Cells) { list = membersOf(cells) })
@@ -228,24 +243,26 @@ func (d cellDirectory) ofSession(session string) (cell uint32, here bool) {
 	return cell, here
 }
 
-// ofNode returns the cell of the node with the given name or id, or this node's cell if there is none.
-func (d cellDirectory) ofNode(node string) (cell uint32, err error) {
+// findWorker is Roster.FindWorker for all cells, and also returns the worker's cell. After UNKNOWN_WORKER, cell is
+// this node's.
+func (d cellDirectory) findWorker(node string) (found *wire.WorkerRow, cell uint32, err error) {
+	found, err = d.cfg.Roster.FindWorker(node)
 	d.read(func(cells store.Cells) {
-		var found *wire.CellMember
-		for _, m := range membersOf(cells) {
-			if !slices.ContainsFunc(cells.Record(m.GetId()).GetWorkers(), func(w *wire.WorkerRow) bool { return w.GetName() == node || w.GetId() == node }) {
-				continue
+		cell = cells.ID()
+		for _, other := range cells.Others() {
+			for _, w := range other.GetWorkers() {
+				switch {
+				case w.GetName() != node && w.GetId() != node:
+				case found != nil && cell != other.GetId():
+					err = wire.Errorf(wire.Code_BAD_REQUEST, "several cells have a node %q: use its id, which `baton status` shows", node)
+					return
+				case found == nil || found.GetState() == wire.WorkerState_WORKER_STATE_FENCED:
+					found, cell, err = w, other.GetId(), nil
+				}
 			}
-			if found != nil {
-				err = wire.Errorf(wire.Code_BAD_REQUEST, "the cells %s and %s both have a node %q: use its id, which `baton status` shows", found.GetName(), m.GetName(), node)
-			}
-			found = m
-		}
-		if cell = cells.ID(); found != nil {
-			cell = found.GetId()
 		}
 	})
-	return cell, err
+	return found, cell, err
 }
 
 // callLeads returns whether a node leads the given cell. It fails on a node of any other cell.

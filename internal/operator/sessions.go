@@ -83,7 +83,7 @@ func (o *Operator) sessionInfos(rows []store.Summary, now uint64) []admin.Sessio
 
 func (o *Operator) sessionInfo(s store.Summary, now uint64) admin.SessionInfo {
 	i := admin.SessionInfo{
-		ID: s.ID, Incarnation: s.Owner.GetIncarnation(), Epoch: s.Epoch, Identity: s.Identity, Attached: s.Attached,
+		ID: s.ID, Cell: o.cells.ownName(), Incarnation: s.Owner.GetIncarnation(), Epoch: s.Epoch, Identity: s.Identity, Attached: s.Attached,
 		TTLS: int64(s.TTLUS / 1e6), ExpiresInS: -1, Bytes: s.Bytes, Migration: s.Migration, StateVersion: s.StateVersion,
 	}
 	if s.Valid {
@@ -147,7 +147,7 @@ func (o *Operator) explainSession(ctx context.Context, ref admin.SessionRef) (ad
 	id := ref.ID
 	row, _, _, err := o.loadSession(ctx, id)
 	e := admin.Explanation{ID: id, Changes: []admin.OwnerChange{}, Acts: o.listAuditRecords(id)}
-	if wire.CodeOf(err) == wire.Code_UNAVAILABLE || err != nil && len(e.Acts) == 0 {
+	if code := wire.CodeOf(err); code == wire.Code_UNAVAILABLE || code == wire.Code_OTHER_CELL || err != nil && len(e.Acts) == 0 {
 		return admin.Explanation{}, err
 	}
 	if err != nil {

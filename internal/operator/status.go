@@ -51,7 +51,7 @@ func (o *Operator) localReport(context.Context, struct{}) (nodeReport, error) {
 	return r, nil
 }
 
-// Status combines the replicated state with a report from each node.
+// Status describes this node's cell. It combines the replicated state with a report from each node.
 func (o *Operator) Status(ctx context.Context) admin.Status {
 	reports, _ := roster.CallWorkers(ctx, o.cfg.Roster, o.cfg.Roster.Workers(), callReport, struct{}{}, o.localReport)
 	votes := o.countVotes(ctx)
@@ -63,7 +63,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		voters[s.ID] = s.Voter
 	}
 	out := admin.Status{
-		ClusterID: hex.EncodeToString(o.cfg.ClusterID()), LeaderAddr: leaderAddr, Term: stats.Term, AppliedIndex: stats.Applied,
+		ClusterID: hex.EncodeToString(o.cfg.ClusterID()), Cell: o.cells.ownName(), LeaderAddr: leaderAddr, Term: stats.Term, AppliedIndex: stats.Applied,
 	}
 	o.cfg.State.View(func(st *store.Store) {
 		counts, c := st.Counts(), st.Cluster()
@@ -98,6 +98,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	out.Healthy = leaderID != "" && votes == cluster.Votes{}
 	for i := range out.Nodes {
 		ns := &out.Nodes[i]
+		ns.Cell = out.Cell
 		if ns.ID == leaderID {
 			out.Leader = ns.Name
 		}
@@ -212,10 +213,10 @@ func (o *Operator) listMembers() []admin.Member {
 		seen[m.ID] = string(m.State)
 		contact[m.ID] = now.Sub(m.LastSeen)
 	}
-	out := []admin.Member{}
+	out, cell := []admin.Member{}, o.cells.ownName()
 	for _, w := range o.cfg.Roster.Workers() {
 		m := admin.Member{
-			ID: w.GetId(), Name: w.GetName(), Incarnation: w.GetIncarnation(), Zone: w.GetZone(), Voter: voters[w.GetId()],
+			ID: w.GetId(), Name: w.GetName(), Cell: cell, Incarnation: w.GetIncarnation(), Zone: w.GetZone(), Voter: voters[w.GetId()],
 			Gossip: "unknown", State: stateName(w.GetState()), Endpoint: endpointOf(w.GetEndpoint()), Version: w.GetVersion(),
 		}
 		if g, ok := seen[w.GetId()]; ok {

@@ -18,7 +18,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// verifyCluster compares, across all reachable nodes, the hashes of the replicated state at one
+// verifyCluster compares, across the reachable nodes of this node's cell, the hashes of the replicated state at one
 // index, and the intervals in which each node has served sessions.
 func (o *Operator) verifyCluster(ctx context.Context, _ struct{}) (admin.Verdict, error) {
 	if err := o.cfg.CatchUp(ctx); err != nil {
@@ -29,6 +29,7 @@ func (o *Operator) verifyCluster(ctx context.Context, _ struct{}) (admin.Verdict
 	v.Unreachable = append(v.Unreachable, unreachable...)
 	checkIntervals(&v, intervals)
 	o.checkIntervalsAgainstLog(&v, intervals)
+	o.cells.read(func(cells store.Cells) { v.Violations = append(v.Violations, findStrayRows(cells)...) })
 	if err := o.compareHashes(ctx, &v); err != nil {
 		return admin.Verdict{}, err
 	}
@@ -73,13 +74,13 @@ type intervalsReq struct {
 
 // localIntervals returns the ownership intervals that this node's worker has recorded.
 func (o *Operator) localIntervals(req intervalsReq) []admin.OwnershipInterval {
-	out := []admin.OwnershipInterval{}
+	out, cell := []admin.OwnershipInterval{}, o.cells.ownName()
 	for _, s := range o.cfg.Local.Served() {
 		if req.Parts > 1 && xxhash.Sum64String(s.Session)%req.Parts != req.Part {
 			continue
 		}
 		out = append(out, admin.OwnershipInterval{
-			Session: s.Session, Epoch: s.Epoch, Worker: o.cfg.Name, Incarnation: s.Incarnation,
+			Cell: cell, Session: s.Session, Epoch: s.Epoch, Worker: o.cfg.Name, Incarnation: s.Incarnation,
 			First: s.First, Last: s.Last, Active: s.Active,
 		})
 	}
@@ -210,7 +211,7 @@ func (o *Operator) compareHashes(ctx context.Context, v *admin.Verdict) error {
 			}
 			continue
 		}
-		v.Hashes = append(v.Hashes, admin.StateHash{Node: w.GetName(), Index: resp.GetIndex(), Hash: fmt.Sprintf("%016x", resp.GetHash())})
+		v.Hashes = append(v.Hashes, admin.StateHash{Node: w.GetName(), Cell: o.cells.ownName(), Index: resp.GetIndex(), Hash: fmt.Sprintf("%016x", resp.GetHash())})
 		if resp.GetHash() != own.GetHash() {
 			v.Violations = append(v.Violations, fmt.Sprintf("the replicated state of %s differs at index %d", w.GetName(), own.GetIndex()))
 		}

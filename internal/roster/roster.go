@@ -45,6 +45,17 @@ func (r *Roster) WorkersIn(st *store.Store) []*wire.WorkerRow {
 	})
 }
 
+// WorkersOfAllCells returns Workers, and then the workers of the other cells.
+func (r *Roster) WorkersOfAllCells() (rows []*wire.WorkerRow) {
+	r.View(func(st *store.Store) {
+		rows = r.WorkersIn(st)
+		for _, other := range st.Cells().Others() {
+			rows = append(rows, other.GetWorkers()...)
+		}
+	})
+	return rows
+}
+
 // UnfencedWorkers returns the workers that are not fenced.
 func (r *Roster) UnfencedWorkers() []*wire.WorkerRow {
 	return slices.DeleteFunc(r.Workers(), func(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED })
@@ -92,11 +103,11 @@ func (r *Roster) FindWorker(name string) (*wire.WorkerRow, error) {
 	return nil, wire.Errorf(wire.Code_UNKNOWN_WORKER, "the cluster has no node %q: `baton status` lists them", name)
 }
 
-// WorkerName returns the name of the worker with the given id, or the id if there is no such worker.
+// WorkerName returns the name of the worker of any cell with the given id, or the id if there is no such worker.
 func (r *Roster) WorkerName(id string) string {
 	name := id
 	r.View(func(st *store.Store) {
-		if w := st.Worker(id); w != nil {
+		if w := st.Cells().AnyWorker(id); w != nil {
 			name = w.GetName()
 		}
 	})

@@ -1,4 +1,4 @@
-// The overview's totals and nodes.
+// The overview's totals, cells and nodes.
 import { $, badge, bar, figure, render, span, table } from './dom.js'
 import { bytes, count, duration, plural, round } from './format.js'
 
@@ -22,11 +22,39 @@ function stateBadge(n) {
   return badge(n.state === 'active' && !n.faults?.length ? 'good' : 'bad', n.state)
 }
 
+function cellBadge(c) {
+  if (!c.reachable) return badge('bad', 'unreachable')
+  return c.trouble ? badge('bad', 'not healthy') : badge(c.state === 'active' ? 'good' : 'warn', c.state)
+}
+
+function describeHandoff(c, paused) {
+  if (c.obstacle) return span('warn', c.obstacle)
+  if (c.handoff) return `${plural(c.handoff.slots, 'slot')} to ${c.handoff.to}, ${plural(c.handoff.remaining, 'session')} left`
+  return span('dim', paused ? 'paused' : '–')
+}
+
+function showCells({ cells, handoffs_paused: paused }) {
+  $('cells').parentElement.hidden = !cells
+  render($('cells'), cells && table(cells, '',
+    ['Cell', c => c.name],
+    ['State', cellBadge],
+    ['Leader', c => c.leader || '–'],
+    ['Sessions', c => c.reachable ? count(c.sessions) : '–', 'number'],
+    ['Slots', c => count(c.slots), 'number'],
+    ['Share', c => count(c.share), 'number'],
+    ['Handoff', c => describeHandoff(c, paused)]))
+}
+
+function describeTolerance({ cells, failure_tolerance: tolerance }) {
+  if (!cells) return tolerance < 0 ? 'There is no quorum: nothing can be written.' : tolerance ? `The cluster survives the loss of ${plural(tolerance, 'voter')}.` : 'The cluster cannot lose a voter.'
+  return tolerance < 0 ? 'A cell has no quorum: its sessions are not served.' : tolerance ? `Each cell survives the loss of ${plural(tolerance, 'voter')}.` : 'A cell cannot lose a voter.'
+}
+
 export function showCluster(status) {
-  const { sessions, byte_budget: budget, failure_tolerance: tolerance } = status, used = budget.used / budget.limit || 0
+  const { sessions, cells, byte_budget: budget } = status, used = budget.used / budget.limit || 0
   measureCommands(status)
-  render($('summary'), `${plural(status.nodes.length, 'node')}. `,
-    tolerance < 0 ? 'There is no quorum: nothing can be written.' : tolerance ? `The cluster survives the loss of ${plural(tolerance, 'voter')}.` : 'The cluster cannot lose a voter.')
+  render($('summary'), plural(status.nodes.length, 'node'), cells && ` in ${plural(cells.length, 'cell')}`, '. ', describeTolerance(status))
+  showCells(status)
   render($('totals'),
     figure('Sessions', count(sessions.total), `${count(sessions.migrating)} moving`),
     figure('With clients', count(sessions.attached), plural(status.nodes.reduce((sum, n) => sum + n.conns.open, 0), 'connection')),
@@ -35,16 +63,18 @@ export function showCluster(status) {
     figure('Byte budget', bytes(budget.used), [`${used < 0.01 ? '< 1' : Math.round(100 * used)} % of ${bytes(budget.limit)}`, bar(used)]))
 
   const reported = cell => n => n.reachable ? cell(n) : '–'
-  const newest = Math.max(...status.nodes.map(n => n.applied_index))
+  const newest = cell => Math.max(...status.nodes.filter(n => n.cell === cell).map(n => n.applied_index))
+  const leader = cell => cells ? cells.find(c => c.name === cell).leader : status.leader
   render($('nodes'), table(status.nodes.toSorted((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true })), 'No node has registered.',
     ['Node', n => n.name],
+    ...cells ? [['Cell', n => n.cell]] : [],
     ['State', stateBadge],
-    ['Role', n => n.name === status.leader ? 'leader' : span('dim', n.voter ? 'voter' : 'no vote')],
+    ['Role', n => n.name === leader(n.cell) ? 'leader' : span('dim', n.voter ? 'voter' : cells && !n.reachable ? '–' : 'no vote')],
     ['Sessions', n => count(n.sessions), 'number'],
     ['Connections', reported(n => count(n.conns.open)), 'number'],
     ['Apps', reported(n => count(n.apps ?? 0)), 'number'],
     ['Disk sync, p99', reported(n => duration(n.fsync_p99_us)), 'number'],
-    ['Entries behind', reported(n => count(newest - n.applied_index)), 'number'],
+    ['Entries behind', reported(n => count(newest(n.cell) - n.applied_index)), 'number'],
     ['Address', n => span('dim', `${n.endpoint.host}:${n.endpoint.user_port}`)],
     ['Version', n => span('dim', n.version)]))
 }

@@ -29,7 +29,7 @@ const cutOffEvent = c => ({ at: c.at, tone: 'warn', kind: 'cut off', text: [
 ] })
 
 function jobEvent(j) {
-  const job = j.kind === 'drain' ? `The drain of ${j.node}` : 'The rebalance'
+  const job = j.kind === 'drain' ? `The drain of ${j.node}` : j.cell ? `The rebalance of cell ${j.cell}` : 'The rebalance'
   const state = { running: 'is running', paused: 'is paused', done: 'is done', cancelled: 'was cancelled', failed: 'failed' }[j.state]
   return { at: j.at, tone: j.state === 'done' ? 'dim' : 'warn', kind: j.kind, text: [
     `${job} ${state}: ${plural(j.moved, 'session')} moved`,

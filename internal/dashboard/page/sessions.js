@@ -69,7 +69,7 @@ export function showSession(id, { session: s, history, clients, gone = history?.
     html('div', {}, html('p', { class: 'dim' }, 'Session'), html('h1', {}, name(id))),
     gone && html('p', { class: 'card' }, `This session does not exist: ${words(gone)}.`),
     s && html('dl', { class: 'card figures' },
-      figure('Node', s.owner || 'none', s.migration ? 'moving' : `epoch ${s.epoch}`),
+      figure('Node', s.owner || 'none', [s.migration ? 'moving' : `epoch ${s.epoch}`, s.cell && `, cell ${s.cell}`]),
       figure('Opened by', s.identity || '–'),
       figure('Size', bytes(s.bytes), 'of the byte budget'),
       figure('Expires in', expiryOf(s), `TTL ${duration(s.ttl_s * 1e6)}${s.expires_in_s < 0 ? ', held by a client, alarm or task' : ''}`)),
