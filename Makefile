@@ -150,6 +150,15 @@ endif
 HOURS_light ?= 5
 HOURS_whole ?= 0.25
 GRADE       ?= light whole
+CELLS       ?= 1,3,10,30
+
+.PHONY: sim-cells
+sim-cells: ## one cell grows to three and shrinks back in virtual time, with a fault after each step; SEEDS=…
+	BATON_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -v -timeout 1h -run 'TestCellsGrowAndShrink$$' ./test/sim
+
+.PHONY: sim-scale
+sim-scale: ## idle cost and roster traffic of simulated clusters of CELLS=1,3,10,30 cells; minutes
+	BATON_SIM_CELLS=$(CELLS) $(GO) test -count=1 -v -timeout 1h -run TestCellsAtScale ./test/sim
 
 .PHONY: sim
 sim: ## clusters in virtual time under faults drawn from SEEDS="1,5-9", HOURS=… each, GRADE=light|whole

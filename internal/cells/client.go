@@ -68,8 +68,8 @@ type contact struct {
 func NewClient(cfg Config) *Client {
 	c := &Client{cfg: cfg, contacts: map[uint32]*contact{}}
 	RegisterOnLeader(c, methodPropose, func(ctx context.Context, req *wire.ProposeReq) (*wire.ProposeResp, error) {
-		results, err := cfg.Log.ProposeWait(ctx, req.GetCommands()...)
-		return &wire.ProposeResp{Results: results}, asUnavailable(err)
+		results, err := c.proposeHere(ctx, req.GetCommands())
+		return &wire.ProposeResp{Results: results}, err
 	})
 	return c
 }
@@ -80,6 +80,26 @@ func (c *Client) WithPeers(peers *peer.Peers, self string) *Client {
 	cfg := c.cfg
 	cfg.Peers = peers
 	return &Client{cfg: cfg, first: xxhash.Sum64String(self), contacts: map[uint32]*contact{}}
+}
+
+// CommittedMessage is logged at debug level for each command that a Client commits in its own cell, with the
+// attributes "command" and "session".
+const CommittedMessage = "a command for the cells has taken effect"
+
+func (c *Client) proposeHere(ctx context.Context, cmds []*wire.Command) ([]*wire.Result, error) {
+	results, err := c.cfg.Log.ProposeWait(ctx, cmds...)
+	for i, res := range results {
+		if res.GetCode() == wire.Code_OK && !res.GetDuplicate() && c.cfg.Logger.Enabled(ctx, slog.LevelDebug) {
+			c.cfg.Logger.Debug(CommittedMessage, "command", kindOf(cmds[i]), "session", cmp.Or(cmds[i].Session(), res.GetMigration().GetSession()))
+		}
+	}
+	return results, asUnavailable(err)
+}
+
+// kindOf returns the name of a command's kind in log.proto.
+func kindOf(cmd *wire.Command) string {
+	m := cmd.ProtoReflect()
+	return string(m.WhichOneof(m.Descriptor().Oneofs().Get(0)).Name())
 }
 
 // asUnavailable gives an untyped error, such as that of a context, the code UNAVAILABLE.
@@ -230,8 +250,7 @@ func (c *Client) recordContact(cell uint32, next string, err error) {
 // they may still take effect.
 func (c *Client) Propose(ctx context.Context, cell uint32, cmds ...*wire.Command) ([]*wire.Result, error) {
 	if cell == c.ID() {
-		results, err := c.cfg.Log.ProposeWait(ctx, cmds...)
-		return results, asUnavailable(err)
+		return c.proposeHere(ctx, cmds)
 	}
 	resp := &wire.ProposeResp{}
 	if err := c.Call(ctx, cell, methodPropose, &wire.ProposeReq{Commands: cmds}, resp); err != nil {
@@ -250,8 +269,7 @@ func (c *Client) commit(ctx context.Context, cell uint32, cmd *wire.Command) (*w
 		return nil, err
 	}
 	if code := results[0].GetCode(); code != wire.Code_OK {
-		m := cmd.ProtoReflect()
-		return results[0], wire.Errorf(code, "cell %s has refused %s", c.Name(cell), m.WhichOneof(m.Descriptor().Oneofs().Get(0)).Name())
+		return results[0], wire.Errorf(code, "cell %s has refused %s", c.Name(cell), kindOf(cmd))
 	}
 	return results[0], nil
 }

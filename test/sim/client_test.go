@@ -160,7 +160,9 @@ type client struct {
 	jobs sync.WaitGroup
 }
 
-func (w *world) newClient(i int) *client {
+func (w *world) newClient(i int) *client { return w.newClientWith(i, nil) }
+
+func (w *world) newClientWith(i int, credentials func(context.Context, string) ([]byte, error)) *client {
 	c := &client{w: w, name: fmt.Sprintf("c%d", i), rng: rand.New(rand.NewPCG(w.seed, 100+uint64(i)))}
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	var addrs []string
@@ -171,7 +173,7 @@ func (w *world) newClient(i int) *client {
 	defer cancel()
 	var err error
 	c.c, err = baton.Dial(ctx, baton.ClientConfig{
-		Addrs: addrs, PKI: w.pki(), Network: w.host(c.ip(i)),
+		Addrs: addrs, PKI: w.pki(), Network: w.host(c.ip(i)), Credentials: credentials,
 		Clock: clock{start: w.start, rate: 1 + driftMax*(2*c.rng.Float64()-1)},
 	})
 	must(w.t, err)

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lease"
+	"github.com/baton-cluster/baton/server"
 )
 
 // patience bounds what a scene waits for, in virtual time.
@@ -31,9 +32,13 @@ type stage struct {
 // simulations.
 func scene(t *testing.T, play func(s *stage)) { sceneOf(t, grades["whole"], play) }
 
-func sceneOf(t *testing.T, g grade, play func(s *stage)) {
+func sceneOf(t *testing.T, g grade, play func(s *stage)) { sceneWith(t, 1, g, nil, play) }
+
+// sceneWith is sceneOf with a seed, and with additions to the application if install is not nil.
+func sceneWith(t *testing.T, seed uint64, g grade, install func(*world, *server.Mux), play func(s *stage)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, g)
+		w := newWorld(t, seed, g)
+		w.install = install
 		defer w.close()
 		for i, m := range w.machines {
 			if i == votersCount {

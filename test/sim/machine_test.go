@@ -58,6 +58,7 @@ type machine struct {
 	w     *world
 	name  string
 	ip    string
+	cell  string // empty: the first cell
 	disk  *platter
 	clock clock
 	// build, if set, adds to the application of the machine's next start.

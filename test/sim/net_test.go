@@ -35,6 +35,26 @@ type network struct {
 	links   map[[2]string]*link
 	down    map[string]bool
 	port    int
+	sent    map[[2]string]sentCount // by sender and receiver; nil until takeSent
+}
+
+// sentCount counts the writes from one host to another.
+type sentCount struct{ writes, bytes int }
+
+func (n *network) countSent(from, to string, bytes int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if hosts := [2]string{from, to}; n.sent != nil {
+		n.sent[hosts] = sentCount{n.sent[hosts].writes + 1, n.sent[hosts].bytes + bytes}
+	}
+}
+
+// takeSent returns the counts since the last call.
+func (n *network) takeSent() (sent map[[2]string]sentCount) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	sent, n.sent = n.sent, map[[2]string]sentCount{}
+	return sent
 }
 
 // link is one direction between two hosts. The zero value is a good one.

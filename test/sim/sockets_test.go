@@ -54,6 +54,7 @@ func (p *packetConn) WriteTo(b []byte, to net.Addr) (int, error) {
 	default:
 	}
 	dst, _, _ := net.SplitHostPort(to.String())
+	p.h.n.countSent(p.h.ip, dst, len(b))
 	for _, d := range p.h.n.transit(p.h.ip, dst) {
 		got := packet{slices.Clone(b), p.addr}
 		afterFunc(d, func() { p.h.n.deliver(to.String(), p.h.ip, dst, got) })
@@ -222,6 +223,7 @@ func (s *stream) Read(b []byte) (int, error) {
 }
 
 func (s *stream) Write(b []byte) (int, error) {
+	s.n.countSent(s.host, s.remote, len(b))
 	for done := 0; done < len(b); {
 		part := b[done:min(len(b), done+windowBytes/4)]
 		if err := s.send(segment{data: slices.Clone(part)}); err != nil {

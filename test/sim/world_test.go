@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -31,6 +33,9 @@ type world struct {
 	machines []*machine
 	clients  []*client
 	jobs     sync.WaitGroup
+	// install, if set, adds to the application of each node.
+	install   func(*world, *server.Mux)
+	committed atomic.Pointer[func(m *machine, command, session string)] // see onCommit
 
 	mu      sync.Mutex
 	notes   []string
@@ -51,13 +56,17 @@ func newWorld(t *testing.T, seed uint64, g grade) *world {
 	w.profile, w.lease = g.draw(rand.New(rand.NewPCG(seed, 6)))
 	must(t, pki.Init(w.pki()))
 	for i := range machinesCount {
-		m := &machine{w: w, name: fmt.Sprintf("n%d", i+1), ip: fmt.Sprintf("127.0.1.%d", i+1)}
-		m.disk = newPlatter(seed+uint64(i)<<32, w.count, m.die)
-		m.clock = clock{start: w.start, rate: 1 + driftMax*(2*w.rng.Float64()-1), wall: time.Duration(w.rng.Int64N(int64(48*time.Hour))) - 24*time.Hour, steps: &steps{}}
-		must(t, pki.Issue(w.pki(), m.name, []string{m.ip}))
-		w.machines = append(w.machines, m)
+		w.addMachine(&machine{w: w, name: fmt.Sprintf("n%d", i+1), ip: fmt.Sprintf("127.0.1.%d", i+1)})
 	}
 	return w
+}
+
+// addMachine gives a machine a disk, clocks and a certificate.
+func (w *world) addMachine(m *machine) {
+	m.disk = newPlatter(w.seed+uint64(len(w.machines))<<32, w.count, m.die)
+	m.clock = clock{start: w.start, rate: 1 + driftMax*(2*w.rng.Float64()-1), wall: time.Duration(w.rng.Int64N(int64(48*time.Hour))) - 24*time.Hour, steps: &steps{}}
+	must(w.t, pki.Issue(w.pki(), m.name, []string{m.ip}))
+	w.machines = append(w.machines, m)
 }
 
 // Three of the machines vote, the fourth is a spare: votes move between them.
@@ -77,17 +86,25 @@ func (w *world) pki() string { return filepath.Join(w.dir, "pki") }
 func (w *world) config(m *machine) server.Config {
 	var join []string
 	for _, o := range w.machines {
-		join = append(join, o.mgmt())
+		if o.cell == "" || o.cell == m.cell {
+			join = append(join, o.mgmt())
+		}
 	}
 	cfg := server.Config{
-		Name: m.name, Data: filepath.Join(w.dir, m.name), PKI: w.pki(), UserAddr: m.user(), MgmtAddr: m.mgmt(), RedisAddr: m.redis(),
+		Name: m.name, Cell: m.cell, Data: filepath.Join(w.dir, m.name), PKI: w.pki(), UserAddr: m.user(), MgmtAddr: m.mgmt(), RedisAddr: m.redis(),
 		Join: join, Expect: votersCount, TargetVoters: votersCount, ReplaceDeadAfter: replaceAfter, Mux: w.application(), Authorize: server.Anyone, Network: w.host(m.ip), Clock: m.clock, Disk: m.disk, HoldNotice: m.hold,
+	}
+	if w.install != nil {
+		w.install(w, cfg.Mux)
 	}
 	if m.build != nil {
 		m.build(cfg.Mux)
 	}
 	if os.Getenv("BATON_SIM_LOG") != "" {
 		cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	}
+	if w.install != nil {
+		cfg.Log = slog.New(commitWatcher{cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)).Handler(), m})
 	}
 	return w.drawn(cfg)
 }
