@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 )
 
@@ -140,7 +139,7 @@ func (c cellChange) follow(ctx context.Context, con *console, a *admin.Client, t
 		case err == nil:
 			printIfNew(&progress, "%s slots to move", formatInt(s.SlotsToMove()))
 			printIfNew(&obstacle, "waiting: %s", s.Obstacles())
-		case baton.CodeOf(err).Retryable() || exitCode(err) == exitNoCluster:
+		case isTransient(err):
 			printIfNew(&obstacle, "waiting: %s", err.Error())
 		default:
 			return err

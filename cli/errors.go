@@ -88,6 +88,11 @@ func exitCode(err error) int {
 	return exitFailed
 }
 
+// isTransient reports whether err means that the cluster, or one of its cells, is unavailable at the moment.
+func isTransient(err error) bool {
+	return exitCode(err) == exitNoCluster || baton.CodeOf(err).String() == "retry"
+}
+
 // printedError is the error of a command that has already printed its result. With --json, no error
 // object is printed after that result.
 type printedError struct{ error }

@@ -69,13 +69,13 @@ func newStatusCmd(con *console) *cobra.Command {
 }
 
 // runPeriodically calls fn at once and then every period, until ctx ends. If fn cannot reach the
-// cluster, the error is printed and the calls continue; any other error is returned.
+// cluster or a cell, the error is printed and the calls continue; any other error is returned.
 func (con *console) runPeriodically(ctx context.Context, period time.Duration, fn func() error) error {
 	tick := time.NewTicker(period)
 	defer tick.Stop()
 	for {
 		if err := fn(); err != nil && ctx.Err() == nil {
-			if exitCode(err) != exitNoCluster {
+			if !isTransient(err) {
 				return err
 			}
 			con.logf("baton: %v", err)
@@ -104,7 +104,7 @@ func waitHealthy(ctx context.Context, r *clusterFlags, limit time.Duration) (adm
 			return st, nil
 		case err == nil:
 			last = fmt.Errorf("not healthy within %s: %s", limit, st.WhyUnhealthy(0))
-		case exitCode(err) != exitNoCluster && wait.Err() == nil:
+		case !isTransient(err) && wait.Err() == nil:
 			return st, err
 		case last == nil || wait.Err() == nil: // otherwise err only reports the end of the wait
 			last = err

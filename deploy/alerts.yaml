@@ -11,6 +11,8 @@
 #     - job_name: baton
 #       kubernetes_sd_configs: [{ role: pod, selectors: [{ role: pod, label: app=baton }] }]
 #       relabel_configs: [{ source_labels: [__meta_kubernetes_pod_name], target_label: instance }]
+#
+# All cells of a cluster belong to the same job. Once there are several, the metrics have the label "cell".
 groups:
   - name: baton
     rules:
@@ -19,7 +21,7 @@ groups:
         for: 1m
         annotations: { summary: "{{ $labels.instance }} does not answer. Start it again, or a new node if its machine is lost; baton status shows how the others are." }
       - alert: BatonVoterIsLost # also where Prometheus no longer knows the node, for example a pod without a machine
-        expr: min by (job) (sum by (job, instance) (baton_raft_voters{state=~"lost|missing"})) > 0
+        expr: min by (job, cell) (sum by (job, cell, instance) (baton_raft_voters{state=~"lost|missing"})) > 0
         for: 3m
         annotations: { summary: "{{ $value }} of the votes are lost, and the cluster may not survive the next loss: baton status says which, and what to do." }
       - alert: BatonNodeIsNotReady
@@ -30,14 +32,22 @@ groups:
         expr: count by (job) (up{job=~"baton.*"}) unless sum by (job) (baton_raft_leader) + sum by (job) (baton_ready) > 0
         for: 30s
         annotations: { summary: "Nothing can be written: baton status says why. Start lost nodes again on their data; if that is gone, see baton recover --help." }
+      - alert: BatonCellHasNoLeader # reported by the leaders of the other cells
+        expr: max by (job, other) (baton_cell_unreachable) > 0
+        for: 30s
+        annotations: { summary: "Cell {{ $labels.other }} has no leader, or is cut off, so its sessions are not served: baton status says why." }
+      - alert: BatonHandoffIsStuck
+        expr: max by (job, cell) (baton_cell_handoff_stuck) > 0
+        for: 5m
+        annotations: { summary: "Slots do not move out of cell {{ $labels.cell }}: baton cells list names the obstacle." }
       - alert: BatonLeaderChanges
-        expr: max by (job) (delta(baton_raft_term[15m])) > 8
+        expr: max by (job, cell) (delta(baton_raft_term[15m])) > 8
         annotations: { summary: "There were {{ printf \"%.0f\" $value }} elections in 15 minutes, and writes waited for each. Look at processors, disks and the network; on busy machines, start the nodes with --profile wan." }
       - alert: BatonIsFull
-        expr: max by (job) (baton_byte_budget_bytes{what="used"}) / max by (job) (baton_byte_budget_bytes{what="limit"}) > 0.8
+        expr: max by (job, cell) (baton_byte_budget_bytes{what="used"}) / max by (job, cell) (baton_byte_budget_bytes{what="limit"}) > 0.8
         annotations: { summary: "Over 80 % of the byte budget is used. Past it writes are refused: see baton limits set --help." }
       - alert: BatonKeysAreFull
-        expr: max by (job, prefix) (baton_key_quota_bytes{what="used"}) / max by (job, prefix) (baton_key_quota_bytes{what="limit"}) > 0.8
+        expr: max by (job, cell, prefix) (baton_key_quota_bytes{what="used"}) / max by (job, cell, prefix) (baton_key_quota_bytes{what="limit"}) > 0.8
         annotations: { summary: "The Redis keys {{ $labels.prefix }}* use over 80 % of their limit. Past it writes are refused: see baton limits set --help." }
       - alert: BatonDiskIsFull # without room for another snapshot, and 1 GB of the log
         expr: baton_disk_free_bytes - ignoring (what) baton_byte_budget_bytes{what="used"} < 1e9
@@ -104,11 +114,11 @@ groups:
         annotations: { summary: "After an outage log time is {{ $value | humanizeDuration }} behind, so alarms are late: check the clocks, then run baton time-jump confirm." }
       - alert: BatonBackupFails # summed over the nodes, because each counts only while it leads
         expr: >-
-          sum by (job) (increase(baton_backup_failures_total[30m])) >= 3
-          and time() - max by (job) (baton_backup_last_success_timestamp_seconds) > max by (job) (baton_backup_interval_seconds)
+          sum by (job, cell) (increase(baton_backup_failures_total[30m])) >= 3
+          and time() - max by (job, cell) (baton_backup_last_success_timestamp_seconds) > max by (job, cell) (baton_backup_interval_seconds)
         annotations: { summary: "A backup is due, and several attempts have failed: baton status shows the error." }
       - alert: BatonBackupIsOverdue # also if an attempt hangs, or the leader has no schedule
-        expr: time() - max by (job) (baton_backup_last_success_timestamp_seconds) > 2 * (max by (job) (baton_backup_interval_seconds) > 0)
+        expr: time() - max by (job, cell) (baton_backup_last_success_timestamp_seconds) > 2 * (max by (job, cell) (baton_backup_interval_seconds) > 0)
         for: 10m
         annotations: { summary: "There is no backup from the last two intervals: see baton status, and the leader's log." }
       - alert: BatonCertificateEnds

@@ -73,3 +73,20 @@ tests:
       - { series: 'baton_memory_limit_bytes{job="baton", instance="n2"}', values: '1e9x20' }
     alert_rule_test:
       - { eval_time: 2m, alertname: BatonMemoryIsFull, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "n1 takes 90% of the memory of its machine or container. All nodes hold the same data and may be killed together: give them more memory, or close sessions." } } ] }
+  - name: of three cells one is down, one has lost a voter and its backups, and one is well
+    interval: 15s
+    input_series:
+      - { series: 'baton_cell_unreachable{job="baton", instance="n1", cell="first", other="c"}', values: '1x60' }
+      - { series: 'baton_cell_unreachable{job="baton", instance="n1", cell="first", other="b"}', values: '0x60' }
+      - { series: 'baton_cell_handoff_stuck{job="baton", instance="n1", cell="first"}', values: '1x60' }
+      - { series: 'baton_raft_voters{job="baton", instance="n1", cell="first", state="lost"}', values: '0x60' }
+      - { series: 'baton_raft_voters{job="baton", instance="n4", cell="b", state="lost"}', values: '1x60' }
+      - { series: 'baton_backup_interval_seconds{job="baton", instance="n1", cell="first"}', values: '60x60' }
+      - { series: 'baton_backup_interval_seconds{job="baton", instance="n4", cell="b"}', values: '60x60' }
+      - { series: 'baton_backup_last_success_timestamp_seconds{job="baton", instance="n1", cell="first"}', values: '0+15x60' }
+      - { series: 'baton_backup_last_success_timestamp_seconds{job="baton", instance="n4", cell="b"}', values: '0x60' }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: BatonCellHasNoLeader, exp_alerts: [ { exp_labels: { job: baton, other: c }, exp_annotations: { summary: "Cell c has no leader, or is cut off, so its sessions are not served: baton status says why." } } ] }
+      - { eval_time: 6m, alertname: BatonHandoffIsStuck, exp_alerts: [ { exp_labels: { job: baton, cell: first }, exp_annotations: { summary: "Slots do not move out of cell first: baton cells list names the obstacle." } } ] }
+      - { eval_time: 6m, alertname: BatonVoterIsLost, exp_alerts: [ { exp_labels: { job: baton, cell: b }, exp_annotations: { summary: "1 of the votes are lost, and the cluster may not survive the next loss: baton status says which, and what to do." } } ] }
+      - { eval_time: 14m, alertname: BatonBackupIsOverdue, exp_alerts: [ { exp_labels: { job: baton, cell: b }, exp_annotations: { summary: "There is no backup from the last two intervals: see baton status, and the leader's log." } } ] }

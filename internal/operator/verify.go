@@ -29,7 +29,9 @@ func (o *Operator) verifyCluster(ctx context.Context, _ struct{}) (admin.Verdict
 	v.Unreachable = append(v.Unreachable, unreachable...)
 	checkIntervals(&v, intervals)
 	o.checkIntervalsAgainstLog(&v, intervals)
-	o.cells.read(func(cells store.Cells) { v.Violations = append(v.Violations, findStrayRows(cells)...) })
+	o.cells.read(func(cells store.Cells) {
+		v.Violations = append(v.Violations, findStrayRows(cells.Row(), cells.SessionsIn)...)
+	})
 	if err := o.compareHashes(ctx, &v); err != nil {
 		return admin.Verdict{}, err
 	}

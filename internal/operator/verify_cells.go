@@ -111,16 +111,16 @@ func checkHomes(v *admin.Verdict, claims []slotClaims) {
 	})...)
 }
 
-// findStrayRows describes the slots in which this node's cell has sessions, although the slots are neither its
-// own nor arriving.
-func findStrayRows(cells store.Cells) []string {
-	if !cells.Enabled() {
+// findStrayRows describes the slots in which a cell has sessions, although the slots are neither its own nor
+// arriving. row is the cell's state, or nil; sessionsIn is store.Cells.SessionsIn.
+func findStrayRows(row *wire.CellRow, sessionsIn func(*wire.Handoff) int) []string {
+	if row == nil {
 		return nil
 	}
-	own := cells.Row().GetRecord()
+	own := row.GetRecord()
 	return describeSlots(func(slot uint32) string {
-		ceded := cells.Row().GetCeded().GetHandoff().Contains(slot)
-		if (ceded || !hasSlot(own, slot) && !own.GetIncoming().Contains(slot)) && cells.SessionsIn(&wire.Handoff{First: slot, Count: 1}) > 0 {
+		ceded := row.GetCeded().GetHandoff().Contains(slot)
+		if (ceded || !hasSlot(own, slot) && !own.GetIncoming().Contains(slot)) && sessionsIn(&wire.Handoff{First: slot, Count: 1}) > 0 {
 			return "have sessions here, but belong to another cell"
 		}
 		return ""

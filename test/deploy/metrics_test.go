@@ -23,6 +23,10 @@ const (
 // query is a PromQL expression, and a template that uses the labels of its result.
 type query struct{ name, expr, template string }
 
+// needsCells reports whether the query has results only in a cluster of several cells. TestCells in package cli
+// checks the names of its metrics.
+func (q query) needsCells() bool { return strings.Contains(q.expr, "baton_cell_") }
+
 func readAlerts(t *testing.T) (list []query) {
 	var file struct {
 		Groups []struct {
@@ -121,6 +125,9 @@ func (s *scenario) testMetrics(t *testing.T) {
 
 	found := s.scrapeNodes(t)
 	for _, q := range append(readAlerts(t), readPanels(t)...) {
+		if q.needsCells() {
+			continue
+		}
 		selectors := selectorPattern.FindAllStringSubmatch(q.expr, -1)
 		for _, selector := range selectors {
 			want := []string{selector[1]}
@@ -143,7 +150,7 @@ func (s *scenario) testMetrics(t *testing.T) {
 		}
 		for _, m := range labelsPattern.FindAllStringSubmatch(q.expr+q.template, -1) {
 			for label := range strings.SplitSeq(m[1]+m[2]+m[3], ", ") {
-				exists := isTargetLabel(label)
+				exists := isTargetLabel(label) || label == "cell"
 				for _, selector := range selectors {
 					exists = exists || found[selector[1]+" "+label]
 				}

@@ -69,7 +69,7 @@ func (s *scenario) testPrometheus(t *testing.T) {
 	}))
 	panels := readPanels(t)
 	for _, q := range panels {
-		if n, err := p.countSeries(q.expr); err != nil || n == 0 {
+		if n, err := p.countSeries(q.expr); err != nil || n == 0 && !q.needsCells() {
 			t.Errorf("%s: %s has %d series: %v", q.name, q.expr, n, err)
 		}
 	}
