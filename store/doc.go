@@ -12,5 +12,6 @@
 // write.go, migration.go, job.go and keyring.go have one function per command. row.go
 // has the session row, index.go the derived indexes and copy-on-write, pack.go the
 // compact form of detached sessions, hash.go the state hash, and read.go the queries.
-// snapshot.go and encode.go write snapshots, and load.go reads them.
+// snapshot.go and encode.go write snapshots, and load.go reads them. cell.go,
+// roster.go, slots.go, parcel.go and outgoing.go have the rules of cells.
 package store

@@ -37,6 +37,12 @@ func change(m protoreflect.Message, left *int) string {
 					return string(f.Name()) + "." + name
 				}
 			}
+		case f.IsList():
+			if *left--; *left < 0 {
+				list := m.Mutable(f).List()
+				list.Append(other(f, list.NewElement()))
+				return string(f.Name())
+			}
 		case f.Message() != nil:
 			if !m.Has(f) {
 				continue
@@ -67,7 +73,7 @@ func other(f protoreflect.FieldDescriptor, v protoreflect.Value) protoreflect.Va
 		return protoreflect.ValueOfEnum(v.Enum() + 1)
 	case protoreflect.Uint32Kind:
 		return protoreflect.ValueOfUint32(uint32(v.Uint()) + 1)
-	case protoreflect.Int64Kind:
+	case protoreflect.Int64Kind, protoreflect.Sint64Kind:
 		return protoreflect.ValueOfInt64(v.Int() + 1)
 	}
 	return protoreflect.ValueOfUint64(v.Uint() + 1)

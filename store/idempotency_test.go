@@ -13,10 +13,14 @@ import (
 func checkRecordsAndHistory(t fataler, s, fresh *Store) {
 	t.Helper()
 	s.records.byPosition.Scan(func(_ uint64, v *record) bool {
-		fresh.addRecord(v)
+		again := *v
+		fresh.addRecord(&again)
+		if _, kept := s.records.byPosition.Get(v.previous); kept && again.previous != v.previous || !kept && again.previous != 0 && v.sessionHash != 0 {
+			t.Fatalf("record %d follows %d, recomputed %d", v.position, v.previous, again.previous)
+		}
 		return true
 	})
-	if a, b := s.records, fresh.records; !maps.Equal(a.positions, b.positions) || !maps.Equal(a.shareBytes, b.shareBytes) || !maps.Equal(a.userBytes, b.userBytes) || a.bytes != b.bytes {
+	if a, b := s.records, fresh.records; !maps.Equal(a.positions, b.positions) || !maps.Equal(a.newest, b.newest) || !maps.Equal(a.shareBytes, b.shareBytes) || !maps.Equal(a.userBytes, b.userBytes) || a.bytes != b.bytes {
 		t.Fatalf("indexes of the records %v, recomputed %v", a, b)
 	}
 	s.pushes.byAge.Scan(func(p *pastPush) bool {

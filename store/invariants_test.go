@@ -103,6 +103,7 @@ func checkInvariants(t fataler, s *Store) {
 		return true
 	})
 	checkRecordsAndHistory(t, s, fresh)
+	checkCells(t, s, fresh)
 	if keys, ok := loadKeyring(s.Keyring()); !ok || len(keys) != len(s.keys) {
 		t.Fatalf("the key ring could not be loaded: %v", s.Keyring())
 	}
@@ -182,7 +183,7 @@ func checkRow(t fataler, s *Store, r *row) {
 		len(r.windows) > wire.ClientWindowsMax, len(r.history) > wire.HistoryMax, len(r.alarms) > wire.AlarmsMax:
 		t.Fatalf("session %s: past a limit", r.id)
 	}
-	if h := r.history[len(r.history)-1]; h.epoch != r.epoch || h.owner != r.owner {
+	if h := r.history[len(r.history)-1]; h.epoch != r.epoch || h.owner != r.owner && r.owner != (owner{worker: h.owner.worker}) { // an import may leave no owner
 		t.Fatalf("session %s: the history's last entry is not its owner", r.id)
 	}
 	for i, h := range r.history {
@@ -207,6 +208,7 @@ func dumpIndexes(s *Store) []string {
 	lines = append(lines, fmt.Sprintf("expiry %v", s.expiry.Items()))
 	lines = append(lines, fmt.Sprintf("begun %v open %v ended %v", s.begun.Items(), s.open.Items(), s.ended.Items()))
 	lines = append(lines, fmt.Sprintf("usage %v idle %v lapsing %d", s.usage, s.idle.Items(), s.lapsing.Len()))
+	lines = append(lines, fmt.Sprintf("revoked identities %v %x", s.identityRevocations.byPlace.Items(), s.identityRevocations.sum))
 	lines = append(lines, fmt.Sprintf("runners %v queues %v", s.runners, s.messages.sizes))
 	lines = append(lines, fmt.Sprintf("nonces %v", s.nonces))
 	lines = append(lines, fmt.Sprintf("open jobs %v nonces %v", s.openJobs.Items(), s.jobNonces))
@@ -244,6 +246,9 @@ func TestInvariantsCheckerSeesDamage(t *testing.T) {
 		"window":  func(_ *Store, r *row) { r.windows[0].last++ },
 		"expiry":  func(s *Store, _ *row) { s.expiry.Set(deadline{1, "x"}) },
 		"counter": func(s *Store, _ *row) { s.epochs = 0 },
+		"slots":   func(s *Store, _ *row) { s.cells.sessionsIn[0]++ },
+		"bound":   func(s *Store, _ *row) { s.cells.outgoing.boundIDs[1] = true },
+		"newest":  func(s *Store, _ *row) { s.records.newest[1] = 1 },
 		"sum":     func(s *Store, _ *row) { s.sum++ },
 	}
 	for name, f := range damage {

@@ -38,7 +38,10 @@ func (r *roster) claimOn(slot uint32) claim {
 
 // rebuildClaims derives claims from the records and from own, this cell's record.
 func (r *roster) rebuildClaims(own *wire.CellRecord) {
-	r.claims = new([wire.Slots]claim)
+	if r.claims == nil {
+		r.claims = new([wire.Slots]claim)
+	}
+	clear(r.claims[:])
 	add := func(record *wire.CellRecord) {
 		for _, run := range record.GetSlots() {
 			for slot := run.GetFirst(); slot < run.GetFirst()+run.GetCount(); slot++ {

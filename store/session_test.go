@@ -47,9 +47,16 @@ func TestEmptyCommands(t *testing.T) {
 		if needsInitCluster(c) && res.Code != wire.Code_NOT_INITIALISED {
 			t.Errorf("%s before the cluster: %v", kinds.Get(i).Name(), res.Code)
 		}
+		for i := range 2 {
+			w := newTwoCells(t, "s0")
+			w.apply(w.cells[i], c)
+			w.reload(w.cells[i])
+		}
 		switch h := newHarness(t); c.Kind.(type) {
 		case *wire.Command_Tick, *wire.Command_Locate:
 			h.ok(c)
+		case *wire.Command_PauseHandoffs, *wire.Command_RemoveCell, *wire.Command_SettleMessages:
+			h.duplicate(c)
 		default:
 			if res := h.do(c); res.Code == wire.Code_OK {
 				t.Errorf("%s without fields is accepted", kinds.Get(i).Name())

@@ -218,7 +218,10 @@ func TestRecordsStopsAtTheFirstError(t *testing.T) {
 
 // Load detects lost, repeated, swapped and changed records.
 func TestLoadRefusesDamage(t *testing.T) {
-	whole := records(t, populated(t).s.Snapshot())
+	checkLoadRefusesDamage(t, records(t, populated(t).s.Snapshot()))
+}
+
+func checkLoadRefusesDamage(t *testing.T, whole []*wire.SnapshotRecord) {
 	fails := func(name string, list []*wire.SnapshotRecord) {
 		t.Helper()
 		if _, err := Load(source(list)); err == nil {
