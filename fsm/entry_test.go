@@ -60,7 +60,7 @@ func scalar(f protoreflect.FieldDescriptor) protoreflect.Value {
 		return protoreflect.ValueOfEnum(1)
 	case protoreflect.Uint32Kind:
 		return protoreflect.ValueOfUint32(7)
-	case protoreflect.Int64Kind:
+	case protoreflect.Int64Kind, protoreflect.Sint64Kind:
 		return protoreflect.ValueOfInt64(-7)
 	}
 	return protoreflect.ValueOfUint64(7)

@@ -145,7 +145,9 @@ func (w *world) auditRow(c *testCell, id string, cmd *wire.Command) (err error) 
 	now := *e
 	now.in, now.parcelIn, now.exists, now.row, now.ownerValid = c, nil, true, r, c.s.isValidOwner(r.owner)
 	now.expiresUS, now.alarmUS, now.alarmLeftUS = w.realTime(c, c.s.expiryOf(r)), w.realTime(c, r.nextAlarmUS()), timeLeft(r.nextAlarmUS(), c.s.timeUS)
-	now.inbox = c.s.Inbox(id, 0, 1)
+	if now.inbox = c.s.Inbox(id, 0, 1); c.s.isExpiryAnnounced(r) { // the TTL has ended, so no jump extends it
+		now.expiresUS = w.realTime(c, r.expiresUS)
+	}
 	switch {
 	case now.ownerValid && (e.in != c || r.owner != e.row.owner) && r.epoch <= e.row.epoch:
 		err = fmt.Errorf("C5: epoch %d follows %d", r.epoch, e.row.epoch)

@@ -133,7 +133,7 @@ func (a *actors) step() {
 		a.deliverDelayed()
 	case n < 51 && !a.calm:
 		a.disturb(c)
-	case n < 52:
+	case n == 51:
 		a.reload(c)
 	case c.s.cells.row == nil:
 	case n < 65:
