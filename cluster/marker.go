@@ -72,6 +72,7 @@ func (c *Cluster) requestMarkerResult(m *wire.ReadMarker) *wire.Result {
 }
 
 func (c *Cluster) serveMarker(ctx context.Context, from peer.Caller, req *wire.MarkerReq) (*wire.MarkerResp, error) {
+	c.group.Transport().Expedite() // the caller may wait until it has applied the result's position
 	return &wire.MarkerResp{Result: c.answerMarker(ctx, c.group.LeaderTerm(), req.GetMarker(), from.Node, req.GetTerm())}, nil
 }
 

@@ -60,8 +60,8 @@ func DecodeEntry(b []byte) (*wire.Entry, error) {
 	if err := entrySchema.validate(b[1:], &items); err != nil {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the entry is unreadable: %v", err)
 	}
-	e := &wire.Entry{}
-	if err := proto.Unmarshal(b[1:], e); err != nil {
+	e, err := unmarshalEntry(b[1:])
+	if err != nil {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the entry is unreadable: %v", err)
 	}
 	if err := checkEntry(e); err != nil {

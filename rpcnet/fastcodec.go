@@ -37,55 +37,16 @@ const (
 	responseField = 4
 )
 
-// singleField returns the content of b's only field, or false unless b consists
-// of exactly that field.
-func singleField(b []byte, field protowire.Number) ([]byte, bool) {
-	num, typ, n := protowire.ConsumeTag(b)
-	if n < 0 || num != field || typ != protowire.BytesType {
-		return nil, false
-	}
-	body, m := protowire.ConsumeBytes(b[n:])
-	return body, m >= 0 && n+m == len(b)
-}
-
-// scanFields calls number or bytes for each field of b. It reports false if a
-// callback does, or if b is malformed or has another wire type.
-func scanFields(b []byte, number func(protowire.Number, uint64) bool, bytes func(protowire.Number, []byte) bool) bool {
-	for len(b) > 0 {
-		num, typ, n := protowire.ConsumeTag(b)
-		if n < 0 {
-			return false
-		}
-		b = b[n:]
-		ok := false
-		switch typ {
-		case protowire.VarintType:
-			var v uint64
-			v, n = protowire.ConsumeVarint(b)
-			ok = n >= 0 && number(num, v)
-		case protowire.BytesType:
-			var v []byte
-			v, n = protowire.ConsumeBytes(b)
-			ok = n >= 0 && bytes(num, v)
-		}
-		if !ok {
-			return false
-		}
-		b = b[n:]
-	}
-	return true
-}
-
 // decodeRequestFast decodes a frame with a request, or returns nil if protobuf
 // must decode it. The frame does not alias b.
 func decodeRequestFast(b []byte) *wire.ClientFrame {
-	body, ok := singleField(b, requestField)
+	body, ok := wire.SingleField(b, requestField)
 	if !ok {
 		return nil
 	}
 	f := new(requestFrame)
 	r := &f.req
-	ok = scanFields(body, func(num protowire.Number, v uint64) bool {
+	ok = wire.ScanFields(body, func(num protowire.Number, v uint64) bool {
 		switch num {
 		case 1:
 			r.Seq = v
@@ -133,13 +94,13 @@ func decodeRequestFast(b []byte) *wire.ClientFrame {
 // decodeResponseFast decodes a frame with a response, or returns nil if
 // protobuf must decode it. The frame does not alias b.
 func decodeResponseFast(b []byte) *wire.ServerFrame {
-	body, ok := singleField(b, responseField)
+	body, ok := wire.SingleField(b, responseField)
 	if !ok {
 		return nil
 	}
 	f := new(responseFrame)
 	r := &f.resp
-	ok = scanFields(body, func(num protowire.Number, v uint64) bool {
+	ok = wire.ScanFields(body, func(num protowire.Number, v uint64) bool {
 		switch num {
 		case 1:
 			r.Seq = v

@@ -61,6 +61,7 @@ func New(cfg Config, sm StateMachine) *Group {
 	g.prop = newProposer(g.cfg.Clock, cfg.Timings, sm)
 	g.prop.apply = func(b *batch) ([]*wire.Result, error) { return g.commitEntry(g.LeaderTerm(), b.commandList()) }
 	g.prop.forward, g.prop.retry = g.forwardBatch, g.updateProposalRoute
+	g.prop.expedite = func() { g.trans.Expedite() }
 	g.voters = &Voters{g: g, pilotWake: make(chan struct{}, 1)}
 	g.lead.fns = append(g.lead.fns, g.voters.runAutopilot)
 	return g
@@ -167,7 +168,7 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 	g.trans = transport.New(g.ctx, transport.Config{
 		Self: g.cfg.Advertise, Addresses: g, Dial: g.cfg.RaftDial, Members: g.cfg.Members,
 		Refused: func(err error) { g.cfg.Log.Debug("raft connection refused", "err", err) },
-		Synced:  g.log.WaitUntilSynced, Leads: g.replicatesTo,
+		Synced:  g.log.WaitUntilSynced, Leads: g.replicatesTo, Voters: g.latestVoters,
 		Applied: g.appliedIndex, Compacted: func() uint64 { return g.boundary.Position().Index },
 		Clock: g.cfg.Clock, RPC: t.RPC, Heartbeat: t.Heartbeat, Log: logger,
 	})

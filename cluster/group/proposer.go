@@ -39,6 +39,8 @@ type proposer struct {
 	forward func(ctx context.Context, addr string, b *batch) ([]*wire.Result, error)
 	// retry is called before a batch is sent again, to refresh the route.
 	retry func()
+	// expedite makes the transport send entries to all followers without delay.
+	expedite func()
 
 	mu       sync.Mutex
 	queue    queue
@@ -63,7 +65,7 @@ type proposer struct {
 }
 
 func newProposer(clock env.Clock, t Timings, classifier Commands) *proposer {
-	p := &proposer{clock: clock, classifier: classifier, call: t.Forward, batches: t.Batches}
+	p := &proposer{clock: clock, classifier: classifier, call: t.Forward, batches: t.Batches, expedite: func() {}}
 	p.route = newRoute(false, "")
 	return p
 }
@@ -190,6 +192,10 @@ func (p *proposer) sendBatch(r *route) {
 	if err == nil && len(results) != b.commands {
 		err = wire.Errorf(wire.Code_INTERNAL, "%d commands returned %d results", b.commands, len(results))
 	}
+	awaited := err == nil && r.local && b.followersAwait(p.classifier)
+	if awaited {
+		p.expedite()
+	}
 	p.mu.Lock()
 	var answered, failed []*proposal
 	verdict := err
@@ -229,7 +235,7 @@ func (p *proposer) sendBatch(r *route) {
 	completeProposals(left, ErrClosing())
 	p.mu.Lock()
 	p.inflight--
-	if err == nil && r.local && b.followersAwait(p.classifier) && p.queue.empty() {
+	if awaited && p.queue.empty() {
 		p.queueNoop()
 	}
 	p.startBatch()
@@ -238,6 +244,7 @@ func (p *proposer) sendBatch(r *route) {
 
 // publishCommit lets the followers learn the commit index at once.
 func (p *proposer) publishCommit() {
+	p.expedite()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.route.local && p.queue.empty() {

@@ -209,3 +209,20 @@ func TestResultThatFitsNoAnswer(t *testing.T) {
 		}
 	})
 }
+
+// Only a batch that followers wait for is sent to all of them without delay.
+func TestAwaitedBatchIsExpedited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, expedited := newHeldLog(), 0
+		l.prop.expedite = func() { expedited++ }
+		l.prop.setRoute(true, "")
+		close(l.release)
+		for want, cmd := range []*wire.Command{toyCommand("word"), (&toy{}).Noop()} {
+			l.prop.propose([]*wire.Command{cmd}, func([]*wire.Result, error) {}, true)
+			if synctest.Wait(); expedited != want {
+				t.Errorf("after %v: expedited %d times, want %d", cmd, expedited, want)
+			}
+		}
+		l.prop.wait()
+	})
+}

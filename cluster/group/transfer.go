@@ -42,6 +42,7 @@ func (g *Group) transferToFasterDisk(ctx context.Context, slow float64) error {
 		return err
 	}
 	err = g.AwaitRaftCall(ctx, func() error {
+		g.trans.Expedite() // Raft refuses writes until the successor has the whole log
 		err := g.raft.LeadershipTransferToServer(raft.ServerID(heir.ID), raft.ServerAddress(heir.Addr)).Error()
 		if err != nil {
 			r.recordFailedTransfer(heir.ID, g.raft.LastIndex())

@@ -92,6 +92,14 @@ func (g *Group) needsFollowerToCommit() bool {
 	return r != nil && r.State() == raft.Leader && len(votersOf(r.GetConfiguration().Configuration())) > 1
 }
 
+// latestVoters returns the ids of the voters in Raft's latest configuration.
+func (g *Group) latestVoters() []string {
+	if r := g.opened.Load(); r != nil {
+		return votersOf(r.GetConfiguration().Configuration())
+	}
+	return nil
+}
+
 // replicatesTo reports whether this node leads in term and to is one of the servers.
 func (g *Group) replicatesTo(to raft.ServerID, term uint64) bool {
 	r := g.opened.Load()

@@ -63,7 +63,7 @@ func (d WALDisk) Open(dir string) (logs raft.LogStore, stable raft.StableStore, 
 	// that this process holds.
 	files, beside := d.Files, d.Beside
 	if files == nil {
-		files = fs.New()
+		files = zeroingFiles{fs.New()}
 	}
 	if beside == nil {
 		beside = osBeside{}

@@ -17,16 +17,19 @@ type inboundGuard struct {
 	applied, compacted func() uint64
 	log                hclog.Logger
 
+	appends   <-chan raft.RPC // the requests of append streams
+	onPreVote func(*raft.RequestPreVoteRequest)
+
 	checked chan raft.RPC
 	closed  chan struct{}
 	closing sync.Once
 	running sync.WaitGroup
 }
 
-func newInboundGuard(t raftNetwork, c Config) *inboundGuard {
+func newInboundGuard(t raftNetwork, appends <-chan raft.RPC, onPreVote func(*raft.RequestPreVoteRequest), c Config) *inboundGuard {
 	g := &inboundGuard{
 		raftNetwork: t, applied: c.Applied, compacted: c.Compacted, log: c.Log,
-		checked: make(chan raft.RPC), closed: make(chan struct{}),
+		appends: appends, onPreVote: onPreVote, checked: make(chan raft.RPC), closed: make(chan struct{}),
 	}
 	g.running.Go(g.run)
 	return g
@@ -43,19 +46,24 @@ func (g *inboundGuard) Close() error {
 
 func (g *inboundGuard) run() {
 	for {
+		var rpc raft.RPC
 		select {
-		case rpc := <-g.raftNetwork.Consumer():
-			switch req := rpc.Command.(type) {
-			case *raft.InstallSnapshotRequest:
-				g.handleSnapshot(rpc, req)
-			case *raft.AppendEntriesRequest:
-				trimAppend(req, g.compacted())
-				g.deliver(rpc)
-			default:
-				g.deliver(rpc)
-			}
+		case rpc = <-g.raftNetwork.Consumer():
+		case rpc = <-g.appends:
 		case <-g.closed:
 			return
+		}
+		switch req := rpc.Command.(type) {
+		case *raft.InstallSnapshotRequest:
+			g.handleSnapshot(rpc, req)
+		case *raft.AppendEntriesRequest:
+			trimAppend(req, g.compacted())
+			g.deliver(rpc)
+		case *raft.RequestPreVoteRequest:
+			g.onPreVote(req)
+			g.deliver(rpc)
+		default:
+			g.deliver(rpc)
 		}
 	}
 }

@@ -34,7 +34,7 @@ func TestSnapshotsAreChecked(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			network := inbox{requests: make(chan raft.RPC)}
-			g := newInboundGuard(network, Config{Applied: func() uint64 { return 100 }, Log: hclog.NewNullLogger()})
+			g := newInboundGuard(network, nil, nil, Config{Applied: func() uint64 { return 100 }, Log: hclog.NewNullLogger()})
 			defer g.Close()
 			responses, data := make(chan raft.RPCResponse, 1), strings.NewReader("state")
 			network.requests <- raft.RPC{

@@ -29,6 +29,7 @@ type streamLayer struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
 	ready    chan net.Conn
+	appends  chan raft.RPC // the requests of inbound append streams
 	mu       sync.Mutex
 	conns    map[*raftConn]raft.ServerID // the server that was dialled; empty if inbound or loopback
 	in       int                         // inbound connections, including any still in their preamble
@@ -45,7 +46,7 @@ func newStreamLayer(self string, timeout time.Duration, dial func(context.Contex
 	return &streamLayer{
 		self: raft.ServerAddress(self), dial: dial, members: members, timeout: timeout, onRefused: onRefused,
 		ctx: ctx, cancel: cancel,
-		ready: make(chan net.Conn, backlog),
+		ready: make(chan net.Conn, backlog), appends: make(chan raft.RPC),
 		conns: map[*raftConn]raft.ServerID{},
 	}
 }
@@ -60,8 +61,13 @@ func (s *streamLayer) serveInbound(c net.Conn) {
 	}
 	defer s.wg.Done()
 	defer func() { _ = rc.Close() }()
-	if err := s.acceptPreamble(c); err != nil {
+	appendStream, err := s.acceptPreamble(c)
+	if err != nil {
 		s.onRefused(err)
+		return
+	}
+	if appendStream {
+		_ = s.serveAppendStream(rc) // the leader falls back to single requests, and logs their errors
 		return
 	}
 	select {
@@ -76,40 +82,44 @@ func (s *streamLayer) serveInbound(c net.Conn) {
 }
 
 // acceptPreamble reads the peer's preamble and responds with ours, which
-// carries the error if the peer is rejected.
-func (s *streamLayer) acceptPreamble(c net.Conn) error {
+// carries the error if the peer is rejected. It reports whether the connection is an append stream.
+func (s *streamLayer) acceptPreamble(c net.Conn) (appendStream bool, err error) {
 	if err := c.SetDeadline(env.DeadlineAfter(s.timeout)); err != nil {
-		return err
+		return false, err
 	}
 	theirs, err := readPreamble(c)
 	if err != nil {
-		return err
+		return false, err
 	}
 	a := s.members()
-	ours := &wire.PeerHello{Version: wire.Version, ClusterId: a.ClusterID, Node: a.Self}
+	ours := &wire.PeerHello{Version: wire.Version, ClusterId: a.ClusterID, Node: a.Self, AppendStream: theirs.GetAppendStream()}
 	refusal := a.checkPreamble(theirs, "")
 	if refusal != nil {
 		ours.Refused, ours.Message = refusal.Code, refusal.Message
 	}
 	if err := writePreamble(c, ours); err != nil {
-		return err
+		return false, err
 	}
 	if refusal != nil {
-		return refusal
+		return false, refusal
 	}
-	return c.SetDeadline(time.Time{})
+	return ours.AppendStream, c.SetDeadline(time.Time{})
 }
 
-// Dial implements raft.StreamLayer. It dials all addresses of the server
-// concurrently, and returns the first connection whose peer has the expected
-// id.
+// Dial implements raft.StreamLayer.
 func (s *streamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	if addr == s.self {
 		return s.dialSelf()
 	}
+	return s.dialByID(idFromAddress(addr), timeout, false)
+}
+
+// dialByID dials all addresses of a server concurrently, and returns the first connection whose
+// peer has the expected id.
+func (s *streamLayer) dialByID(id string, timeout time.Duration, appendStream bool) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(s.ctx, min(timeout, s.timeout))
 	defer cancel()
-	id, a := idFromAddress(addr), s.members()
+	a := s.members()
 	addrs := a.Servers[id]
 	if len(addrs) == 0 {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "no address of server %s is known", id)
@@ -120,7 +130,7 @@ func (s *streamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.
 	errs := make([]error, len(addrs))
 	for i, at := range addrs {
 		wg.Go(func() {
-			rc, err := s.dialServer(ctx, a, id, at)
+			rc, err := s.dialServer(ctx, a, id, at, appendStream)
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
@@ -166,7 +176,7 @@ func (s *streamLayer) dialSelf() (net.Conn, error) {
 }
 
 // dialServer connects to the server id at one address.
-func (s *streamLayer) dialServer(ctx context.Context, a Members, id, addr string) (*raftConn, error) {
+func (s *streamLayer) dialServer(ctx context.Context, a Members, id, addr string, appendStream bool) (*raftConn, error) {
 	c, err := s.dial(ctx, addr)
 	if err != nil {
 		return nil, err
@@ -177,7 +187,7 @@ func (s *streamLayer) dialServer(ctx context.Context, a Members, id, addr string
 		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "this node is closing")
 	}
 	stop := context.AfterFunc(ctx, func() { _ = rc.Close() })
-	if err = s.offerPreamble(c, a, id, addr); !stop() && err == nil {
+	if err = s.offerPreamble(c, a, id, addr, appendStream); !stop() && err == nil {
 		err = ctx.Err()
 	}
 	if err != nil {
@@ -188,11 +198,11 @@ func (s *streamLayer) dialServer(ctx context.Context, a Members, id, addr string
 }
 
 // offerPreamble sends our preamble and checks the response.
-func (s *streamLayer) offerPreamble(c net.Conn, a Members, id, addr string) error {
+func (s *streamLayer) offerPreamble(c net.Conn, a Members, id, addr string, appendStream bool) error {
 	if err := c.SetDeadline(env.DeadlineAfter(s.timeout)); err != nil {
 		return err
 	}
-	if err := writePreamble(c, &wire.PeerHello{Version: wire.Version, ClusterId: a.ClusterID, Node: a.Self}); err != nil {
+	if err := writePreamble(c, &wire.PeerHello{Version: wire.Version, ClusterId: a.ClusterID, Node: a.Self, AppendStream: appendStream}); err != nil {
 		return err
 	}
 	theirs, err := readPreamble(c)
@@ -205,6 +215,9 @@ func (s *streamLayer) offerPreamble(c net.Conn, a Members, id, addr string) erro
 	if refusal := a.checkPreamble(theirs, id); refusal != nil {
 		s.onRefused(refusal)
 		return refusal
+	}
+	if appendStream && !theirs.GetAppendStream() {
+		return errNoAppendStream
 	}
 	return c.SetDeadline(time.Time{})
 }

@@ -8,6 +8,8 @@ import (
 
 // progress remembers the last index of each follower's log, which raft does not expose.
 type progress struct {
+	pacer *pacer // is notified of each acknowledgement
+
 	mu   sync.Mutex
 	last map[raft.ServerID]uint64
 }
@@ -20,6 +22,7 @@ func (p *progress) record(from raft.ServerID, req *raft.AppendEntriesRequest, re
 	last := resp.LastLog // from before the request's entries were appended
 	if resp.Success {
 		last = max(last, lastIndex(req))
+		p.pacer.recordSuccess(from, req)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -55,6 +55,8 @@ type Config struct {
 	Synced func(index uint64, ended <-chan struct{}) error
 	// Leads reports whether this server leads in term, and to is one of its servers.
 	Leads func(to raft.ServerID, term uint64) bool
+	// Voters returns the ids of the voters in raft's latest configuration.
+	Voters func() []string
 	// Applied returns raft's applied index, and Compacted the last index of the newest snapshot
 	// that the state machine includes.
 	Applied, Compacted func() uint64
@@ -80,11 +82,15 @@ func New(ctx context.Context, c Config) *Transport {
 	var t raftNetwork = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: streams, ServerAddressProvider: c.Addresses, MaxPool: connsKept, Timeout: c.RPC, Logger: c.Log, MaxRPCsInFlight: inFlight,
 	})
-	t = newInboundGuard(t, c)
+	t = &streamTransport{raftNetwork: t, layer: streams, dials: map[raft.ServerID]chan net.Conn{}}
 	t = sizeLimiter{t}
 	t = voteRetrier{t, c.Clock, c.Heartbeat}
-	followers := &progress{last: map[raft.ServerID]uint64{}}
+	// The followers' timeouts for a lost leader differ by up to two heartbeat timeouts.
+	preVotes := &preVoteRepeater{raftNetwork: t, ctx: ctx, clock: c.Clock, limit: 2 * c.Heartbeat, pending: map[raft.ServerID]*pendingPreVote{}}
+	t = newInboundGuard(preVotes, streams.appends, preVotes.observePreVote, c)
+	followers := &progress{pacer: newPacer(c.Clock, c.Voters), last: map[raft.ServerID]uint64{}}
 	t = syncedTransport{t, ctx, c.Synced, followers}
+	t = pacedTransport{t, followers.pacer}
 	return &Transport{streams: streams, progress: followers, holdingTransport: &holdingTransport{
 		raftNetwork: t, ctx: ctx, clock: c.Clock, pollEvery: c.Heartbeat, wanted: c.Leads, away: map[raft.ServerID]absence{},
 	}}

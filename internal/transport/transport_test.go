@@ -21,6 +21,7 @@ func openTransport(t *testing.T, self string, members func() Members, dial func(
 	tr := New(t.Context(), Config{
 		Self: self + ":1", Addresses: idAddresses{}, Dial: dial, Members: members, Refused: func(error) {},
 		Synced: func(uint64, <-chan struct{}) error { return nil }, Leads: func(raft.ServerID, uint64) bool { return true },
+		Voters:  func() []string { return nil },
 		Applied: func() uint64 { return 0 }, Compacted: func() uint64 { return 0 },
 		Clock: env.OSClock{}, RPC: testTime, Heartbeat: testTime, Log: hclog.NewNullLogger(),
 	})

@@ -738,8 +738,8 @@ func (x *Entry) GetCommands() []*Command {
 	return nil
 }
 
-// Command is one step of the state machine. group is the Raft group that it is
-// meant for; 0 while there is one group.
+// Command is one step of the state machine. group is always 0: a node is in
+// one Raft group only.
 type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Group uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`

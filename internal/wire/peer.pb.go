@@ -69,14 +69,17 @@ func (x Verdict) Number() protoreflect.EnumNumber {
 }
 
 type PeerHello struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	ClusterId     []byte                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`     // empty: not known yet
-	Node          string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`                                // id of the sending node; empty: an operator
-	Refused       Code                   `protobuf:"varint,4,opt,name=refused,proto3,enum=baton.wire.v1.Code" json:"refused,omitempty"` // set by the server if it rejects the connection
-	Message       string                 `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
-	Cell          string                 `protobuf:"bytes,510,opt,name=cell,proto3" json:"cell,omitempty"`                // name of the sender's cell; empty: the first
-	LogId         []byte                 `protobuf:"bytes,511,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"` // as in CellRow; known together with cluster_id
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Version   uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	ClusterId []byte                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`     // empty: not known yet
+	Node      string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`                                // id of the sending node; empty: an operator
+	Refused   Code                   `protobuf:"varint,4,opt,name=refused,proto3,enum=baton.wire.v1.Code" json:"refused,omitempty"` // set by the server if it rejects the connection
+	Message   string                 `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
+	Cell      string                 `protobuf:"bytes,510,opt,name=cell,proto3" json:"cell,omitempty"`                // name of the sender's cell; empty: the first
+	LogId     []byte                 `protobuf:"bytes,511,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"` // as in CellRow; known together with cluster_id
+	// On a raft connection: the client requests an append stream, or the server accepts the request.
+	// A server of release 0.1 never sets it.
+	AppendStream  bool `protobuf:"varint,20,opt,name=append_stream,json=appendStream,proto3" json:"append_stream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -153,6 +156,13 @@ func (x *PeerHello) GetLogId() []byte {
 		return x.LogId
 	}
 	return nil
+}
+
+func (x *PeerHello) GetAppendStream() bool {
+	if x != nil {
+		return x.AppendStream
+	}
+	return false
 }
 
 type PeerFrame struct {
@@ -4336,7 +4346,7 @@ var File_wire_peer_proto protoreflect.FileDescriptor
 
 const file_wire_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/peer.proto\x12\rbaton.wire.v1\x1a\x11wire/client.proto\x1a\x0fwire/code.proto\x1a\x0ewire/log.proto\"\xce\x01\n" +
+	"\x0fwire/peer.proto\x12\rbaton.wire.v1\x1a\x11wire/client.proto\x1a\x0fwire/code.proto\x1a\x0ewire/log.proto\"\xf3\x01\n" +
 	"\tPeerHello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -4345,7 +4355,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\arefused\x18\x04 \x01(\x0e2\x13.baton.wire.v1.CodeR\arefused\x12\x18\n" +
 	"\amessage\x18\x05 \x01(\tR\amessage\x12\x13\n" +
 	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\x12\x16\n" +
-	"\x06log_id\x18\xff\x03 \x01(\fR\x05logId\"\xbc\x01\n" +
+	"\x06log_id\x18\xff\x03 \x01(\fR\x05logId\x12#\n" +
+	"\rappend_stream\x18\x14 \x01(\bR\fappendStream\"\xbc\x01\n" +
 	"\tPeerFrame\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12-\n" +
 	"\x04call\x18\x02 \x01(\v2\x17.baton.wire.v1.PeerCallH\x00R\x04call\x123\n" +

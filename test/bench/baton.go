@@ -3,8 +3,10 @@ package main
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -37,8 +39,8 @@ type batonSide struct {
 	pki   string
 	users []string // user addresses by node
 	names []string
-	admin *admin.Client
-	run   int // numbers the loads, so that their sessions differ
+	mgmts []string // management addresses by node
+	run   int      // numbers the loads, so that their sessions differ
 }
 
 func (b *batonSide) name() string { return b.label }
@@ -58,8 +60,7 @@ func (b *batonSide) start(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	mgmts := ports[clusterSize:]
-	b.users = ports[:clusterSize]
+	b.users, b.mgmts = ports[:clusterSize], ports[clusterSize:]
 	for i := range clusterSize {
 		name := fmt.Sprintf("n%d", i+1)
 		b.names = append(b.names, name)
@@ -68,14 +69,11 @@ func (b *batonSide) start(ctx context.Context, dir string) error {
 		}
 		if err := b.spawn(b.bin, []string{
 			"start", "--name", name, "--data", filepath.Join(dir, name), "--pki", b.pki,
-			"--user-addr", b.users[i], "--mgmt-addr", mgmts[i],
-			"--join", strings.Join(mgmts, ","), "--bootstrap-expect", fmt.Sprint(clusterSize), "--profile", "local", "--auth", "anyone",
+			"--user-addr", b.users[i], "--mgmt-addr", b.mgmts[i],
+			"--join", strings.Join(b.mgmts, ","), "--bootstrap-expect", fmt.Sprint(clusterSize), "--profile", "local", "--auth", "anyone",
 		}, filepath.Join(dir, name+".log")); err != nil {
 			return err
 		}
-	}
-	if b.admin, err = admin.Dial(ctx, admin.Config{Addrs: mgmts, PKI: b.pki}); err != nil {
-		return err
 	}
 	return b.await(ctx, b.healthy)
 }
@@ -98,10 +96,19 @@ func (b *batonSide) program(ctx context.Context, dir string) (err error) {
 	return proc.BuildProgram(ctx, root, "./cmd/node", b.bin, "")
 }
 
-func (b *batonSide) status(ctx context.Context) (admin.Status, error) {
+// status runs the nodes' own program, because another build may have another admin protocol.
+func (b *batonSide) status(ctx context.Context) (st admin.Status, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
-	return b.admin.Status(ctx)
+	cmd := exec.CommandContext(ctx, b.bin, "status", "--json", "--addr", strings.Join(b.mgmts, ","), "--pki", b.pki)
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return st, fmt.Errorf("status: %w: %s%s", err, out, &stderr)
+	}
+	err = json.Unmarshal(out, &st)
+	return st, err
 }
 
 func (b *batonSide) healthy(ctx context.Context) error {
@@ -136,13 +143,6 @@ func (b *batonSide) counters(ctx context.Context) (counters, error) {
 		}
 	}
 	return c, err
-}
-
-func (b *batonSide) close() {
-	if b.admin != nil {
-		_ = b.admin.Close()
-	}
-	b.nodes.close()
 }
 
 // batonLoad is sessions, each of a node's own clients' connection, so that no

@@ -89,7 +89,43 @@ func (unsyncedFile) Sync() error { return nil }
 	},
 	{
 		Name: "old-snapshot-installed", Fault: "a follower installs a snapshot that is older than its state", Package: "cluster", Tests: "TestFollowerKeepsUpAfterSnapshot",
-		Edits: []Edit{{"internal/transport/transport.go", "	t = newInboundGuard(t, c)\n", ""}},
+		Edits: []Edit{{"internal/transport/inbound.go", "			g.handleSnapshot(rpc, req)\n", "			g.deliver(rpc)\n"}},
+	},
+	{
+		Name: "needed-follower-paused", Fault: "a follower that commits need gets its entries in batches", Package: "internal/transport", Tests: "TestFollowerFaultDelaysOneCommit",
+		Edits: []Edit{{"internal/transport/pace.go", "return ahead >= len(voters)/2 //", "return true //"}},
+	},
+	{
+		Name: "spare-stays-spare", Fault: "a follower that has overtaken a slow follower finishes its pause", Package: "internal/transport", Tests: "TestFollowerFaultDelaysOneCommit",
+		Edits: []Edit{{"internal/transport/pace.go", " || id == from && !p.isSpare(id)", " || id == \"\""}},
+	},
+	{
+		Name: "backlog-unbounded", Fault: "a spare follower lacks more than one request holds", Package: "internal/transport", Tests: "TestPauseEndsEarly",
+		Edits: []Edit{{"internal/transport/pace.go", "if p.hasBacklog(w) || ", "if "}},
+	},
+	{
+		Name: "awaited-not-expedited", Fault: "a spare follower applies an awaited command after its pause", Package: "cluster/group", Tests: "TestAwaitedBatchIsExpedited",
+		Edits: []Edit{{"cluster/group/proposer.go", "\tif awaited {\n\t\tp.expedite()\n\t}\n", ""}},
+	},
+	{
+		Name: "pre-vote-once", Fault: "a follower with a shorter log delays an election", Package: "internal/transport", Tests: "TestElectionWithUnequalLogs",
+		Edits: []Edit{{"internal/transport/prevote.go", "\t\tclose(p.repeat)\n", ""}},
+	},
+	{
+		Name: "stream-not-negotiated", Fault: "an append stream is sent to a server of release 0.1", Package: "internal/transport", Tests: "TestServersWithoutAppendStreams",
+		Edits: []Edit{{"internal/transport/layer.go", "if appendStream && !theirs.GetAppendStream() {", "if false {"}},
+	},
+	{
+		Name: "stream-always-succeeds", Fault: "an append stream acknowledges a rejected request", Package: "internal/transport", Tests: "TestAppendStream",
+		Edits: []Edit{{"internal/transport/appendframe.go", "Success: b[16] == 1", "Success: true"}},
+	},
+	{
+		Name: "zeros-over-entries", Fault: "zeros are written over the end of an append", Package: "internal/raftlog", Tests: "TestZeroingFile",
+		Edits: []Edit{{"internal/raftlog/walzero_linux.go", "\tf.written = end\n", ""}},
+	},
+	{
+		Name: "fast-decode-drops-field", Fault: "the fast decoder ignores a field of a Write", Package: "fsm", Tests: "FuzzUnmarshalEntry",
+		Edits: []Edit{{"fsm/fastdecode.go", "\t\tw.Follows = v != 0\n\tdefault:\n\t\treturn false\n", "\t\tw.Follows = v != 0\n"}},
 	},
 	{
 		Name: "discarded-stays", Fault: "a follower waits for entries that it discarded for a snapshot", Package: "internal/raftlog", Tests: "TestDiscardedEntriesMatchNoTerm",

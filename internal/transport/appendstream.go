@@ -1,0 +1,199 @@
+package transport
+
+import (
+	"errors"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/internal/env"
+)
+
+// An append stream is a connection that carries only the pipelined AppendEntries of a leader. It
+// replaces raft's own pipeline, whose encoding by reflection takes a tenth of the processor time of a
+// small entry. The preamble negotiates it.
+
+// errNoAppendStream means that a server does not support append streams.
+var errNoAppendStream = errors.New("the server does not support append streams")
+
+// bufferKeepBytes is the largest buffer that a pipeline keeps between two requests.
+const bufferKeepBytes = 256 << 10
+
+// streamTransport opens pipelines as append streams where it can.
+type streamTransport struct {
+	raftNetwork
+	layer *streamLayer
+
+	mu      sync.Mutex
+	dials   map[raft.ServerID]chan net.Conn // each receives its connection, or nil after a failure
+	dialing sync.WaitGroup
+}
+
+// AppendEntriesPipeline dials in the background, so that a new leader's first entries do not wait
+// for a handshake. Meanwhile raft sends single requests, and calls this method again after each.
+func (t *streamTransport) AppendEntriesPipeline(to raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
+	conn, done := t.pollDial(to)
+	switch {
+	case !done:
+		return nil, raft.ErrPipelineReplicationNotSupported
+	case conn == nil:
+		return t.raftNetwork.AppendEntriesPipeline(to, addr)
+	}
+	return newStreamPipeline(conn, t.layer.timeout), nil
+}
+
+// pollDial returns the result of the dial to a server if that is done. It starts a dial if there is
+// none.
+func (t *streamTransport) pollDial(to raft.ServerID) (conn net.Conn, done bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	result := t.dials[to]
+	if result == nil && t.layer.ctx.Err() == nil {
+		result = make(chan net.Conn, 1)
+		t.dials[to] = result
+		t.dialing.Go(func() {
+			conn, _ := t.layer.dialByID(string(to), t.layer.timeout, true) // raft reports the errors of its own pipeline
+			result <- conn
+		})
+	}
+	select {
+	case conn := <-result:
+		delete(t.dials, to)
+		return conn, true
+	default:
+		return nil, false
+	}
+}
+
+func (t *streamTransport) Close() error {
+	err := t.raftNetwork.Close() // also closes the layer, which cancels the dials
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.dialing.Wait()
+	return err
+}
+
+// streamPipeline is the leader's end of an append stream.
+type streamPipeline struct {
+	conn    net.Conn
+	timeout time.Duration
+	buffer  []byte
+	pending chan *streamFuture // requests without a response, oldest first
+	done    chan raft.AppendFuture
+	closed  chan struct{}
+	reader  sync.WaitGroup
+}
+
+func newStreamPipeline(conn net.Conn, timeout time.Duration) *streamPipeline {
+	p := &streamPipeline{
+		conn: conn, timeout: timeout,
+		pending: make(chan *streamFuture, inFlight), done: make(chan raft.AppendFuture, inFlight), closed: make(chan struct{}),
+	}
+	p.reader.Go(p.readResponses)
+	return p
+}
+
+func (p *streamPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	f := &streamFuture{start: time.Now(), req: req, resp: resp}
+	f.resolved.Add(1)
+	b := appendRequest(p.buffer[:0], req)
+	if cap(b) <= bufferKeepBytes {
+		p.buffer = b
+	}
+	_ = p.conn.SetWriteDeadline(env.DeadlineAfter(p.timeout)) // fails only if Write does
+	if _, err := p.conn.Write(b); err != nil {
+		return nil, err
+	}
+	select {
+	case p.pending <- f:
+		return f, nil
+	case <-p.closed:
+		return nil, raft.ErrPipelineShutdown
+	}
+}
+
+// readResponses resolves the pending requests in order. After an error all of them fail. An idle
+// pipeline does not time out, because raft sends a request after each commit timeout.
+func (p *streamPipeline) readResponses() {
+	var err error
+	for {
+		var resp raft.AppendEntriesResponse
+		if err == nil {
+			_ = p.conn.SetReadDeadline(env.DeadlineAfter(p.timeout)) // fails only if Read does
+			if resp, err = readResponse(p.conn); err != nil {
+				_ = p.conn.Close()
+			}
+		}
+		var f *streamFuture
+		select {
+		case f = <-p.pending:
+		case <-p.closed:
+			return
+		}
+		*f.resp, f.err = resp, err
+		f.resolved.Done()
+		select {
+		case p.done <- f:
+		case <-p.closed:
+			return
+		}
+	}
+}
+
+func (p *streamPipeline) Consumer() <-chan raft.AppendFuture { return p.done }
+
+func (p *streamPipeline) Close() error {
+	close(p.closed)
+	_ = p.conn.Close()
+	p.reader.Wait()
+	return nil
+}
+
+// streamFuture is a request of a streamPipeline.
+type streamFuture struct {
+	start    time.Time
+	req      *raft.AppendEntriesRequest
+	resp     *raft.AppendEntriesResponse
+	err      error
+	resolved sync.WaitGroup
+}
+
+func (f *streamFuture) Start() time.Time                      { return f.start }
+func (f *streamFuture) Request() *raft.AppendEntriesRequest   { return f.req }
+func (f *streamFuture) Response() *raft.AppendEntriesResponse { return f.resp }
+
+func (f *streamFuture) Error() error {
+	f.resolved.Wait()
+	return f.err
+}
+
+// serveAppendStream is the follower's end of an append stream. It passes each request to raft and
+// sends raft's response, until an error occurs or the layer is closed.
+func (s *streamLayer) serveAppendStream(conn net.Conn) error {
+	responses := make(chan raft.RPCResponse, 1)
+	for {
+		req, err := readRequest(conn)
+		if err != nil {
+			return err
+		}
+		select {
+		case s.appends <- raft.RPC{Command: req, RespChan: responses}:
+		case <-s.ctx.Done():
+			return nil
+		}
+		select {
+		case r := <-responses:
+			resp, ok := r.Response.(*raft.AppendEntriesResponse)
+			if !ok || r.Error != nil {
+				return r.Error
+			}
+			if err := writeResponse(conn, resp); err != nil {
+				return err
+			}
+		case <-s.ctx.Done():
+			return nil
+		}
+	}
+}

@@ -1,0 +1,127 @@
+package transport
+
+import (
+	"context"
+	"io"
+	"net"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/internal/env"
+)
+
+const (
+	diskTime      = time.Millisecond
+	heartbeatTime = 500 * time.Millisecond
+)
+
+// raftServer is a real raft on a real Transport, for tests in virtual time.
+type raftServer struct {
+	*raft.Raft
+	trans *Transport
+	disk  *slowDisk
+}
+
+// slowDisk is a log store whose appends take time.
+type slowDisk struct {
+	*raft.InmemStore
+	delay   atomic.Int64
+	appends atomic.Int64
+}
+
+func (d *slowDisk) StoreLogs(logs []*raft.Log) error {
+	time.Sleep(time.Duration(d.delay.Load()))
+	d.appends.Add(1)
+	return d.InmemStore.StoreLogs(logs)
+}
+
+// startServers starts voters that are connected by pipes, and returns the leader and the followers.
+// serve handles the inbound end of each connection.
+func startServers(t *testing.T, ids []string, serve func(*Transport, net.Conn)) (*raftServer, []*raftServer) {
+	var config raft.Configuration
+	addrs, byID := map[string][]string{}, map[string]*raftServer{}
+	for _, id := range ids {
+		config.Servers = append(config.Servers, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(id)})
+		addrs[id] = []string{id}
+		s := &raftServer{disk: &slowDisk{InmemStore: raft.NewInmemStore()}}
+		s.trans = New(t.Context(), Config{
+			Self: id, Addresses: idAddresses{}, Refused: func(error) {},
+			Dial: func(_ context.Context, addr string) (net.Conn, error) {
+				near, far := net.Pipe()
+				go serve(byID[addr].trans, far)
+				return near, nil
+			},
+			Members: func() Members { return Members{Self: id, Servers: addrs} }, Voters: func() []string { return ids },
+			Synced: func(uint64, <-chan struct{}) error { return nil }, Leads: func(raft.ServerID, uint64) bool { return false },
+			Applied: func() uint64 { return 0 }, Compacted: func() uint64 { return 0 },
+			Clock: env.OSClock{}, RPC: 3 * time.Second, Heartbeat: heartbeatTime, Log: hclog.NewNullLogger(),
+		})
+		byID[id] = s
+	}
+	var servers []*raftServer
+	for _, id := range ids {
+		s, conf := byID[id], raft.DefaultConfig()
+		conf.LocalID, conf.Logger, conf.CommitTimeout = raft.ServerID(id), hclog.NewNullLogger(), 150*time.Millisecond
+		conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = heartbeatTime, heartbeatTime, heartbeatTime
+		snaps := raft.NewInmemSnapshotStore()
+		must(t, raft.BootstrapCluster(conf, s.disk, s.disk, snaps, s.trans, config))
+		var err error
+		s.Raft, err = raft.NewRaft(conf, &raft.MockFSM{}, s.disk, s.disk, snaps, s.trans)
+		must(t, err)
+		t.Cleanup(func() { must(t, s.Shutdown().Error()) })
+		servers = append(servers, s)
+	}
+	time.Sleep(20 * heartbeatTime)
+	i := slices.IndexFunc(servers, (*raftServer).leads)
+	if i < 0 {
+		t.Fatal("no leader")
+	}
+	leader, followers := servers[i], slices.Delete(slices.Clone(servers), i, i+1)
+	for _, s := range followers {
+		s.disk.delay.Store(int64(diskTime))
+	}
+	return leader, followers
+}
+
+func (s *raftServer) leads() bool { return s.State() == raft.Leader }
+
+// commit commits n entries, one after the other, and returns how many took longer than a follower's
+// append, and the longest time.
+func (s *raftServer) commit(t *testing.T, n int) (delayed int, longest time.Duration) {
+	t.Helper()
+	for range n {
+		start := time.Now()
+		must(t, s.Apply([]byte("entry"), 0).Error())
+		took := time.Since(start)
+		if longest = max(longest, took); took > diskTime {
+			delayed++
+		}
+	}
+	return delayed, longest
+}
+
+// serveAsRelease01 serves a connection like a server that does not know append streams.
+func serveAsRelease01(tr *Transport, conn net.Conn) {
+	defer conn.Close()
+	hello, err := readPreamble(conn)
+	if err != nil {
+		return
+	}
+	hello.AppendStream = false
+	near, far := net.Pipe()
+	defer near.Close()
+	go tr.Handle(far)
+	if writePreamble(near, hello) != nil {
+		return
+	}
+	go func() {
+		_, _ = io.Copy(conn, near)
+		_ = conn.Close()
+	}()
+	_, _ = io.Copy(near, conn)
+}
