@@ -31,7 +31,7 @@ type cellProbes struct {
 }
 
 func newCellProbes() *cellProbes {
-	return &cellProbes{tokens: map[string]string{}, exported: make(chan string, 64)}
+	return &cellProbes{tokens: map[string]string{}}
 }
 
 func (p *cellProbes) String() string {
@@ -74,6 +74,7 @@ func (p *cellProbes) install(w *world, mux *server.Mux) {
 // start opens the probes' sessions in the first cell, and begins to call them.
 func (p *cellProbes) start(s *stage) {
 	t := s.t
+	p.exported = make(chan string, 64)
 	p.s, p.c = s, s.newClientWith(len(s.clients), func(_ context.Context, session string) ([]byte, error) { return []byte(p.tokens[session]), nil })
 	for i := range 12 {
 		session, err := s.c.c.Open(s.c.within(patience), baton.OpenOptions{ID: fmt.Sprint(watchedPrefix, i), TTL: time.Hour})
