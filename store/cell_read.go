@@ -114,6 +114,15 @@ func (c Cells) CellOf(session string) (cell uint32, here bool) {
 	return c.ID(), true
 }
 
+// HasSlots reports whether a cell has slots, or expects some.
+func (c Cells) HasSlots(cell uint32) bool {
+	r := c.s.cells.roster.records[cell]
+	if cell == c.ID() {
+		r = c.s.cells.record()
+	}
+	return len(r.GetSlots()) > 0 || r.GetIncoming() != nil
+}
+
 // HomeOf returns the cell with the newest claim on a slot.
 func (c Cells) HomeOf(slot uint32) uint32 { return c.s.cells.roster.claimOn(slot).cell }
 

@@ -91,7 +91,7 @@ func (c *courier) planBatches() (batches map[uint32][]string, waiting bool) {
 		cells.OutgoingInboxes(after, skip, func(inbox string) bool {
 			cell, here := cells.CellOf(inbox)
 			d, refused := c.detours[inbox]
-			if refused && !here && cells.Record(d.cell) != nil {
+			if refused && !here && cells.HasSlots(d.cell) {
 				cell = d.cell
 			}
 			if now >= d.at && !c.busy[cell] {

@@ -10090,9 +10090,9 @@ type CellRecord struct {
 	// A CellRow omits the following fields, because they derive from other tables.
 	Workers       []*WorkerRow `protobuf:"bytes,20,rep,name=workers,proto3" json:"workers,omitempty"` // by id
 	FeatureLevel  uint32       `protobuf:"varint,21,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
-	Released      []uint32     `protobuf:"varint,22,rep,packed,name=released,proto3" json:"released,omitempty"` // the retired cells from which this cell needs no further response
-	Epochs        uint64       `protobuf:"varint,23,opt,name=epochs,proto3" json:"epochs,omitempty"`            // the epoch counter, only once the cell is retired
-	Settings      *Settings    `protobuf:"bytes,541,opt,name=settings,proto3" json:"settings,omitempty"`        // only in the first cell's record
+	Released      []uint32     `protobuf:"varint,22,rep,name=released,proto3" json:"released,omitempty"` // the retired cells from which this cell needs no further response
+	Epochs        uint64       `protobuf:"varint,23,opt,name=epochs,proto3" json:"epochs,omitempty"`     // the epoch counter, only once the cell is retired
+	Settings      *Settings    `protobuf:"bytes,541,opt,name=settings,proto3" json:"settings,omitempty"` // only in the first cell's record
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12592,7 +12592,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bCellList\x123\n" +
 	"\amembers\x18\x01 \x03(\v2\x19.baton.wire.v1.CellMemberR\amembers\x12\x17\n" +
 	"\anext_id\x18\x02 \x01(\rR\x06nextId\x12\x16\n" +
-	"\x06paused\x18\x03 \x01(\bR\x06paused\"\xb5\x04\n" +
+	"\x06paused\x18\x03 \x01(\bR\x06paused\"\xb9\x04\n" +
 	"\n" +
 	"CellRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x18\n" +
@@ -12608,8 +12608,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05cells\x18\t \x01(\v2\x17.baton.wire.v1.CellListR\x05cells\x12%\n" +
 	"\x0eunix_offset_us\x18\x9c\x04 \x01(\x12R\funixOffsetUs\x122\n" +
 	"\aworkers\x18\x14 \x03(\v2\x18.baton.wire.v1.WorkerRowR\aworkers\x12#\n" +
-	"\rfeature_level\x18\x15 \x01(\rR\ffeatureLevel\x12\x1a\n" +
-	"\breleased\x18\x16 \x03(\rR\breleased\x12\x16\n" +
+	"\rfeature_level\x18\x15 \x01(\rR\ffeatureLevel\x12\x1e\n" +
+	"\breleased\x18\x16 \x03(\rB\x02\x10\x00R\breleased\x12\x16\n" +
 	"\x06epochs\x18\x17 \x01(\x04R\x06epochs\x124\n" +
 	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\x89\x03\n" +
 	"\bSettings\x120\n" +
