@@ -20,6 +20,10 @@ type commitWatcher struct {
 
 func (h commitWatcher) Enabled(context.Context, slog.Level) bool { return true }
 
+func (h commitWatcher) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return commitWatcher{h.Handler.WithAttrs(attrs), h.m}
+}
+
 func (h commitWatcher) Handle(ctx context.Context, r slog.Record) error {
 	if notify := h.m.w.committed.Load(); notify != nil && r.Message == cells.CommittedMessage {
 		attrs := map[string]string{}
@@ -70,7 +74,7 @@ type handoffNemesis struct {
 	rng      *rand.Rand
 	fired    map[string]int // by command
 	troubled map[*machine]bool
-	quietTo  time.Time // no fault follows a message before then, so that handoffs get their turn
+	last     map[string]time.Time // by command; faults after messages are spread over the run
 	ended    bool
 }
 
@@ -79,12 +83,12 @@ func (n *handoffNemesis) afterCommit(m *machine, command string) {
 	defer n.mu.Unlock()
 	kind := slices.Index(aimedCommands, command)
 	frequent := kind >= slices.Index(aimedCommands, "dispatch_messages")
-	if n.ended || kind < 0 || n.fired[command] == len(aimedFaults) || n.rng.IntN(2) == 0 || frequent && time.Now().Before(n.quietTo) {
+	if n.ended || kind < 0 || n.fired[command] == len(aimedFaults) || n.rng.IntN(2) == 0 || frequent && time.Since(n.last[command]) < 10*time.Second {
 		return
 	}
 	f := aimedFaults[(n.fired[command]+kind+int(n.w.seed))%len(aimedFaults)]
 	n.fired[command]++
-	n.quietTo = time.Now().Add(5 * time.Second)
+	n.last[command] = time.Now()
 	n.w.count(f.name)
 	n.w.note("%s after %s at %s", f.name, command, m.name)
 	for _, victim := range f.start(n, m) {

@@ -100,7 +100,7 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		accounts, accountIDs := s.openBank(s.c, 12, 2*time.Second)
 		added := slices.Concat(s.planCell("b"), s.planCell("c"))
 		probes.start(s)
-		trouble := &handoffNemesis{w: s.world, rng: rand.New(rand.NewPCG(seed, 7)), fired: map[string]int{}, troubled: map[*machine]bool{}}
+		trouble := &handoffNemesis{w: s.world, rng: rand.New(rand.NewPCG(seed, 7)), fired: map[string]int{}, last: map[string]time.Time{}, troubled: map[*machine]bool{}}
 		s.onCommit(func(m *machine, command, session string) {
 			if probes.notice(session); faulty {
 				trouble.afterCommit(m, command)
