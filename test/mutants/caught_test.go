@@ -38,6 +38,12 @@ const (
 // layers, the cheapest first.
 var layers = []layer{
 	{name: "unit", args: unit},
+	{name: "cells", args: func(m Mutant) (string, []string) {
+		if !m.Cells {
+			return "", nil
+		}
+		return "test/sim", []string{"-run", "^TestCellsGrowAndShrink", "-timeout", "20m"}
+	}, env: func(Mutant) []string { return []string{"BATON_SIM_SEEDS=" + simSeeds} }},
 	{name: "explore", args: all("test/explore")},
 	{name: "matrix", args: all("test/matrix")},
 	{name: "storm", args: func(m Mutant) (string, []string) {

@@ -11,7 +11,7 @@ const (
 // cellRules takes out the rules of internal/cells/DESIGN.md. A name begins with the invariant that the mutant breaks.
 var cellRules = []Mutant{
 	{
-		Name: "c1-arriving-is-home", Fault: "a cell opens sessions in arriving slots, and reports theirs as unknown", Package: "store", Tests: randomCells,
+		Name: "c1-arriving-is-home", Fault: "a cell opens sessions in arriving slots, and reports theirs as unknown", Package: "store", Tests: randomCells, Cells: true,
 		Edits: []Edit{{"store/slots.go", "return in.GetSource(), true", "return in.GetSource(), false"}},
 	},
 	{
@@ -46,7 +46,14 @@ var cellRules = []Mutant{
 		Edits: []Edit{{"store/move_idle.go", "|| r.hasAttachedClient() ||", "|| r.hasAttachedClient() && !s.isForeignTarget(to) ||"}},
 	},
 	{
-		Name: "c3-open-beside-parcel", Fault: "the source opens the id of an exported session, and reports it as unknown", Package: "store", Tests: randomCells,
+		Name: "c2-idle-export-without-owner", Fault: "sessions without a client are exported behind their owner's back", Cells: true,
+		Edits: []Edit{{
+			"internal/director/job_idle.go", "\tb.send(ctx, r)\n\treturn b.notIdle",
+			"\tb.cmd.Number = d.cfg.NowUS()\n\t_, b.err = d.propose(ctx, &wire.Command{Kind: &wire.Command_MoveIdle{MoveIdle: b.cmd}})\n\treturn b.notIdle",
+		}},
+	},
+	{
+		Name: "c3-open-beside-parcel", Fault: "the source opens the id of an exported session, and reports it as unknown", Package: "store", Tests: randomCells, Cells: true,
 		Edits: []Edit{{"store/slots.go", "_, exported := c.exported.Get(session)", "exported := false"}},
 	},
 	{
@@ -62,6 +69,10 @@ var cellRules = []Mutant{
 		Edits: []Edit{{"store/parcel.go", "if !s.cells.imported.Contains(rows[i].id) {", "if !s.hasRow(rows[i].id) {"}},
 	},
 	{
+		Name: "c4-import-replaces-row", Fault: "a repeated import replaces the session", Package: "store", Tests: randomCells, Cells: true,
+		Edits: []Edit{{"store/parcel.go", "if !s.cells.imported.Contains(rows[i].id) {", "if true {"}},
+	},
+	{
 		Name: "c4-import-after-handoff", Fault: "a delayed import works after its handoff", Package: "store", Tests: randomCells,
 		Edits: []Edit{
 			{"store/parcel.go", "case !isSameHandoff(s.cells.record().GetIncoming(), h):", "case s.cells.row == nil:"},
@@ -69,7 +80,7 @@ var cellRules = []Mutant{
 		},
 	},
 	{
-		Name: "c5-import-keeps-counter", Fault: "an import does not raise the epoch counter", Package: "store", Tests: randomCells,
+		Name: "c5-import-keeps-counter", Fault: "an import does not raise the epoch counter", Package: "store", Tests: randomCells, Cells: true,
 		Edits: []Edit{{"store/parcel.go", "\ts.epochs = max(s.epochs, p.GetEpochs())\n", ""}},
 	},
 	{
@@ -93,7 +104,7 @@ var cellRules = []Mutant{
 		Edits: []Edit{{"store/parcel.go", " Outgoing: messageProtos(outgoing),", ""}},
 	},
 	{
-		Name: "c6-times-not-shifted", Fault: "alarms and TTLs keep the log times of the source", Package: "store", Tests: randomCells,
+		Name: "c6-times-not-shifted", Fault: "alarms and TTLs keep the log times of the source", Package: "store", Tests: randomCells, Cells: true,
 		Edits: []Edit{{"store/parcel.go", "timeShift{from: p.GetTimeUs(), to: s.timeUS}", "timeShift{}"}},
 	},
 	{
@@ -117,7 +128,7 @@ var cellRules = []Mutant{
 		Edits: []Edit{{"store/slots.go", "if v.session != \"\" && h.Contains(wire.SlotOf(v.session)) {", "if false {"}},
 	},
 	{
-		Name: "c7-closed-stay-behind", Fault: "closed records stay in the source", Package: "store", Tests: randomCells,
+		Name: "c7-closed-stay-behind", Fault: "closed records stay in the source", Package: "store", Tests: randomCells, Cells: true,
 		Edits: []Edit{{"store/parcel.go", "\t\ts.addClosed(v)\n", ""}},
 	},
 	{
@@ -137,7 +148,7 @@ var cellRules = []Mutant{
 		Edits: []Edit{{"store/roster.go", " || r.GetVersion() <= old.GetVersion()", ""}},
 	},
 	{
-		Name: "c8-foreign-window-dropped", Fault: "the window of a valid foreign node is dropped", Package: "store", Tests: randomCells,
+		Name: "c8-foreign-window-dropped", Fault: "the window of a valid foreign node is dropped", Package: "store", Tests: randomCells, Cells: true,
 		Edits: []Edit{{"store/node_calls.go", "return s.isValidCaller(owner{", "return s.isValidOwner(owner{"}},
 	},
 	{

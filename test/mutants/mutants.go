@@ -36,6 +36,8 @@ type Mutant struct {
 	// Storm has the kinds of the simulation's faults that bring it to light, "" where
 	// they are not known.
 	Storm string
+	// Cells: a cluster that grows and shrinks by cells shows the fault.
+	Cells bool
 	Edits []Edit
 }
 

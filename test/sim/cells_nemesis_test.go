@@ -65,7 +65,7 @@ var aimedFaults = []struct {
 	{"lose-responses", func(n *handoffNemesis, m *machine) []*machine { n.cutCell(m.cell, false); return nil }},
 }
 
-// handoffNemesis lets each fault follow each command once, in an order that the seed draws.
+// handoffNemesis lets each fault follow each command, in an order that the seed draws.
 type handoffNemesis struct {
 	w    *world
 	jobs sync.WaitGroup
@@ -83,7 +83,11 @@ func (n *handoffNemesis) afterCommit(m *machine, command string) {
 	defer n.mu.Unlock()
 	kind := slices.Index(aimedCommands, command)
 	frequent := kind >= slices.Index(aimedCommands, "dispatch_messages")
-	if n.ended || kind < 0 || n.fired[command] == len(aimedFaults) || n.rng.IntN(2) == 0 || frequent && time.Since(n.last[command]) < 10*time.Second {
+	limit := len(aimedFaults)
+	if command == "import_sessions" {
+		limit *= 3 // only some imports carry sessions
+	}
+	if n.ended || kind < 0 || n.fired[command] == limit || n.rng.IntN(2) == 0 || frequent && time.Since(n.last[command]) < 10*time.Second {
 		return
 	}
 	f := aimedFaults[(n.fired[command]+kind+int(n.w.seed))%len(aimedFaults)]

@@ -145,6 +145,9 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 	})
 }
 
+// TestCellsGrowAndShrinkUnnoticed: without faults no call fails, and no live state or byte stream is lost.
+func TestCellsGrowAndShrinkUnnoticed(t *testing.T) { growAndShrink(t, 1, false) }
+
 // TestCellsGrowAndShrink: no promise breaks while leaders, sources and targets crash and cells are partitioned.
 func TestCellsGrowAndShrink(t *testing.T) {
 	if testing.Short() {
@@ -154,9 +157,6 @@ func TestCellsGrowAndShrink(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { growAndShrink(t, seed, true) })
 	}
 }
-
-// TestCellsGrowAndShrinkUnnoticed: without faults no call fails, and no live state or byte stream is lost.
-func TestCellsGrowAndShrinkUnnoticed(t *testing.T) { growAndShrink(t, 1, false) }
 
 // TestStoppedCell: each of two cells is stopped in turn, the first one included.
 func TestStoppedCell(t *testing.T) {
