@@ -43,9 +43,10 @@ type ClientConfig struct {
 	// takes several seconds.
 	NoStandby bool
 	// Credentials, if set, returns the input of the cluster's authorization, for example
-	// a JSON Web Token. It is called for each Open, Resume and Listen, and again when a node
-	// refuses the credentials of a session that returns after a move, a crash or an expiry. The
-	// session ends if that call fails, or if its result is refused too. See also [Token].
+	// a JSON Web Token. It is called for each Open, Resume and Listen, again if a node replaces a
+	// generated id, and again when a node refuses the credentials of a session that returns after a
+	// move, a crash or an expiry. The session ends if that call fails, or if its result is refused
+	// too. See also [Token].
 	Credentials func(ctx context.Context, session string) ([]byte, error)
 	Log         *slog.Logger // nil: silent
 	// Network and Clock replace the operating system's network and clock, for tests.
@@ -253,7 +254,7 @@ type Value struct {
 	Found bool
 	Epoch uint64
 	Owner string // node name
-	Index uint64 // change position of the session that the value was read at
+	Index uint64 // as Reply.Change
 	// Leased reports that the owner answered from memory, under its lease. At is
 	// when this client received the response, on its clock.
 	Leased bool

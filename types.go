@@ -4,7 +4,8 @@ import "time"
 
 // OpenOptions describe a new session. The zero value is valid.
 type OpenOptions struct {
-	// ID is up to 128 bytes of printable UTF-8. By default the client generates an id.
+	// ID is up to 128 bytes of printable UTF-8. By default the client generates an id. In a cluster of
+	// several cells that id is in the cell of the node that the client reaches, or in another cell that is up.
 	ID string
 	// Secret is 32 bytes. By default it is random.
 	Secret []byte
@@ -12,7 +13,8 @@ type OpenOptions struct {
 	TTL time.Duration
 	// Shared lets several clients attach at once.
 	Shared bool
-	// Node is the id or name of the preferred owner. It is ignored if the node cannot be reached.
+	// Node is the id or name of the preferred owner. It is ignored if the node cannot be reached, or if
+	// ID is in another cell than the node.
 	Node string
 }
 
@@ -21,7 +23,7 @@ type Reply struct {
 	Payload  []byte        // as the handler returned it
 	Epoch    uint64        // of the owner that responded
 	Seq      uint64        // the request's number within this client instance
-	Change   uint64        // log position of the latest change that the handler saw
+	Change   uint64        // log position of the latest change that the handler saw; across cells it rises only within an epoch
 	Node     string        // name of the owner
 	Attempts int           // how often the request was sent
 	Leased   bool          // the owner answered a query from memory, under its lease

@@ -15,7 +15,7 @@ const (
 
 // OpenTokenRequest is the request of CreateOpenToken.
 type OpenTokenRequest struct {
-	// Session is the id of the session that the token opens. Empty: a random one.
+	// Session is the id of the session that the token opens. Empty: a random one, in a cell that is up.
 	Session string `json:"session,omitempty"`
 	// Identity is the name of the user that gets the token; see server.Identity.
 	Identity string `json:"identity,omitempty"`

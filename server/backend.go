@@ -11,7 +11,8 @@ import (
 
 // SessionOptions describes a session that [Node.OpenSession] opens. The zero value is valid.
 type SessionOptions struct {
-	// ID is up to 128 bytes of printable UTF-8. By default it is random.
+	// ID is up to 128 bytes of printable UTF-8. By default it is random, and in this node's cell if there are
+	// several cells.
 	ID string
 	// Secret is 32 bytes. By default it is random.
 	Secret []byte

@@ -40,3 +40,9 @@ func (n *Node) OpenIdle(ctx context.Context, sessions int) error {
 	_, err := n.cluster.ProposeWait(ctx, cmds...)
 	return err
 }
+
+// Find returns the location that this node's next call of a session would use, or nil.
+func (n *Node) Find(ctx context.Context, session string) *wire.Location {
+	loc, _ := n.worker.Backend().Find(ctx, session)
+	return loc
+}

@@ -921,3 +921,17 @@ test('close reports that the session was not closed', async () => {
   a.reply({ 11: { 1: 7 } })
   await assert.rejects(closed, { code: 'displaced' })
 })
+
+test('a generated id is replaced by the id that a node offers, and a given id is not', async () => {
+  for (const id of [undefined, 'mine']) {
+    const nonce = new Uint8Array(16).fill(7), named = []
+    const opening = open(nodes, { id, credentials: id => { named.push(id); return 'c' } }), a = await accept()
+    const first = await a.recv(OPEN)
+    a.reply({ 11: { 1: 162, 2: 'cell c1 is unavailable', 520: 's', 521: nonce } })
+    const b = await accept(), second = await b.recv(OPEN)
+    assert.deepEqual([text(second[3]), [...second[5]], named.at(-1)], [id ?? 's', [...(id ? first[5] : nonce)], id ?? 's'])
+    b.reply(attached('b', 5, { 1: id ?? 's' }))
+    sessions.push(await opening)
+    assert.equal(sessions.at(-1).id, id ?? 's')
+  }
+})

@@ -1,0 +1,369 @@
+package server_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server"
+)
+
+// routeTest is a cluster of two cells. Once they are balanced, cell 0 has the lower half of the slots.
+type routeTest struct {
+	*testCluster
+	ctx context.Context
+	ids atomic.Int64
+
+	began, ended chan string   // the sessions of attempts
+	finish       chan struct{} // closed to let attempts return
+	results      chan int      // the numbers of the attempts whose results were applied
+	alarmSeqs    chan uint64
+}
+
+func (r *routeTest) newMux() *server.Mux {
+	m := server.KV()
+	wait := server.Task(m, "wait", func(t *server.TaskCtx, _ int) (int, error) {
+		r.began <- t.Session()
+		select {
+		case <-r.finish:
+			return t.Attempt(), nil
+		case <-t.Done():
+			r.ended <- t.Session()
+			return 0, t.Err()
+		}
+	}, func(_ *server.Tx, attempt int, err error) error {
+		r.results <- attempt
+		return err
+	})
+	m.Handle("start", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, wait.Start(tx, 0) })
+	m.Handle("cancel", func(tx *server.Tx, _ []byte) ([]byte, error) { wait.Cancel(tx); return nil, nil })
+	m.Handle("add", func(tx *server.Tx, _ []byte) ([]byte, error) {
+		marks, _ := tx.Get("marks")
+		return fmt.Append(nil, len(marks)+1), tx.Put("marks", append(slices.Clip(marks), '.'))
+	})
+	m.HandleRead("count", func(v *server.View, _ []byte) ([]byte, error) {
+		marks, _ := v.Get("marks")
+		return fmt.Append(nil, len(marks)), nil
+	})
+	m.Handle("remind", func(tx *server.Tx, _ []byte) ([]byte, error) {
+		return nil, tx.SetAlarm("a", time.Now().Add(2*time.Second), nil)
+	})
+	m.OnAlarm(func(tx *server.Tx, _ string, _ []byte) error { r.alarmSeqs <- tx.Fence().Seq; return nil })
+	m.HandleStream("mirror", func(st *server.ServerStream) error { _, err := io.Copy(st, st); return err })
+	return m
+}
+
+func cellOfID(id string) int { return int(wire.SlotOf(id) / (wire.Slots / 2)) }
+
+// newID returns an unused id that belongs to a cell once the cells are balanced.
+func (r *routeTest) newID(cell int) string {
+	for {
+		if id := fmt.Sprint("s", r.ids.Add(1)); cellOfID(id) == cell {
+			return id
+		}
+	}
+}
+
+func (r *routeTest) dial(t *testing.T, node int, cfg baton.ClientConfig) *baton.Client {
+	t.Helper()
+	cfg.Addrs, cfg.PKI = []string{r.user[node]}, r.pki
+	cl, err := baton.Dial(r.ctx, cfg)
+	must(t, err)
+	t.Cleanup(func() { _ = cl.Close() })
+	return cl
+}
+
+// ownerOf returns the index of the node that owns a session.
+func ownerOf(s *baton.Session) int { return int(s.Owner().Name[1] - '1') }
+
+func (r *routeTest) wantCount(t *testing.T, s baton.Caller, method string, want int) {
+	t.Helper()
+	call := s.Call
+	if method == "count" {
+		call = func(ctx context.Context, method string, p []byte) (baton.Reply, error) {
+			return s.Query(ctx, method, p)
+		}
+	}
+	reply, err := call(r.ctx, method, nil)
+	must(t, err)
+	if string(reply.Payload) != fmt.Sprint(want) {
+		t.Fatalf("%s returned %s, want %d", method, reply.Payload, want)
+	}
+}
+
+func receiveFrom[T any](r *routeTest, t *testing.T, what string, ch <-chan T) (v T) {
+	t.Helper()
+	select {
+	case v = <-ch:
+	case <-r.ctx.Done():
+		t.Fatalf("never: %s", what)
+	}
+	return v
+}
+
+func TestAnyNodeServesAnyCell(t *testing.T) {
+	t.Parallel()
+	r := &routeTest{
+		ctx: testContext(t), began: make(chan string, 16), ended: make(chan string, 16), finish: make(chan struct{}),
+		results: make(chan int, 16), alarmSeqs: make(chan uint64, 16),
+	}
+	r.testCluster = startCells(t, 2, r.newMux)
+	if !t.Run("handoffs", r.testHandoffs) {
+		return
+	}
+	t.Run("clients", r.testClients)
+	t.Run("node calls", r.testNodeCalls)
+	t.Run("generated ids", r.testGeneratedIDs)
+	t.Run("open tokens", r.testOpenTokens)
+	if !testing.Short() {
+		t.Run("lost owner", r.testLostOwner)
+		t.Run("the second cell is silent", func(t *testing.T) { r.testStoppedCell(t, 1, true) })
+		must(t, r.openAll(3, 4, 5))
+	}
+	t.Run("the first cell is stopped", func(t *testing.T) { r.testStoppedCell(t, 0, false) })
+}
+
+// testHandoffs balances the cells while sessions of the leaving slots are opened, called, listened to, and run tasks.
+func (r *routeTest) testHandoffs(t *testing.T) {
+	ctx, slotless := r.ctx, r.nodes[3]
+	open := func() (string, []byte) {
+		id, secret, err := slotless.OpenSession(ctx, server.SessionOptions{ID: r.newID(1)})
+		must(t, err)
+		return id, secret
+	}
+	finished, _ := open()
+	cancelled, _ := open()
+	closed, _ := open()
+	for _, id := range []string{finished, cancelled, closed} {
+		_, err := slotless.Call(ctx, id, "start", nil)
+		must(t, err)
+		receiveFrom(r, t, "the attempt begins", r.began)
+	}
+	counted, secret := open()
+	listener, err := r.dial(t, 4, baton.ClientConfig{}).Listen(ctx, counted, secret)
+	must(t, err)
+	pushes := make(chan string, 1)
+	listener.OnPush(func(p baton.Push) { pushes <- string(p.Payload) })
+	relayed, err := r.dial(t, 0, baton.ClientConfig{RelayOnly: true}).Open(ctx, baton.OpenOptions{ID: r.newID(1)})
+	must(t, err)
+	reminded, err := relayed.Call(ctx, "remind", nil)
+	must(t, err)
+
+	var wg sync.WaitGroup
+	var settled atomic.Bool
+	var adds atomic.Int64
+	for _, n := range []*server.Node{r.nodes[1], r.nodes[4]} {
+		wg.Go(func() {
+			for !settled.Load() {
+				_, _, err := n.OpenSession(ctx, server.SessionOptions{ID: r.newID(1)})
+				if err == nil {
+					_, err = n.Call(ctx, counted, "add", nil)
+				}
+				if adds.Add(1); err != nil {
+					t.Errorf("%s during the handoffs: %v", n.Name(), err)
+					return
+				}
+			}
+		})
+	}
+	stop := func() { settled.Store(true); wg.Wait() }
+	defer stop()
+	operator := r.admin()
+	must(t, operator.BalanceCells(ctx))
+	eventually(t, "the cells are balanced", func() bool {
+		status, err := operator.Cells(ctx)
+		return err == nil && status.Settled && status.Cell("c1").Slots == wire.Slots/2
+	})
+	stop()
+	r.wantCount(t, r.nodes[0].Session(counted), "count", int(adds.Load()))
+	must(t, r.nodes[0].Push(ctx, counted, []byte("moved")))
+	if got := receiveFrom(r, t, "the listener gets a push", pushes); got != "moved" {
+		t.Errorf("the listener got %q", got)
+	}
+	if r.wantCount(t, relayed, "add", 1); ownerOf(relayed) < 3 {
+		t.Errorf("%s still owns the relayed client's session", relayed.Owner().Name)
+	}
+
+	_, err = r.nodes[5].Call(ctx, cancelled, "cancel", nil)
+	must(t, err)
+	if id := receiveFrom(r, t, "the cancelled attempt ends", r.ended); id != cancelled {
+		t.Errorf("the attempt of %s has ended, want %s", id, cancelled)
+	}
+	must(t, r.nodes[5].CloseSession(ctx, closed))
+	if id := receiveFrom(r, t, "the closed session's attempt ends", r.ended); id != closed {
+		t.Errorf("the attempt of %s has ended, want %s", id, closed)
+	}
+	close(r.finish)
+	if attempt := receiveFrom(r, t, "the task has a result", r.results); attempt != 1 || len(r.began) > 0 {
+		t.Errorf("the result is of attempt %d, and %d more attempts began", attempt, len(r.began))
+	}
+	if seq := receiveFrom(r, t, "the alarm runs", r.alarmSeqs); seq != reminded.Change {
+		t.Errorf("the alarm has the seq %d, want %d, as in its former cell", seq, reminded.Change)
+	}
+}
+
+func (r *routeTest) testClients(t *testing.T) {
+	for cell := range 2 {
+		for _, relay := range []bool{false, true} {
+			foreign := 3 * (1 - cell)
+			cl := r.dial(t, foreign, baton.ClientConfig{RelayOnly: relay})
+			s, err := cl.Open(r.ctx, baton.OpenOptions{ID: r.newID(cell), Node: r.name(foreign)})
+			must(t, err)
+			if r.wantCount(t, s, "add", 1); ownerOf(s)/3 != cell {
+				t.Fatalf("%s owns a session of cell %d", s.Owner().Name, cell)
+			}
+			stream, err := s.OpenStream(r.ctx, "mirror", nil)
+			must(t, err)
+			must(t, stream.SendMessage([]byte("bytes")))
+			if echo, err := stream.RecvMessage(); string(echo) != "bytes" {
+				t.Errorf("the stream returned %q, %v", echo, err)
+			}
+			must(t, s.Detach(r.ctx))
+
+			_, err = cl.Open(r.ctx, baton.OpenOptions{ID: s.ID(), Node: r.name(foreign)})
+			wantErrCode(t, "a second Open", err, wire.Code_SESSION_EXISTS)
+			_, err = cl.Resume(r.ctx, s.ID(), make([]byte, wire.SecretBytes))
+			wantErrCode(t, "a wrong secret", err, wire.Code_BAD_SECRET)
+			_, err = cl.Resume(r.ctx, r.newID(cell), s.Secret())
+			wantErrCode(t, "an unknown id", err, wire.Code_UNKNOWN_SESSION)
+			s, err = cl.Resume(r.ctx, s.ID(), s.Secret())
+			must(t, err)
+			r.wantCount(t, s, "add", 2)
+			must(t, s.Close(r.ctx))
+		}
+	}
+}
+
+func (r *routeTest) testNodeCalls(t *testing.T) {
+	for cell := range 2 {
+		n, id := r.nodes[3*(1-cell)], r.newID(cell)
+		_, err := n.Call(r.ctx, id, "add", nil)
+		wantErrCode(t, "a call before the Open", err, wire.Code_UNKNOWN_SESSION)
+		for range 2 { // the second session must not be taken for the first
+			_, _, err = n.OpenSession(r.ctx, server.SessionOptions{ID: id})
+			must(t, err)
+			r.wantCount(t, n.Session(id), "add", 1)
+			r.wantCount(t, n.Session(id), "count", 1)
+			eventually(t, "the location is cached", func() bool {
+				first := n.Find(r.ctx, id)
+				return first != nil && first == n.Find(r.ctx, id)
+			})
+			must(t, r.nodes[3*(1-cell)+1].CloseSession(r.ctx, id))
+			_, err = n.Call(r.ctx, id, "add", nil)
+			wantErrCode(t, "a call after the close", err, wire.Code_SESSION_CLOSED)
+		}
+	}
+}
+
+func (r *routeTest) testGeneratedIDs(t *testing.T) {
+	cl := r.dial(t, 0, baton.ClientConfig{})
+	for i := range 12 {
+		node := i % 6
+		s, err := cl.Open(r.ctx, baton.OpenOptions{Node: r.name(node)})
+		must(t, err)
+		id, _, err := r.nodes[node].OpenSession(r.ctx, server.SessionOptions{})
+		must(t, err)
+		// A client leaves a node that is slow to connect, and then its id may be of any cell.
+		if cellOfID(id) != node/3 || ownerOf(s) != node && i >= 6 {
+			t.Errorf("%s opened a session in cell %d, and its client one at %s", r.name(node), cellOfID(id), s.Owner().Name)
+		}
+	}
+}
+
+func (r *routeTest) testOpenTokens(t *testing.T) {
+	operator := r.admin()
+	for cell := range 2 {
+		token, err := operator.CreateOpenToken(r.ctx, admin.OpenTokenRequest{Session: r.newID(cell)})
+		must(t, err)
+		cl := r.dial(t, 3*(1-cell), baton.ClientConfig{RelayOnly: true, Credentials: baton.Token(token.Token)})
+		s, err := cl.Open(r.ctx, baton.OpenOptions{ID: token.Session})
+		must(t, err)
+		must(t, s.Close(r.ctx))
+		_, err = cl.Open(r.ctx, baton.OpenOptions{ID: token.Session})
+		wantErrCode(t, "a token's second use", err, wire.Code_TOKEN_USED)
+	}
+}
+
+func (r *routeTest) testLostOwner(t *testing.T) {
+	s, err := r.dial(t, 0, baton.ClientConfig{RelayOnly: true}).Open(r.ctx, baton.OpenOptions{ID: r.newID(1)})
+	must(t, err)
+	r.wantCount(t, r.nodes[1].Session(s.ID()), "add", 1)
+	owner := ownerOf(s)
+	r.closeAll(owner)
+	r.wantCount(t, r.nodes[1].Session(s.ID()), "add", 2)
+	r.wantCount(t, s, "add", 3)
+	must(t, r.open(owner))
+}
+
+// testStoppedCell stops a cell. If silent is set, connections to its nodes are then accepted, and get no response.
+func (r *routeTest) testStoppedCell(t *testing.T, down int, silent bool) {
+	up := 1 - down
+	n, stopped := r.nodes[3*up], []int{3 * down, 3*down + 1, 3*down + 2}
+	name := "cell " + []string{"first", "c1"}[down]
+	cl := r.dial(t, stopped[0], baton.ClientConfig{}) // its only address is in the cell that stops
+	kept, err := cl.Open(r.ctx, baton.OpenOptions{ID: r.newID(up)})
+	must(t, err)
+	lost, secret, err := n.OpenSession(r.ctx, server.SessionOptions{ID: r.newID(down)})
+	must(t, err)
+	r.wantCount(t, n.Session(lost), "add", 1)
+	r.closeAll(stopped...)
+	for _, i := range stopped {
+		if silent {
+			l, err := net.Listen("tcp", r.mgmt[i])
+			must(t, err)
+			defer l.Close()
+		}
+	}
+
+	// Requests for the stopped cell's sessions are retried until the end of the test, and must not delay the others.
+	var wg sync.WaitGroup
+	ctx, cancel := context.WithCancel(r.ctx)
+	defer wg.Wait()
+	defer cancel()
+	refusals := make(chan error, 1)
+	relayed := r.dial(t, 3*up, baton.ClientConfig{RelayOnly: true, OnAttempt: func(a baton.Attempt) {
+		if a.Session == lost {
+			select {
+			case refusals <- a.Err:
+			default:
+			}
+		}
+	}})
+	wg.Go(func() { _, _ = relayed.Resume(ctx, lost, secret) })
+	wg.Go(func() {
+		if _, err := n.Call(ctx, lost, "add", nil); wire.CodeOf(err) != wire.Code_DEADLINE_EXCEEDED {
+			t.Errorf("a call of a session of the stopped cell: %v", err)
+		}
+	})
+	if err := receiveFrom(r, t, "a refusal", refusals); wire.CodeOf(err) != wire.Code_RETRY || !strings.Contains(err.Error(), name) {
+		t.Errorf("an attach to a session of the stopped cell: %v, want RETRY that names %s", err, name)
+	}
+
+	r.wantCount(t, kept, "add", 1)
+	operator, err := admin.Dial(r.ctx, admin.Config{Addrs: r.mgmt[3*up : 3*up+3], PKI: r.pki})
+	must(t, err)
+	defer operator.Close()
+	for range 5 { // half of the random ids are in the stopped cell
+		for _, client := range []*baton.Client{cl, relayed} {
+			s, err := client.Open(r.ctx, baton.OpenOptions{})
+			must(t, err)
+			r.wantCount(t, s, "add", 1)
+		}
+		_, _, err := n.OpenSession(r.ctx, server.SessionOptions{})
+		must(t, err)
+		token, err := operator.CreateOpenToken(r.ctx, admin.OpenTokenRequest{})
+		if must(t, err); cellOfID(token.Session) != up {
+			t.Errorf("an open token is for the stopped cell")
+		}
+	}
+}
