@@ -196,12 +196,12 @@ func (r *routeTest) testHandoffs(t *testing.T) {
 
 	_, err = r.nodes[5].Call(ctx, cancelled, "cancel", nil)
 	must(t, err)
-	if id := receiveFrom(r, t, "the cancelled attempt ends", r.ended); id != cancelled {
-		t.Errorf("the attempt of %s has ended, want %s", id, cancelled)
+	if id := receiveFrom(r, t, "the cancelled attempt ends", r.ended); id != cancelled || len(r.ended) > 0 {
+		t.Fatalf("the attempts of %s and %d more sessions have ended, want only that of %s", id, len(r.ended), cancelled)
 	}
 	must(t, r.nodes[5].CloseSession(ctx, closed))
 	if id := receiveFrom(r, t, "the closed session's attempt ends", r.ended); id != closed {
-		t.Errorf("the attempt of %s has ended, want %s", id, closed)
+		t.Fatalf("the attempt of %s has ended, want %s", id, closed)
 	}
 	close(r.finish)
 	if attempt := receiveFrom(r, t, "the task has a result", r.results); attempt != 1 || len(r.began) > 0 {
