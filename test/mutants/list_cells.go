@@ -70,7 +70,7 @@ var cellRules = []Mutant{
 	},
 	{
 		Name: "c4-import-replaces-row", Fault: "a repeated import replaces the session", Package: "store", Tests: randomCells, Cells: true,
-		Edits: []Edit{{"store/parcel.go", "if !s.cells.imported.Contains(rows[i].id) {", "if true {"}},
+		Edits: append([]Edit{{"store/parcel.go", "if !s.cells.imported.Contains(rows[i].id) {", "if true {"}}, RepeatedImports...),
 	},
 	{
 		Name: "c4-import-after-handoff", Fault: "a delayed import works after its handoff", Package: "store", Tests: randomCells,

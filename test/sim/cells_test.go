@@ -77,7 +77,7 @@ func (w *world) startAll(machines []*machine) {
 }
 
 // settleWithin bounds all handoffs of one change of the cells, with their faults.
-const settleWithin = 6 * time.Minute
+const settleWithin = 4 * time.Minute
 
 // changeCells repeats a request until it is accepted, and waits until each cell has its share.
 func (s *stage) changeCells(what string, request func(context.Context) error) {
