@@ -66,7 +66,9 @@ func newVerifyCmd(con *console) *cobra.Command {
 func runVerify(ctx context.Context, con *console, u *clientFlags, h *checker.History) error {
 	var v admin.Verdict
 	if err := u.callAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
-		v, err = a.Verify(ctx)
+		if v, err = a.Verify(ctx); err == nil && h != nil {
+			h.Cells, err = fetchCellsOfNodes(ctx, a)
+		}
 		return err
 	}); err != nil {
 		return err
@@ -93,6 +95,19 @@ func runVerify(ctx context.Context, con *console, u *clientFlags, h *checker.His
 		return violation{fmt.Sprintf("verify found %d violations", max(1, len(out.Violations)))}
 	}
 	return checkCellsReached(out.UnreachableCells)
+}
+
+// fetchCellsOfNodes returns the cell of each node, by name. It returns nil if the cluster has never had a second cell.
+func fetchCellsOfNodes(ctx context.Context, a *admin.Client) (map[string]string, error) {
+	st, err := a.InCell("").Status(ctx)
+	if st.Cell == "" {
+		return nil, err
+	}
+	cells := map[string]string{}
+	for _, n := range st.Nodes {
+		cells[n.Name] = n.Cell
+	}
+	return cells, nil
 }
 
 func printVerdict(con *console, w io.Writer, v verdictJSON) {

@@ -75,15 +75,17 @@ func (o *Operator) listUnowned(ctx context.Context, f admin.SessionFilter) ([]ad
 
 func (o *Operator) sessionInfos(rows []store.Summary, now uint64) []admin.SessionInfo {
 	out := make([]admin.SessionInfo, 0, len(rows))
-	for _, r := range rows {
+	cell := o.cells.ownName()
+	for i, r := range rows {
 		out = append(out, o.sessionInfo(r, now))
+		out[i].Cell = cell
 	}
 	return out
 }
 
 func (o *Operator) sessionInfo(s store.Summary, now uint64) admin.SessionInfo {
 	i := admin.SessionInfo{
-		ID: s.ID, Cell: o.cells.ownName(), Incarnation: s.Owner.GetIncarnation(), Epoch: s.Epoch, Identity: s.Identity, Attached: s.Attached,
+		ID: s.ID, Incarnation: s.Owner.GetIncarnation(), Epoch: s.Epoch, Identity: s.Identity, Attached: s.Attached,
 		TTLS: int64(s.TTLUS / 1e6), ExpiresInS: -1, Bytes: s.Bytes, Migration: s.Migration, StateVersion: s.StateVersion,
 	}
 	if s.Valid {
@@ -122,6 +124,7 @@ func (o *Operator) showSession(ctx context.Context, ref admin.SessionRef) (admin
 		return admin.SessionInfo{}, err
 	}
 	i := o.sessionInfo(sum, now)
+	i.Cell = o.cells.ownName()
 	var last *wire.ClientWindow
 	for _, c := range row.GetClients() {
 		if last == nil || c.GetAttached() > last.GetAttached() {

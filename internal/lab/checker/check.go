@@ -29,6 +29,8 @@ type History struct {
 	Migrations []admin.MigrationInfo
 	// Names maps node ids to names.
 	Names map[string]string
+	// Cells maps node names to cells. It may be nil if the cluster has never had a second cell.
+	Cells map[string]string
 	// Interrupted is set if the load may have been cut short, which cancels
 	// pending calls.
 	Interrupted bool

@@ -131,7 +131,7 @@ type span struct {
 // checkIntervals checks that the serving intervals of different epochs never
 // overlap: ordered by epoch, each begins after all earlier intervals have
 // ended. They come from the positions in replies to writes, and from the nodes'
-// records.
+// records. Only positions of the same cell can be compared.
 func (f *Findings) checkIntervals(h *History) {
 	spans := map[string]map[uint64]*span{}
 	note := func(session string, epoch, first, last uint64, owner string) {
@@ -162,13 +162,18 @@ func (f *Findings) checkIntervals(h *History) {
 			list = append(list, s)
 		}
 		sort.Slice(list, func(i, j int) bool { return list[i].epoch < list[j].epoch })
-		var latest *span
+		latestIn := map[string]*span{} // by cell
 		for _, s := range list {
+			cell, known := h.Cells[s.owner]
+			if h.Cells != nil && !known {
+				cell = "of " + s.owner // the node has left the cluster
+			}
+			latest := latestIn[cell]
 			if latest != nil && s.first <= latest.last {
 				f.AddViolations(&f.DoubleOwned, 1, "session %s: %s served under epoch %d until %d, %s under epoch %d from %d", id, latest.owner, latest.epoch, latest.last, s.owner, s.epoch, s.first)
 			}
 			if latest == nil || s.last > latest.last {
-				latest = s
+				latestIn[cell] = s
 			}
 		}
 	}
