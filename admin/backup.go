@@ -21,11 +21,13 @@ type BackupStatus struct {
 // SaveSnapshot writes a backup of the cluster's state to w, with all writes that were
 // acknowledged before the call. The backup contains the sessions' state, unencrypted, and
 // only hashes of their secrets. It has a checksum: see server.InspectSnapshot.
+// With several cells it is a tar archive with a file for each cell, and fails with RETRY while a cell is down;
+// [Client.InCell] selects the file of one cell.
 // After an error w may hold a part of it.
 func (a *Client) SaveSnapshot(ctx context.Context, w io.Writer) (bytes int64, err error) {
 	out := &countingWriter{w: w}
 	err = a.tryNodes(ctx, func(addr string) (repeatable bool, err error) {
-		err = a.http.Post(ctx, addr, MethodBackup.Path, nil, out)
+		err = a.http.Post(ctx, addr, a.pathOf(MethodBackup.Path), nil, out)
 		return out.n == 0, err
 	})
 	return out.n, err

@@ -39,7 +39,11 @@ func newRecoverCmd(con *console) *cobra.Command {
 		}
 		if yes || con.global.json {
 			con.print(out, func(w io.Writer) {
-				fmt.Fprintf(w, "node %s is a cluster of one; start it, then wipe and start the others\n", out.Node)
+				if out.After.Cell == "" {
+					fmt.Fprintf(w, "node %s is a cluster of one; start it, then wipe and start the others\n", out.Node)
+				} else {
+					fmt.Fprintf(w, "node %s is the only node of its cell; start it with nodes of the other cells in --join, then wipe and start the cell's other nodes\n", out.Node)
+				}
 				printSnapshotText(w, out.After)
 			})
 		} else {

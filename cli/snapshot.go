@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,10 +38,17 @@ func printSnapshot(con *console, info server.SnapshotInfo) {
 }
 
 func printSnapshotText(w io.Writer, i server.SnapshotInfo) {
+	if i.Cell != "" {
+		fmt.Fprintf(w, "cell         %s\nslots        %s\n", i.Cell, cmp.Or(strings.Join(i.Slots, ", "), "none"))
+	}
 	fmt.Fprintf(w, "cluster      %s\nindex        %d\nepoch        %d\nsessions     %d, %d attached, %d migrating\nRedis keys   %d\nstate        %s of %s\nworkers      %s\nhash         %s\n",
 		i.ClusterID, i.Index, i.Epoch, i.Sessions, i.Attached, i.Migrations, i.Keys, formatSize(i.ByteBudget.Used), formatSize(i.ByteBudget.Limit), strings.Join(i.Workers, ", "), i.StateHash)
 	if i.Bytes > 0 {
 		fmt.Fprintf(w, "file         %s\n", formatSize(uint64(i.Bytes)))
+	}
+	for _, other := range i.OtherCells {
+		fmt.Fprintln(w)
+		printSnapshotText(w, other)
 	}
 }
 
@@ -81,12 +89,12 @@ func newSnapshotInspectCmd(con *console) *cobra.Command {
 	}
 	addBackupEndpointFlag(cmd.Flags(), &endpoint)
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		return openSnapshot(ctx, con, args[0], endpoint, func(r io.Reader, bytes int64) error {
+		return openSnapshot(ctx, con, args[0], endpoint, nil, func(r io.Reader, bytes int64) error {
 			info, err := server.InspectSnapshot(r)
 			if err != nil {
 				return err
 			}
-			info.Bytes = bytes
+			info.Bytes = cmp.Or(info.Bytes, bytes)
 			printSnapshot(con, info)
 			return nil
 		})
@@ -126,6 +134,9 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 	f.StringVar(&c.Name, "name", "", "the first node's name; PKI holds NAME.crt and NAME.key")
 	f.StringVar(&c.MgmtAddr, "mgmt-addr", "", "HOST:PORT at which other nodes will reach its management port")
 	f.Var((*sizeFlag)(&c.ByteBudget), "byte-budget", "total size of all sessions of the new cluster, for example 8GiB (0: as in the backup)")
+	f.StringVar(&c.Cell, "cell", "", "the cell to restore, if the cluster has several (default: that of the file, or first)")
+	f.StringVar(&c.ClusterID, "cluster-id", "", "restore a cell into this cluster: the backup's own, in which it replaces the cell, or the new cluster of the first cell")
+	f.BoolVar(&c.Empty, "empty", false, "restore --cell without its sessions, from the backup of another cell")
 	for _, name := range []string{"name", "mgmt-addr"} {
 		_ = cmd.MarkFlagRequired(name)
 	}
@@ -133,10 +144,16 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 		if c.InitPKI && !f.Changed("pki") {
 			c.PKI = (&startFlags{data: c.Data}).ownPKI()
 		}
-		return openSnapshot(ctx, con, args[0], endpoint, func(r io.Reader, _ int64) error {
+		return openSnapshot(ctx, con, args[0], endpoint, &c, func(r io.Reader, _ int64) error {
 			info, err := server.Restore(c, r)
 			if err == nil {
 				printSnapshot(con, info)
+				if info.Cell != "" && c.ClusterID == "" {
+					con.logf("restore each other cell from the same backup, with --cell NAME --cluster-id %s", info.ClusterID)
+				}
+				if info.Cell != "" {
+					con.logf("start the node with --join of its own address and of nodes of the other cells; it serves once it has reconciled with all of them")
+				}
 			}
 			return toOfflineError(err)
 		})

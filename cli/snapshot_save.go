@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -79,14 +80,14 @@ func copyInto(path string, r io.Reader) error {
 }
 
 // downloadSnapshot writes a backup to f and verifies it.
-func downloadSnapshot(ctx context.Context, a *admin.Client, f *os.File) (info server.SnapshotInfo, err error) {
+func downloadSnapshot(ctx context.Context, a *admin.Client, f *os.File) (info server.SnapshotInfo, size int64, err error) {
 	n, err := a.SaveSnapshot(ctx, f)
 	if err != nil {
-		return info, err
+		return info, 0, err
 	}
 	info, err = server.InspectSnapshot(io.NewSectionReader(f, 0, n))
-	info.Bytes = n
-	return info, err
+	info.Bytes = cmp.Or(info.Bytes, n)
+	return info, n, err
 }
 
 // streamSnapshot downloads a backup to a temporary file, verifies it, and then passes it to write.
@@ -99,11 +100,12 @@ func streamSnapshot(ctx context.Context, a *admin.Client, write func(io.Reader) 
 	if err := os.Remove(f.Name()); err != nil {
 		return info, localError{err}
 	}
-	if info, err = downloadSnapshot(ctx, a, f); err != nil {
+	info, size, err := downloadSnapshot(ctx, a, f)
+	if err != nil {
 		return info, err
 	}
 	written := make(chan error, 1)
-	go func() { written <- write(io.NewSectionReader(f, 0, info.Bytes)) }() // in a goroutine, because a write to a pipe blocks until it is read
+	go func() { written <- write(io.NewSectionReader(f, 0, size)) }() // in a goroutine, because a write to a pipe blocks until it is read
 	select {
 	case err = <-written:
 	case <-ctx.Done():
@@ -127,7 +129,7 @@ func replaceWithSnapshot(ctx context.Context, a *admin.Client, path string) (inf
 			_ = os.Remove(f.Name())
 		}
 	}()
-	if info, err = downloadSnapshot(ctx, a, f); err != nil {
+	if info, _, err = downloadSnapshot(ctx, a, f); err != nil {
 		return info, err
 	}
 	if err = f.Sync(); err == nil {

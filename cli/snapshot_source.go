@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/server/backup/s3"
 )
@@ -21,8 +23,9 @@ const snapshotSourceHelp = "SOURCE is a file, - for standard input, or s3://BUCK
 	"s3://BUCKET/PREFIX means the newest scheduled backup there."
 
 // openSnapshot calls fn with the backup at source and its size in bytes; see snapshotSourceHelp. For
-// standard input the size is 0.
-func openSnapshot(ctx context.Context, con *console, source, endpoint string, fn func(r io.Reader, bytes int64) error) error {
+// standard input the size is 0. Of a scheduled backup of several cells, fn gets the file that restore
+// needs, or an archive of all files if restore is nil.
+func openSnapshot(ctx context.Context, con *console, source, endpoint string, restore *server.NewCluster, fn func(r io.Reader, bytes int64) error) error {
 	if source == standardStream {
 		return fn(con.Stdin, 0)
 	}
@@ -32,12 +35,24 @@ func openSnapshot(ctx context.Context, con *console, source, endpoint string, fn
 		return usageError{err, "baton snapshot"}
 	}
 	if name == "" {
-		newest, err := backup.Newest(ctx, target)
+		set, err := findBackup(ctx, target, restore)
 		if err != nil {
 			return localError{err}
 		}
-		name = newest.Name()
-		con.logf("the newest backup is %s", name)
+		for _, b := range set {
+			con.logf("the newest backup is %s", b.Name())
+		}
+		if name = set[0].Name(); len(set) > 1 {
+			r, w := io.Pipe()
+			defer r.Close()
+			go func() {
+				w.CloseWithError(backup.WriteArchive(w, set, func(b backup.Info) (io.ReadCloser, error) {
+					file, _, err := target.Open(ctx, b.Name())
+					return file, err
+				}))
+			}()
+			return fn(r, 0)
+		}
 	}
 	r, size, err := target.Open(ctx, name)
 	if err != nil {
@@ -46,6 +61,37 @@ func openSnapshot(ctx context.Context, con *console, source, endpoint string, fn
 	defer r.Close()
 	return fn(r, size)
 }
+
+// findBackup returns the newest complete backup at target, or only the file that restore needs. A cell that is
+// restored into its own cluster gets its newest file, even if other cells were down then.
+func findBackup(ctx context.Context, target backup.Target, restore *server.NewCluster) (backup.Set, error) {
+	if restore == nil {
+		return backup.NewestSet(ctx, target)
+	}
+	cell := cmp.Or(restore.Cell, firstCell)
+	if restore.ClusterID != "" {
+		list, err := backup.List(ctx, target)
+		if err != nil {
+			return nil, err
+		}
+		for _, b := range slices.Backward(list) {
+			if b.ClusterID == restore.ClusterID && b.Cell != "" && (b.Cell == cell || restore.Empty) {
+				return backup.Set{b}, nil
+			}
+		}
+	}
+	set, err := backup.NewestSet(ctx, target)
+	if err != nil {
+		return nil, err
+	}
+	if b, ok := set.Find(cell); ok {
+		return backup.Set{b}, nil
+	}
+	return set[:1], nil // enough for --empty; otherwise the restore reports the missing cell
+}
+
+// firstCell is the name of the cell that a cluster begins with.
+const firstCell = "first"
 
 // splitSnapshotSource returns the directory or prefix of source, and the name of the file. The name
 // is empty if source is itself a directory or prefix.

@@ -25,7 +25,7 @@ type recordData struct {
 	// Member is set once this node has been in a Raft configuration. From then on
 	// an empty log means that the log was lost.
 	Member bool `json:"member,omitempty"`
-	// Recovering is the hexadecimal id of the new cluster while Recover converts
+	// Recovering is the hexadecimal id of the new cluster and log while Recover converts
 	// this directory. A node refuses to start while it is set.
 	Recovering string `json:"reborn,omitempty"`
 	// Voters is the highest odd number of voters, up to VotersMin, that the

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 
 	"github.com/hashicorp/raft"
 
@@ -136,26 +137,44 @@ func (s *Survivor) load(dir string, logs raft.LogStore, snaps raft.SnapshotStore
 	return conf, nil
 }
 
+// indexLeap is added to the log index of a cell that stays in its cluster. It exceeds the number of lost entries, so
+// that no position is used again: idempotency keys of alarms derive from positions.
+const indexLeap = 1 << 32
+
 // planRecovery fills in the fields of b for the new cluster. The caller has set its
-// epoch floor.
+// epoch floor, and for a cell perhaps the cluster id.
 func (o *Offline) planRecovery(st *store.Store, index uint64, voter string, b *store.Recovery) error {
-	id := make([]byte, wire.IDBytes)
+	id, former := make([]byte, wire.IDBytes), st.Cluster().GetClusterId()
 	if _, err := rand.Read(id); err != nil {
 		return err
 	}
-	b.ClusterID, b.Voter, b.Index = wire.RecoveredClusterID(id, st.Cluster().GetClusterId()), voter, max(index, st.Index())+1
+	b.Voter, b.Index = voter, max(index, st.Index())+1
+	if b.ClusterID == nil {
+		b.ClusterID = wire.RecoveredClusterID(id, former)
+	}
+	if st.Cells().Enabled() {
+		b.LogID, b.Index = id, b.Index+indexLeap
+	}
 	return nil
+}
+
+// groupIDOf returns the ids of a state's cluster and log, in hexadecimal.
+func groupIDOf(st *store.Store) string {
+	return hex.EncodeToString(slices.Concat(st.Cluster().GetClusterId(), st.Cells().Row().GetLogId()))
 }
 
 // Keys generates the wrapped root key of a new cluster's key ring, for the
 // given generation.
 type Keys func(clusterID []byte, generation uint64) (root []byte, err error)
 
-// Recover turns a survivor into a single-node cluster. If it is interrupted,
-// run it again: a node refuses to start until it has completed.
+// Recover turns a survivor into a single-node cluster, or into the only node of its cell. If it is
+// interrupted, run it again: a node refuses to start until it has completed.
 func (o *Offline) Recover(s *Survivor, b store.Recovery, keys Keys) error {
-	if o.record.d.Recovering != "" && o.record.d.Recovering == hex.EncodeToString(s.State.Cluster().GetClusterId()) {
+	if o.record.d.Recovering != "" && o.record.d.Recovering == groupIDOf(s.State) {
 		return o.writeRecovered(s.State, s.Index, s.Term, s.id, s.addr, false) // an interrupted run has written the snapshot already
+	}
+	if s.State.Cells().Enabled() {
+		b.ClusterID = s.State.Cluster().GetClusterId()
 	}
 	if err := o.planRecovery(s.State, s.Index, s.id.ID, &b); err != nil {
 		return err
@@ -207,7 +226,7 @@ func (o *Offline) recoverState(st *store.Store, b *store.Recovery, keys Keys) (e
 	if err := st.RecoverAsNewCluster(*b); err != nil {
 		return err
 	}
-	return o.record.updateAndSync(func(d *recordData) { d.Recovering = hex.EncodeToString(b.ClusterID) })
+	return o.record.updateAndSync(func(d *recordData) { d.Recovering = groupIDOf(st) })
 }
 
 // writeRecovered writes the recovered state to disk: the snapshot, the empty log, and
@@ -231,6 +250,9 @@ func (o *Offline) writeRecovered(st *store.Store, index, term uint64, id Identit
 	}
 	return o.record.updateAndSync(func(d *recordData) {
 		*d = recordData{ClusterID: hex.EncodeToString(st.Cluster().GetClusterId()), Member: true, Level: st.FeatureLevel()}
+		if d.LogID = st.Cells().Row().GetLogId(); st.Cells().ID() != wire.FirstCell {
+			d.Cell = st.Cells().Row().GetRecord().GetName()
+		}
 	})
 }
 

@@ -172,11 +172,11 @@ func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 
 // WriteBackup writes a snapshot file of the current state to w. Entries continue to be
 // applied meanwhile.
-func (f *FSM) WriteBackup(w io.Writer) error {
+func (f *FSM) WriteBackup(w io.Writer) (store.BackupPart, error) {
 	f.mu.Lock() // a write lock, because a snapshot marks the store's trees as shared
 	s := f.store.Snapshot().SingleUse()
 	f.mu.Unlock()
-	return WriteSnapshot(w, s)
+	return s.Part(), WriteSnapshot(w, s)
 }
 
 // snapshot implements raft.FSMSnapshot.

@@ -26,12 +26,14 @@ func (n *Node) Connections() []admin.ConnectionInfo { return n.operator.Connecti
 func (n *Node) openOperator(context.Context) error {
 	n.access = newAccess(n.cfg.Name, n.cluster, n.cells, n.worker, n.roster, n.catchUpBriefly, n.wall, n.cfg.Log)
 	callClients.Register(n.services, n.access.serve)
+	client := peer.NewHTTPClient(n.cfg.Network, n.cfg.Clock, n.identity.PeerClient(rpcnet.ALPNAdmin))
+	n.onClose.add(client.Close)
 	n.operator = operator.New(operator.Config{
 		ID: n.id, Name: n.cfg.Name, Data: n.cfg.Data, ClusterID: n.record.ClusterID,
 		Group: n.cluster, State: n.cluster.FSM(), CatchUp: n.catchUpBriefly, Director: n.director, Keys: n.keys, Levels: n.cluster.Levels, Access: n.access,
 		Roster: n.roster, Members: n.members.List, Alive: n.liveness.alive, Services: n.services, Clock: n.cfg.Clock, Log: n.cfg.Log,
 		ForgetAfter: n.cfg.ReplaceDeadAfter, Cells: n.cells, CellStats: n.cellLeader.Stats,
-		Journals: journal.NewReader(n.journal, n.roster, n.services),
+		HTTP: client, Journals: journal.NewReader(n.journal, n.roster, n.services),
 		Local: operator.Local{
 			Ready: n.checkReady, Status: n.localStatus, Debug: n.monitor.DebugBundlePart, Served: n.worker.OwnershipIntervals,
 			Connections: func() []rpcnet.Conn { return n.server.ConnList() }, // the user port opens later

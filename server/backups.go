@@ -12,6 +12,7 @@ import (
 
 // Backups configures backups on a schedule. The leader writes them, so every node that can vote
 // needs the same settings. A backup is not encrypted, and [Restore] needs no key of its cluster.
+// With several cells, each cell's leader writes its own file, and all cells need the same target.
 // A failed backup is retried, and reported in the log, the metrics and admin.Status.
 type Backups struct {
 	// To is required: a [backup.Folder], or a bucket of the package server/backup/s3.
@@ -47,6 +48,15 @@ func (n *Node) scheduleBackups(context.Context) error {
 	n.backups = autobackup.New(autobackup.Config{
 		Target: b.To, Every: cmp.Or(b.Every, BackupEveryDefault), Keep: cmp.Or(b.Keep, BackupKeepDefault), Timeout: cmp.Or(b.Timeout, BackupTimeoutDefault),
 		ClusterID: n.record.ClusterID(), Spool: n.operator.SpoolBackup, Wall: n.wall, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		Cells: func() (own string, all []string) {
+			n.cluster.FSM().View(func(st *store.Store) {
+				own = st.Cells().Row().GetRecord().GetName()
+				for _, m := range st.Cells().List().GetMembers() {
+					all = append(all, m.GetName())
+				}
+			})
+			return own, all
+		},
 		CatchUp: func(ctx context.Context) (index uint64, err error) {
 			if err = n.catchUpBriefly(ctx); err == nil {
 				n.cluster.FSM().View(func(st *store.Store) { index = st.Index() })

@@ -9,7 +9,7 @@ import (
 // openCellClient connects the node to the other cells of its cluster, if there are any.
 func (n *Node) openCellClient(context.Context) error {
 	n.cells = cells.NewClient(cells.Config{
-		Log: n.cluster, View: n.cluster.FSM().View, Peers: n.peers, Services: n.services, Clock: n.cfg.Clock, Logger: n.cfg.Log,
+		Log: n.cluster, View: n.cluster.FSM().View, Peers: n.peers, Services: n.services, Join: n.cfg.Join, Clock: n.cfg.Clock, Logger: n.cfg.Log,
 	})
 	return nil
 }

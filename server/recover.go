@@ -1,11 +1,13 @@
 package server
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"fmt"
 	"io"
 	"net"
+	"slices"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
@@ -13,6 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -32,6 +35,12 @@ type SnapshotInfo struct {
 	Workers      []string         `json:"workers"`
 	ByteBudget   admin.ByteBudget `json:"byte_budget"`
 	Bytes        int64            `json:"bytes,omitempty"` // the size of the backup file
+	// Cell is the name of the cell whose state this is, and Slots its slots, as ranges such as "0-2047". Both are
+	// empty if the cluster has never had a second cell.
+	Cell  string   `json:"cell,omitempty"`
+	Slots []string `json:"slots,omitempty"`
+	// OtherCells describes the further files of a backup of all cells. The fields above then describe the first cell.
+	OtherCells []SnapshotInfo `json:"other_cells,omitempty"`
 }
 
 func snapshotInfo(s *store.Store) SnapshotInfo {
@@ -42,6 +51,17 @@ func snapshotInfo(s *store.Store) SnapshotInfo {
 		Migrations: counts.Migrating, Workers: []string{}, ByteBudget: budgetOf(s),
 	}
 	info.Keys, _ = s.KeyCount()
+	record := s.Cells().Row().GetRecord()
+	info.Cell = record.GetName()
+	var first uint32
+	for i, run := range record.GetSlots() {
+		if i > 0 && record.Slots[i-1].GetFirst()+record.Slots[i-1].GetCount() == run.GetFirst() {
+			info.Slots = info.Slots[:len(info.Slots)-1]
+		} else {
+			first = run.GetFirst()
+		}
+		info.Slots = append(info.Slots, fmt.Sprintf("%d-%d", first, run.GetFirst()+run.GetCount()-1))
+	}
 	for _, w := range s.Workers() {
 		info.Workers = append(info.Workers, w.GetName())
 	}
@@ -49,13 +69,35 @@ func snapshotInfo(s *store.Store) SnapshotInfo {
 }
 
 // InspectSnapshot verifies a whole backup and summarizes its contents. It
-// returns SNAPSHOT_BAD if the backup cannot be used.
+// returns SNAPSHOT_BAD if the backup cannot be used. An archive of several cells must
+// have each cell, and each slot in exactly one of them.
 func InspectSnapshot(r io.Reader) (SnapshotInfo, error) {
-	s, err := fsm.ReadSnapshot(r)
+	var infos []SnapshotInfo
+	var sum uint64
+	err := backup.ReadArchive(r, func(file backup.Info, r io.Reader) error {
+		s, err := fsm.ReadSnapshot(r)
+		if err != nil {
+			return err
+		}
+		info := snapshotInfo(s)
+		if info.Bytes = file.Bytes; file.Cell != "" {
+			sum += s.Snapshot().Part().Sum
+		}
+		if info.Cell == wire.FirstCellName {
+			infos = slices.Insert(infos, 0, info)
+		} else {
+			infos = append(infos, info)
+		}
+		return nil
+	})
+	if err == nil && (sum != 0 || len(infos) == 0) {
+		err = wire.Errorf(wire.Code_SNAPSHOT_BAD, "the archive lacks a cell, or its cells do not have each slot exactly once: use another backup")
+	}
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
-	return snapshotInfo(s), nil
+	infos[0].OtherCells = append([]SnapshotInfo(nil), infos[1:]...)
+	return infos[0], nil
 }
 
 // NewCluster configures [Recover] and [Restore], which create a new cluster
@@ -79,6 +121,17 @@ type NewCluster struct {
 	By             string // the operator's name, which is recorded
 	// ByteBudget is the new cluster's byte budget; 0 keeps the former value.
 	ByteBudget uint64
+
+	// The remaining fields are for Restore in a cluster of several cells.
+
+	// Cell is the name of the cell to restore. Empty: the cell of the file, or the first cell of an archive.
+	Cell string
+	// ClusterID is the hexadecimal id of the cluster that the cell becomes a part of: the backup's own cluster,
+	// in which it replaces the cell, or a cluster whose first cell was restored from the same backup.
+	// Empty: a new cluster, which only the first cell can begin.
+	ClusterID string
+	// Empty restores Cell without its sessions, from the backup of any cell that lists it. It needs ClusterID.
+	Empty bool
 }
 
 // LogEnd is the position of the last entry in a server's log.
@@ -106,6 +159,9 @@ type Recovery struct {
 // member: wipe the data of the remaining nodes. Writes that the lost servers
 // acknowledged after this server's last entry are lost. Entries in its log that
 // were never acknowledged are kept. With dry, Recover changes nothing.
+//
+// In a cluster of several cells, Recover affects only the server's cell, which stays in the cluster with
+// a new log. That cell serves once it has reconciled with all other cells.
 //
 // Errors: UNAVAILABLE (a node runs on the directory), BAD_REQUEST (it is not a
 // data directory), SNAPSHOT_BAD, INTERNAL (the data is damaged). Call it again
@@ -143,10 +199,10 @@ func Recover(c NewCluster, dry bool) (Recovery, error) {
 // Restore creates a single-node cluster from a backup, in an empty data
 // directory. As with [Recover], the cluster has a new id, so it rejects the
 // nodes of the former cluster and of other clusters restored from the same
-// backup.
+// backup. With several cells it restores one cell; see NewCluster.ClusterID.
 //
-// Errors: SNAPSHOT_BAD, BAD_REQUEST (the directory is not empty, or the address
-// is invalid), UNAVAILABLE.
+// Errors: SNAPSHOT_BAD, BAD_REQUEST (the directory is not empty, or a field
+// is invalid), UNKNOWN_CELL, WRONG_CLUSTER, UNAVAILABLE.
 func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	host, port, err := net.SplitHostPort(c.MgmtAddr)
 	if err != nil || host == "" || port == "" || port == "0" {
@@ -156,8 +212,12 @@ func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
-	st, err := fsm.ReadSnapshot(r)
+	st, err := c.readCell(r)
 	if err != nil {
+		return SnapshotInfo{}, err
+	}
+	recovery := c.recovery()
+	if recovery.ClusterID, err = c.checkClusterID(st); err != nil {
 		return SnapshotInfo{}, err
 	}
 	lock, err := cluster.LockDir(c.Data)
@@ -169,11 +229,50 @@ func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
-	if err := off.Restore(st, c.Name, c.MgmtAddr, c.recovery(), keys); err != nil {
+	if err := off.Restore(st, c.Name, c.MgmtAddr, recovery, keys); err != nil {
 		return SnapshotInfo{}, err
 	}
 	info := snapshotInfo(st)
 	return info, rememberLimits(lock, st)
+}
+
+// readCell returns the state that Restore begins with.
+func (c NewCluster) readCell(r io.Reader) (st *store.Store, err error) {
+	wanted := cmp.Or(c.Cell, wire.FirstCellName)
+	err = backup.ReadArchive(r, func(file backup.Info, r io.Reader) (err error) {
+		if st == nil && (file.Cell == "" || file.Cell == wanted || c.Empty) {
+			st, err = fsm.ReadSnapshot(r)
+		}
+		return err
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case st != nil && c.Empty:
+		return st.EmptyCell(c.Cell)
+	case st == nil || c.Cell != "" && c.Cell != cmp.Or(st.Cells().Row().GetRecord().GetName(), wire.FirstCellName):
+		return nil, wire.Errorf(wire.Code_UNKNOWN_CELL, "the backup does not have cell %s: use another, or --empty if that cell has none", wanted)
+	}
+	return st, nil
+}
+
+// checkClusterID returns the decoded ClusterID, or nil for a new cluster.
+func (c NewCluster) checkClusterID(st *store.Store) ([]byte, error) {
+	id, _ := hex.DecodeString(c.ClusterID)
+	switch former := st.Cluster().GetClusterId(); {
+	case c.ClusterID == "" && (st.Cells().ID() != wire.FirstCell || c.Empty):
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "this cell cannot begin a new cluster: to replace it in its cluster, add --cluster-id %x; "+
+			"to restore all cells, begin with the first, and give the others its new id", former)
+	case c.ClusterID == "":
+		return nil, nil
+	case !st.Cells().Enabled():
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the backup is older than the cluster's second cell, so it can only begin a new cluster: leave out --cluster-id, or use a later backup")
+	case c.InitPKI:
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a cell needs the certificates of its cluster: use --pki instead of --init")
+	case !slices.Equal(id, former) && !wire.SameLineage(id, former):
+		return nil, wire.Errorf(wire.Code_WRONG_CLUSTER, "the backup is of cluster %x, from which cluster %s was not restored: check --cluster-id", former, c.ClusterID)
+	}
+	return id, nil
 }
 
 // prepareKeys checks the certificates for Restore. With InitPKI the returned function creates

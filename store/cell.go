@@ -80,7 +80,7 @@ func (s *Store) publishRecord(change func(*wire.CellRecord)) {
 func (s *Store) updateLink(cell uint32, change func(*wire.CellLink)) {
 	next := &wire.CellLink{Cell: cell}
 	if old := s.cells.links[cell]; old != nil {
-		next = &wire.CellLink{Cell: cell, Expected: old.Expected, Sent: old.Sent, Batch: old.Batch, Received: old.Received, Receipts: old.Receipts}
+		next = &wire.CellLink{Cell: cell, Expected: old.Expected, Sent: old.Sent, Batch: old.Batch, Received: old.Received, Receipts: old.Receipts, FencedUs: old.FencedUs}
 	}
 	change(next)
 	s.removeLink(cell)

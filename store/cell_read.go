@@ -74,13 +74,16 @@ func (c Cells) Others() []*wire.CellRecord {
 	return list
 }
 
-// Versions returns the versions of this cell's record and of the roster's records, sorted by cell.
+// Versions returns the versions of this cell's record and of the roster's records, sorted by cell. It omits
+// this cell's while that is recovering, so that the record is not published.
 func (c Cells) Versions() (list []*wire.CellVersion) {
 	if !c.Enabled() {
 		return nil
 	}
 	for _, r := range append(c.Others(), c.s.cells.record()) {
-		list = append(list, &wire.CellVersion{Cell: r.GetId(), Version: r.GetVersion()})
+		if r.GetId() != c.ID() || !c.Recovering() {
+			list = append(list, &wire.CellVersion{Cell: r.GetId(), Version: r.GetVersion()})
+		}
 	}
 	slices.SortFunc(list, func(a, b *wire.CellVersion) int { return int(a.Cell) - int(b.Cell) })
 	return list

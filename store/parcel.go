@@ -36,13 +36,24 @@ func (s *Store) checkForeignTarget(r *row, to owner) wire.Code {
 // exportSession replaces a row by its parcel (C3, C6). The caller has checked the target, and that the owner can
 // no longer act (C2). Unless it returns OK, nothing has changed.
 func (s *Store) exportSession(r *row, to owner, idle bool) wire.Code {
-	inbox, outgoing, revocations := s.messages.list(r.id, 0, -1), s.cells.outgoing.sentBy(r.id), s.revocationsOf(r.id)
-	if slices.ContainsFunc(outgoing, s.cells.outgoing.isBound) {
+	if slices.ContainsFunc(s.cells.outgoing.sentBy(r.id), s.cells.outgoing.isBound) {
 		return wire.Code_RETRY // C9
 	}
+	p := s.newParcel(r)
+	if p.Target, p.Idle = to.proto(), idle; proto.Size(p) > wire.ParcelBytesMax {
+		return wire.Code_STATE_TOO_LARGE
+	}
+	s.removeWithMessages(r)
+	s.addParcel(p)
+	return wire.Code_OK
+}
+
+// newParcel returns all of a session, without a target.
+func (s *Store) newParcel(r *row) *wire.Parcel {
+	inbox, outgoing, revocations := s.messages.list(r.id, 0, -1), s.cells.outgoing.sentBy(r.id), s.revocationsOf(r.id)
 	p := &wire.Parcel{
 		Row: r.proto(), Inbox: messageProtos(inbox), Outgoing: messageProtos(outgoing),
-		TimeUs: s.timeUS, Epochs: s.epochs, Target: to.proto(), Idle: idle,
+		TimeUs: s.timeUS, Epochs: s.epochs,
 	}
 	if !s.isExpiryAnnounced(r) {
 		p.Row.ExpiresUs = s.expiryOf(r)
@@ -50,22 +61,22 @@ func (s *Store) exportSession(r *row, to owner, idle bool) wire.Code {
 	for _, v := range revocations {
 		p.Revocations = append(p.Revocations, v.proto())
 	}
-	if proto.Size(p) > wire.ParcelBytesMax {
-		return wire.Code_STATE_TOO_LARGE
-	}
+	return p
+}
+
+// removeWithMessages removes a row with its inbox, its unbound outgoing messages and its revocations.
+func (s *Store) removeWithMessages(r *row) {
 	s.removeRow(r)
-	for _, m := range inbox {
+	for _, m := range s.messages.list(r.id, 0, -1) {
 		s.removeMessage(m)
 	}
-	for _, m := range outgoing {
+	for _, m := range slices.DeleteFunc(s.cells.outgoing.sentBy(r.id), s.cells.outgoing.isBound) {
 		s.removeOutgoing(m)
 	}
-	for _, v := range revocations {
+	for _, v := range s.revocationsOf(r.id) {
 		s.removeRevocation(v)
 	}
-	s.addParcel(p)
 	s.emitEvent(Event{Kind: EventSession, Session: r.id, Worker: r.owner.worker})
-	return wire.Code_OK
 }
 
 func (s *Store) addParcel(p *wire.Parcel) {
@@ -138,6 +149,14 @@ func (s *Store) reportImportedRow(p *wire.Parcel, res *wire.Result) bool {
 // the session. Otherwise the session has no owner, as after a crash.
 func (s *Store) importSession(r *row, p *wire.Parcel, c *wire.ImportSessions) {
 	s.markImported(r.id)
+	if to := p.GetTarget().GetIncarnation(); to != 0 && to < s.cells.row.GetRecoveredEpochs() { // the former log may have served it
+		r.dropAllWindows()
+	}
+	s.addParcelContent(r, p, c)
+}
+
+// addParcelContent is importSession without the record of the import.
+func (s *Store) addParcelContent(r *row, p *wire.Parcel, c *wire.ImportSessions) {
 	s.epochs = max(s.epochs, p.GetEpochs())
 	shift := timeShift{from: p.GetTimeUs(), to: s.timeUS}
 	r.rebase(&s.h, shift, c.GetHandoff().GetSource(), s.position)

@@ -13,10 +13,14 @@ import (
 const parcelPushBytesMax = wire.ParcelBytesMax + 512<<10
 
 // Parcel returns an exported session with its push history, and the idempotency records of its id. The target
-// must have the records no later than the parcel. The parcel is nil if the session is not exported.
+// must have the records no later than the parcel. The parcel is nil if the session is not exported. In an
+// unreconciled cell, every session counts as exported.
 func (c Cells) Parcel(session string) (*wire.Parcel, []*wire.IdempotencyRecord) {
 	kept, ok := c.s.cells.exported.Get(session)
 	if !ok {
+		kept = c.s.recoveredParcel(session)
+	}
+	if kept == nil {
 		return nil, nil
 	}
 	p := &wire.Parcel{

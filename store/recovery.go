@@ -24,7 +24,8 @@ const (
 // Recovery holds the parameters for creating a new cluster from the state of a cluster
 // that was backed up or has lost its majority (S1).
 type Recovery struct {
-	ClusterID []byte // id of the new cluster
+	ClusterID []byte // id of the new cluster. A cell keeps its own id, unless all cells are restored
+	LogID     []byte // id of a cell's new log
 	// Floor is the highest epoch that any external system may have seen, or 0. The new
 	// cluster's epochs are higher.
 	Floor uint64
@@ -53,14 +54,17 @@ func (s *Store) NextKeyringGeneration() uint64 {
 // epoch counter. No session gets an owner until every lease of the former cluster has
 // expired.
 //
+// A cell is recovering afterwards; see cell_recovery.go. If it stays in its cluster, it keeps the keyring.
+//
 // RecoverAsNewCluster is not a log command: it runs before the new log exists. It fails with
 // BAD_REQUEST, and changes nothing, if Floor is out of bounds or a field is missing.
 func (s *Store) RecoverAsNewCluster(b Recovery) error {
-	next := max(s.epochs, b.Floor)
+	next, isCell := max(s.epochs, b.Floor), s.cells.row != nil
+	newCluster := !slices.Equal(b.ClusterID, s.clusterID)
 	switch {
 	case b.Floor > EpochMax || next > EpochMax-EpochLeap:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the epochs cannot begin above %d: at most %d is possible", next, uint64(EpochMax-EpochLeap))
-	case !validLabel(string(b.ClusterID)) || slices.Equal(b.ClusterID, s.clusterID) || b.Voter == "" || b.Index <= s.index ||
+	case !validLabel(string(b.ClusterID)) || !newCluster && !isCell || isCell && !validLabel(string(b.LogID)) || b.Voter == "" || b.Index <= s.index ||
 		len(b.Root) != wire.WrappedRootBytes || !validLabel(string(b.Nonce)):
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a new cluster needs an id, keys, a voter and a log index of its own")
 	}
@@ -72,11 +76,16 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 	}
 	s.endMigrationsAndJobs(why)
 	s.fenceAllWorkers(why)
+	if isCell {
+		s.beginCellRecovery(b, newCluster)
+	}
 	s.detachSessions()
 	s.joinTokens = nil // they name the former cluster
-	s.keys = []generation{{
-		number: s.NextKeyringGeneration(), root: b.Root, nonce: b.Nonce, kinds: wire.KeyKindsAll, madeUS: s.timeUS, wallUS: b.WallUS, by: truncateNote(b.By),
-	}}
+	if newCluster {
+		s.keys = []generation{{
+			number: s.NextKeyringGeneration(), root: b.Root, nonce: b.Nonce, kinds: wire.KeyKindsAll, madeUS: s.timeUS, wallUS: b.WallUS, by: truncateNote(b.By),
+		}}
+	}
 	s.voterConfig, s.voters = b.Index, []string{b.Voter}
 	s.assignAfterUS = saturatingAdd(s.timeUS, leaseWaitUS)
 	s.events = nil

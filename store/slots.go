@@ -55,7 +55,7 @@ func (c *cellState) otherCellOf(session string) (cell uint32, elsewhere bool) {
 		return 0, false
 	}
 	slot := wire.SlotOf(session)
-	if c.record().GetIncoming().Contains(slot) && c.imported.Contains(session) {
+	if c.record().GetIncoming().Contains(slot) && c.imported.Contains(session) && c.row.GetRecovery() == nil {
 		return 0, false // it has ended here, and no cell can open it before the handoff ends
 	}
 	return c.otherHomeOf(session, slot)
@@ -64,6 +64,9 @@ func (c *cellState) otherCellOf(session string) (cell uint32, elsewhere bool) {
 // otherHomeOf is otherCellOf for an Open.
 func (c *cellState) otherHomeOf(session string, slot uint32) (cell uint32, elsewhere bool) {
 	own := c.record()
+	if c.row.GetRecovery() != nil {
+		return c.roster.claimOn(slot).cell, true
+	}
 	if out := own.GetOutgoing(); out.Contains(slot) {
 		_, exported := c.exported.Get(session)
 		return out.GetTarget(), exported || c.row.GetCeded() != nil

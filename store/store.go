@@ -247,6 +247,9 @@ var appliers = map[reflect.Type]applier{
 	commandType(&wire.Command_DispatchMessages{}): newApplier((*wire.Command).GetDispatchMessages, (*Store).applyDispatchMessages),
 	commandType(&wire.Command_DeliverMessages{}):  newApplier((*wire.Command).GetDeliverMessages, (*Store).applyDeliverMessages),
 	commandType(&wire.Command_SettleMessages{}):   newApplier((*wire.Command).GetSettleMessages, (*Store).applySettleMessages),
+	commandType(&wire.Command_FenceCell{}):        newApplier((*wire.Command).GetFenceCell, (*Store).applyFenceCell),
+	commandType(&wire.Command_ReconcileCell{}):    newApplier((*wire.Command).GetReconcileCell, (*Store).applyReconcileCell),
+	commandType(&wire.Command_PurgeSessions{}):    newApplier((*wire.Command).GetPurgeSessions, (*Store).applyPurgeSessions),
 }
 
 func commandType(k any) reflect.Type { return reflect.TypeOf(k) }
@@ -319,6 +322,10 @@ func (s *Store) applyCommand(c *wire.Command, res *wire.Result) {
 	}
 	if s.cells.id() != wire.FirstCell && changesSettings(c) {
 		res.Code, res.Cell = wire.Code_OTHER_CELL, wire.FirstCell
+		return
+	}
+	if s.cells.row != nil && s.Cells().waitsForRecovery(c) {
+		res.Code = wire.Code_RETRY
 		return
 	}
 	if c.GetWrite() != nil {

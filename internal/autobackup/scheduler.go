@@ -8,6 +8,8 @@
 // paused. That is harmless. A backup's time is read before a majority confirms the state, so an old
 // state never gets a new time. A backup is deleted only if enough backups with a higher log index
 // exist, and a partial upload only by an attempt with a higher log index.
+//
+// For a cluster of several cells, see cells.go.
 package autobackup
 
 import (
@@ -47,8 +49,10 @@ type Config struct {
 	// CatchUp returns the applied log index, once this node has applied all entries that were
 	// committed before the call. It fails without a majority.
 	CatchUp func(context.Context) (index uint64, err error)
-	// Spool writes the node's state to a temporary file, which the caller closes.
-	Spool func(context.Context) (f *os.File, size int64, err error)
+	// Spool writes the node's state to a temporary file, which the caller closes. info has Bytes, Cell and Sum.
+	Spool func(context.Context) (f *os.File, info backup.Info, err error)
+	// Cells returns the names of this node's cell and of all cells. own is empty if the cluster has never had a second cell.
+	Cells func() (own string, all []string)
 	Wall  func() time.Time
 	Clock env.Clock
 	Log   *slog.Logger
@@ -60,6 +64,10 @@ type Scheduler struct {
 	cluster string        // cfg.ClusterID in hexadecimal
 	wake    chan struct{} // ends Run's wait
 	busy    chan struct{} // a semaphore of one; see callTarget
+
+	// Only Run uses these; see reportMissingCells.
+	incomplete string
+	reported   time.Time
 
 	mu     sync.Mutex
 	term   context.Context // of the latest leadership, or nil
@@ -130,7 +138,7 @@ func (s *Scheduler) Run(ctx context.Context) {
 			}
 		} else if untilDue, err := s.backUpIfDue(ctx, term); err == nil {
 			wait, retry = min(untilDue, waitMax), retryFirst
-			s.updateStatus(func(st *admin.BackupStatus) { st.Error = "" })
+			s.updateStatus(func(st *admin.BackupStatus) { st.Error = s.incomplete })
 		} else if term.Err() == nil && ctx.Err() == nil { // otherwise the next leader takes over
 			wait, retry = min(retry, waitMax), min(2*retry, listEvery)
 			s.updateStatus(func(st *admin.BackupStatus) { st.Error, st.Failures = err.Error(), st.Failures+1 })
@@ -154,24 +162,32 @@ func (s *Scheduler) backUpIfDue(ctx, term context.Context) (time.Duration, error
 	if err != nil {
 		return 0, err
 	}
+	if cell, cells := s.cfg.Cells(); cell != "" {
+		return s.backUpCellIfDue(ctx, term, own, cell, cells)
+	}
 	if len(own) > 0 {
 		if age := s.cfg.Wall().Sub(own[len(own)-1].Time); age >= -skewMax && age < s.cfg.Every {
 			return s.cfg.Every - age, nil
 		}
 	}
-	written, err := s.writeBackup(ctx)
+	written, err := s.writeBackup(ctx, backup.Info{Time: s.cfg.Wall()}) // before CatchUp; see the package's comment
 	if err != nil {
 		return 0, err
 	}
 	s.updateStatus(func(st *admin.BackupStatus) { st.Last = written.Time })
-	if err := s.removeOld(ctx, own, written); err != nil && term.Err() == nil {
-		s.updateStatus(func(st *admin.BackupStatus) { st.Failures++ })
-		s.cfg.Log.Error("old backups were not deleted", "target", s.cfg.Target.String(), "err", err)
-	}
+	s.reportRemoval(term, s.removeOld(ctx, own, written))
 	return max(s.cfg.Every-s.cfg.Wall().Sub(written.Time), 0), nil
 }
 
-// listOwn returns this cluster's backups, oldest first, and records the time of the newest.
+// reportRemoval reports the error of deleting old backups, if there is one and the term has not ended.
+func (s *Scheduler) reportRemoval(term context.Context, err error) {
+	if err != nil && term.Err() == nil {
+		s.updateStatus(func(st *admin.BackupStatus) { st.Failures++ })
+		s.cfg.Log.Error("old backups were not deleted", "target", s.cfg.Target.String(), "err", err)
+	}
+}
+
+// listOwn returns this cluster's backups, oldest first, and records the time of the newest complete backup.
 func (s *Scheduler) listOwn(ctx context.Context) ([]backup.Info, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -184,26 +200,29 @@ func (s *Scheduler) listOwn(ctx context.Context) ([]backup.Info, error) {
 	}
 	list = slices.DeleteFunc(list, func(b backup.Info) bool { return b.ClusterID != s.cluster })
 	var last time.Time
-	if len(list) > 0 {
-		last = list[len(list)-1].Time
+	if set := newestComplete(list); set != nil {
+		last = set[0].Time
 	}
 	s.updateStatus(func(st *admin.BackupStatus) { st.Last = last })
 	return list, nil
 }
 
-func (s *Scheduler) writeBackup(ctx context.Context) (backup.Info, error) {
-	began, at := s.cfg.Clock.Now(), s.cfg.Wall() // before CatchUp; see the package's comment
+// writeBackup writes a backup with the time and the cell of info. That time must have passed.
+func (s *Scheduler) writeBackup(ctx context.Context, info backup.Info) (backup.Info, error) {
+	began := s.cfg.Clock.Now()
 	index, err := s.cfg.CatchUp(ctx)
 	if err != nil {
 		return backup.Info{}, err
 	}
-	info := backup.Info{Time: at.UTC().Truncate(time.Second), ClusterID: s.cluster, Index: index}
-	s.removePartial(ctx, index)
-	file, size, err := s.cfg.Spool(ctx)
+	info.Time, info.ClusterID, info.Index = info.Time.UTC().Truncate(time.Second), s.cluster, index
+	s.removePartial(ctx, info)
+	file, content, err := s.cfg.Spool(ctx)
 	if err != nil {
 		return backup.Info{}, err
 	}
 	defer file.Close()
+	size := content.Bytes
+	info.Cell, info.Sum = content.Cell, content.Sum
 	if err := s.callTarget(ctx, func() error { return s.cfg.Target.Put(ctx, info.Name(), io.NewSectionReader(file, 0, size)) }); err != nil {
 		return backup.Info{}, fmt.Errorf("cannot write to %v: %w", s.cfg.Target, err)
 	}
@@ -211,15 +230,15 @@ func (s *Scheduler) writeBackup(ctx context.Context) (backup.Info, error) {
 	return info, nil
 }
 
-// removePartial deletes this cluster's unfinished uploads below a log index. A failure is only
+// removePartial deletes the unfinished uploads of next's cluster and cell below its log index. A failure is only
 // logged, because it need not prevent a backup.
-func (s *Scheduler) removePartial(ctx context.Context, below uint64) {
+func (s *Scheduler) removePartial(ctx context.Context, next backup.Info) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if err := s.callTarget(ctx, func() error {
 		return s.cfg.Target.RemovePartial(ctx, func(name string) bool {
 			b, ok := backup.ParseName(name)
-			return ok && b.ClusterID == s.cluster && b.Index < below
+			return ok && b.ClusterID == s.cluster && b.Cell == next.Cell && b.Index < next.Index
 		})
 	}); err != nil {
 		s.cfg.Log.Warn("partial backups were not deleted", "target", s.cfg.Target.String(), "err", err)
@@ -231,10 +250,12 @@ func (s *Scheduler) removeOld(ctx context.Context, own []backup.Info, written ba
 	if s.cfg.Keep < 0 {
 		return nil
 	}
-	for _, b := range own[:max(len(own)+1-s.cfg.Keep, 0)] {
-		if b.Index >= written.Index {
-			break
-		}
+	old := own[:max(len(own)+1-s.cfg.Keep, 0)]
+	return s.remove(ctx, slices.DeleteFunc(old, func(b backup.Info) bool { return b.Index >= written.Index }))
+}
+
+func (s *Scheduler) remove(ctx context.Context, old []backup.Info) error {
+	for _, b := range old {
 		if err := s.callTarget(ctx, func() error { return s.cfg.Target.Remove(ctx, b.Name()) }); err != nil {
 			return err
 		}

@@ -3,6 +3,7 @@ package autobackup
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
@@ -55,20 +56,24 @@ func (f *fixture) Put(ctx context.Context, name string, data *io.SectionReader) 
 }
 
 // startNode runs a Scheduler that is not the leader.
-func (f *fixture) startNode() *Scheduler {
+func (f *fixture) startNode() *Scheduler { return f.startNodeOf("", nil, func() uint64 { return 0 }) }
+
+// startNodeOf is startNode for one of several cells. sum returns the checksum of the cell's next snapshot.
+func (f *fixture) startNodeOf(cell string, cells []string, sum func() uint64) *Scheduler {
 	dir := f.t.TempDir()
 	s := New(Config{
 		Target: f, Every: time.Hour, Keep: 3, Timeout: 20 * time.Minute, ClusterID: []byte{0xaa},
 		CatchUp: func(context.Context) (uint64, error) { return f.index.Add(1), runHook(&f.beforeCatchUp) },
-		Spool: func(context.Context) (*os.File, int64, error) {
+		Spool: func(context.Context) (*os.File, backup.Info, error) {
 			file, err := os.CreateTemp(dir, "")
 			if err != nil {
-				return nil, 0, err
+				return nil, backup.Info{}, err
 			}
 			n, err := file.WriteString("state")
-			return file, int64(n), err
+			return file, backup.Info{Bytes: int64(n), Cell: cell, Sum: sum()}, err
 		},
-		Wall: time.Now, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
+		Cells: func() (string, []string) { return cell, cells },
+		Wall:  time.Now, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
 	})
 	go s.Run(f.t.Context())
 	return s
@@ -204,5 +209,44 @@ func TestWrongClockDoesNotStopBackups(t *testing.T) {
 		f.lead(f.startNode())
 		f.expectAt(61, 9000, 0, 60)
 		f.expectAt(121, 0, 60, 120)
+	})
+}
+
+func TestCellsWriteSets(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		var moved atomic.Uint64 // added to the next checksum of cell b, as if a slot had moved
+		cells := []string{"first", "b"}
+		first := f.startNodeOf("first", cells, func() uint64 { return 7 })
+		b := f.startNodeOf("b", cells, func() uint64 { return moved.Swap(0) - 7 })
+		expectSets := func(minute int, want string) {
+			t.Helper()
+			time.Sleep(time.Until(f.timeOf(minute)))
+			synctest.Wait()
+			list, _ := backup.List(t.Context(), f)
+			var got []string
+			for _, set := range backup.Sets(list) {
+				got = append(got, fmt.Sprint(set[0].Time.Sub(f.start), " ", len(set), " ", set.IsComplete()))
+			}
+			if strings.Join(got, ", ") != want {
+				t.Fatalf("at minute %d the sets are %q, want %q", minute, got, want)
+			}
+		}
+		stopFirst := f.lead(first)
+		expectSets(5, "0s 1 false")
+		f.lead(b) // a late leader completes the set
+		expectSets(10, "0s 2 true")
+		moved.Store(1)
+		expectSets(70, "0s 2 true, 1h0m0s 2 false, 1h0m10s 2 true")
+
+		stopFirst()
+		expectSets(330, "0s 1 false, 1h0m0s 1 false, 1h0m10s 2 true, 3h0m0s 1 false, 4h0m0s 1 false, 5h0m0s 1 false")
+		if st := b.Status(); !strings.Contains(st.Error, "lacks the cells first") || st.Failures != 4 || !st.Last.Equal(f.timeOf(60).Add(setStep)) {
+			t.Fatalf("status without the first cell: %+v", st)
+		}
+		f.lead(first)
+		expectSets(370, "1h0m10s 1 false, 4h0m0s 1 false, 5h0m0s 2 true, 6h0m0s 2 true")
+		if st := b.Status(); st.Error != "" || !st.Last.Equal(f.timeOf(360)) {
+			t.Fatalf("status with all cells: %+v", st)
+		}
 	})
 }

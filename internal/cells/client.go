@@ -44,6 +44,7 @@ type Config struct {
 	View     func(func(*store.Store))
 	Peers    *peer.Peers
 	Services *peer.Services
+	Join     []string // the addresses at which a recovering cell looks for the other cells
 	Clock    env.Clock
 	Logger   *slog.Logger
 }
@@ -56,6 +57,7 @@ type Client struct {
 
 	mu       sync.Mutex
 	contacts map[uint32]*contact
+	found    map[uint32][]string // see addFound
 }
 
 // contact is this node's experience with a cell.
@@ -66,7 +68,7 @@ type contact struct {
 
 // NewClient returns a Client, and serves the proposals of other cells.
 func NewClient(cfg Config) *Client {
-	c := &Client{cfg: cfg, contacts: map[uint32]*contact{}}
+	c := &Client{cfg: cfg, contacts: map[uint32]*contact{}, found: map[uint32][]string{}}
 	RegisterOnLeader(c, methodPropose, func(ctx context.Context, req *wire.ProposeReq) (*wire.ProposeResp, error) {
 		results, err := c.proposeHere(ctx, req.GetCommands())
 		return &wire.ProposeResp{Results: results}, err
@@ -116,10 +118,8 @@ func Register[Req any, P interface {
 	proto.Message
 }, Resp proto.Message](c *Client, method string, fn func(context.Context, P) (Resp, error)) {
 	peer.RegisterFunc(c.cfg.Services, method, func(ctx context.Context, call *wire.CellCall) (resp Resp, err error) {
-		var served bool
-		c.read(func(cells store.Cells) { served = cells.Enabled() && cells.ID() == call.GetCell() })
-		if !served {
-			return resp, wire.Errorf(wire.Code_UNAVAILABLE, "this node does not serve cell %d", call.GetCell())
+		if c.read(func(cells store.Cells) { err = checkCall(cells, call, method) }); err != nil {
+			return resp, err
 		}
 		req := P(new(Req))
 		if err := unmarshal.Unmarshal(call.GetBody(), req); err != nil {
@@ -175,7 +175,11 @@ func (c *Client) Call(ctx context.Context, cell uint32, method string, req, resp
 	if err != nil {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the request to %q cannot be encoded: %v", method, err)
 	}
-	call, err := proto.Marshal(&wire.CellCall{Cell: cell, Body: body})
+	envelope := &wire.CellCall{Cell: cell, Body: body}
+	c.read(func(cells store.Cells) {
+		envelope.RecoveredUs, envelope.From, envelope.FromRecoveredUs = cells.RecoveredUS(cell), cells.ID(), cells.RecoveredUS(cells.ID())
+	})
+	call, err := proto.Marshal(envelope)
 	if err != nil {
 		return err
 	}
@@ -216,7 +220,9 @@ func isNodeFailure(err error) bool {
 // addrsOf returns the management addresses of a cell's nodes, in the order in which to try them.
 func (c *Client) addrsOf(cell uint32) (addrs []string) {
 	var fenced []string
+	var recovering bool
 	c.read(func(cells store.Cells) {
+		recovering = cells.Recovering() || cells.IsFenced(cell)
 		for _, w := range cells.Record(cell).GetWorkers() {
 			if w.GetState() == wire.WorkerState_WORKER_STATE_FENCED {
 				fenced = append(fenced, w.GetEndpoint().MgmtAddr())
@@ -229,6 +235,9 @@ func (c *Client) addrsOf(cell uint32) (addrs []string) {
 	addrs = slices.Concat(addrs[first:], addrs[:first], fenced)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if found := c.found[cell]; recovering {
+		addrs = slices.Concat(found, slices.DeleteFunc(addrs, func(a string) bool { return slices.Contains(found, a) }))
+	}
 	if known := c.contacts[cell]; known != nil {
 		if i := slices.Index(addrs, known.addr); i >= 0 {
 			return append(addrs[i:], addrs[:i]...)

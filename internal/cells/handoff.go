@@ -44,8 +44,9 @@ type Director interface {
 // handoff is a leader's progress in the outgoing handoff.
 type handoff struct {
 	*mover
-	id     *wire.Handoff
-	passes int
+	id          *wire.Handoff
+	passes      int
+	recoveredUS uint64 // of the target
 
 	mu       sync.Mutex
 	imported map[string]bool     // the parcels that the target is known to have
@@ -67,7 +68,13 @@ func newHandoff(m *mover, id *wire.Handoff) *handoff {
 func (h *handoff) advance(ctx context.Context) error {
 	var ceded *wire.OwnSlots
 	var left int
-	h.client.read(func(cells store.Cells) { ceded, left = cells.Row().GetCeded(), cells.SessionsIn(h.id) })
+	h.client.read(func(cells store.Cells) {
+		ceded, left = cells.Row().GetCeded(), cells.SessionsIn(h.id)
+		if us := cells.RecoveredUS(h.id.GetTarget()); us != h.recoveredUS { // the target may have lost its imports
+			h.recoveredUS = us
+			clear(h.imported)
+		}
+	})
 	switch {
 	case ceded != nil:
 		return h.finish(ctx, ceded)
@@ -97,6 +104,9 @@ func (h *handoff) checkTarget(ctx context.Context) error {
 
 // finish gives ceded slots to the target, and forgets them.
 func (h *handoff) finish(ctx context.Context, ceded *wire.OwnSlots) error {
+	if h.recoveredUS != 0 { // the target may have lost its ExpectSlots; otherwise it refuses this one
+		_, _ = h.client.commit(ctx, h.id.GetTarget(), &wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: h.id}}})
+	}
 	err := h.importAll(ctx)
 	if err == nil {
 		err = h.sendRecordsWithoutRow(ctx, h.id)

@@ -80,7 +80,7 @@ func (p *importPages) flush() error {
 func (p *importPages) addParcel(session string) (parcel *wire.Parcel) {
 	var records []*wire.IdempotencyRecord
 	p.client.read(func(cells store.Cells) {
-		if proto.Equal(cells.Row().GetRecord().GetOutgoing(), p.handoff) {
+		if proto.Equal(cells.Row().GetRecord().GetOutgoing(), p.handoff) || cells.Unreconciled() {
 			parcel, records = cells.Parcel(session)
 		}
 	})

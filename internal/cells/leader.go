@@ -12,21 +12,26 @@ import (
 // Leader is the part of a node that works with other cells while the node leads its own. It does nothing
 // until the cluster has a second cell. Its state is in memory only; the next leader needs none of it.
 type Leader struct {
-	exchange *exchange
-	mover    *mover
-	courier  *courier
-	settings *settingsCopier
-	removal  sync.Once // logs that this cell has been removed
+	exchange   *exchange
+	mover      *mover
+	courier    *courier
+	settings   *settingsCopier
+	removal    sync.Once // logs that this cell has been removed
+	reconciler reconciler
 }
 
 // NewLeader returns a Leader, and serves the calls that the leaders of other cells make.
 func NewLeader(c *Client, director Director) *Leader {
 	e := newExchange(c)
-	return &Leader{exchange: e, mover: newMover(c, e, director), courier: &courier{client: c, wake: newSignal()}, settings: newSettingsCopier(c)}
+	m := newMover(c, e, director)
+	return &Leader{exchange: e, mover: m, reconciler: newReconciler(m), courier: &courier{client: c, wake: newSignal()}, settings: newSettingsCopier(c)}
 }
 
 // Run runs until ctx ends. Call it while this node leads.
 func (l *Leader) Run(ctx context.Context) {
+	if l.reconciler.run(ctx); ctx.Err() != nil {
+		return
+	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { l.exchange.run(ctx) })
@@ -71,7 +76,7 @@ type Stats struct {
 	Unreachable map[uint32]string
 	// Handoffs counts the handoffs that this node has finished as the source's leader.
 	Handoffs uint64
-	// Obstacle says why the current handoff, or the next one, makes no progress. It is empty otherwise.
+	// Obstacle says why the current handoff, the next one, or the cell's recovery makes no progress. It is empty otherwise.
 	Obstacle string
 	// Messages counts the messages that other cells have accepted from this node.
 	Messages uint64

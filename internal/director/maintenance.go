@@ -42,7 +42,7 @@ type maintenance struct {
 // waiting. The other sessions follow at one batch per scan. nowUS is log time.
 func (r *run) queueAssignments(nowUS uint64, s *store.Store) {
 	k := &r.maint
-	if k.assigning || nowUS < s.AssignAfterUS() {
+	if k.assigning || nowUS < s.AssignAfterUS() || s.Cells().Recovering() {
 		return
 	}
 	after, limit := &k.attachedAfter, r.cfg.AttachedBatch

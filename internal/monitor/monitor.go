@@ -115,6 +115,11 @@ func (m *Monitor) Faults() []admin.Fault {
 	if _, ok := src.LeaseLeft(src.Worker.Incarnation()); !ok {
 		out = append(out, admin.Fault{Code: "no_lease", Message: "the worker could not renew its lease with a majority of the servers: each of its reads waits for a majority of the voters to confirm it"})
 	}
+	src.View(func(st *store.Store) {
+		if st.Cells().Recovering() {
+			out = append(out, admin.Fault{Code: "recovering", Message: "the node's cell serves nothing until it has reconciled with all other cells: `baton cells list` on this node shows what it waits for"})
+		}
+	})
 	if src.Worker.Stalled() {
 		out = append(out, admin.Fault{Code: "stalled", Message: "the worker's proposals get no results: its clients are sent to other nodes"})
 	}

@@ -15,6 +15,8 @@ import (
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/store"
 )
 
 const (
@@ -28,7 +30,8 @@ const (
 
 // serveBackup sends a backup with all writes that were acknowledged before the request.
 func (o *Operator) serveBackup(w http.ResponseWriter, r *http.Request) error {
-	if err := peer.ReadJSON(w, r, &struct{}{}); err != nil {
+	var req backupRequest
+	if err := peer.ReadJSON(w, r, &req); err != nil {
 		return err
 	}
 	if err := o.cfg.Local.Ready(); err != nil {
@@ -43,34 +46,58 @@ func (o *Operator) serveBackup(w http.ResponseWriter, r *http.Request) error {
 	default:
 		return wire.Errorf(wire.Code_OVERLOADED, "%d backups are being fetched from this node: try again in a minute, or use another node", backupsMax)
 	}
-	f, size, err := o.SpoolBackup(r.Context())
+	if o.cells.enabled() {
+		return cellBackups{o}.serve(w, r, req)
+	}
+	if _, err := o.cells.findID(namedCell(r.Context())); err != nil {
+		return err
+	}
+	f, info, err := o.SpoolBackup(r.Context())
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	w.Header().Set("Content-Type", "application/octet-stream")
-	w.Header().Set("Content-Length", strconv.FormatInt(size, 10))
-	_, _ = io.Copy(w, io.NewSectionReader(f, 0, size)) // after an error the client finds the body too short
+	sendBackup(w, io.NewSectionReader(f, 0, info.Bytes))
 	return nil
 }
 
+func sendBackup(w http.ResponseWriter, data *io.SectionReader) {
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Length", strconv.FormatInt(data.Size(), 10))
+	_, _ = io.Copy(w, data) // after an error the client finds the body too short
+}
+
 // SpoolBackup writes this node's state to a file, so that a slow client does not keep an old version of
-// the state in memory. The file is unlinked, so that a crash leaves nothing behind.
-func (o *Operator) SpoolBackup(ctx context.Context) (f *os.File, size int64, err error) {
+// the state in memory. info has Bytes, Cell and Sum.
+func (o *Operator) SpoolBackup(ctx context.Context) (f *os.File, info backup.Info, err error) {
+	var recovering bool
+	if o.cells.read(func(cells store.Cells) { recovering = cells.Recovering() }); recovering {
+		return nil, info, wire.Errorf(wire.Code_RETRY, "the cell is recovering")
+	}
+	f, info.Bytes, err = o.spool(ctx, func(w io.Writer) error {
+		part, err := o.cfg.State.WriteBackup(w)
+		info.Cell, info.Sum = part.Cell, part.Sum
+		if err != nil && !errors.Is(err, errNoRoom) {
+			err = wire.Errorf(wire.Code_INTERNAL, "the backup cannot be written: %v", err)
+		}
+		return err
+	})
+	return f, info, err
+}
+
+// spool returns a file with the output of write. The file is unlinked, so that a crash leaves nothing behind.
+func (o *Operator) spool(ctx context.Context, write func(io.Writer) error) (f *os.File, size int64, err error) {
 	f, err = os.CreateTemp(o.cfg.Data, "backup-*")
 	if err != nil {
 		return nil, 0, wire.Errorf(wire.Code_INTERNAL, "no room for a backup: %v", err)
 	}
 	_ = os.Remove(f.Name())
-	err = o.cfg.State.WriteBackup(&backupWriter{ctx: ctx, file: f, free: func() (uint64, error) { return raftlog.FreeBytes(o.cfg.Data) }})
+	err = write(&backupWriter{ctx: ctx, file: f, free: func() (uint64, error) { return raftlog.FreeBytes(o.cfg.Data) }})
 	if err == nil {
 		size, err = f.Seek(0, io.SeekEnd)
 	}
 	if err != nil {
 		_ = f.Close()
-		if !errors.Is(err, errNoRoom) {
-			err = wire.Errorf(wire.Code_INTERNAL, "the backup cannot be written: %v", err)
-		}
 		return nil, 0, err
 	}
 	return f, size, nil

@@ -52,7 +52,7 @@ type Group interface {
 type State interface {
 	View(func(*store.Store))
 	HashAt(index uint64) (hash, at uint64, ok bool)
-	WriteBackup(w io.Writer) error
+	WriteBackup(w io.Writer) (store.BackupPart, error)
 }
 
 // Director is this node's director. It is active only on the leader.
@@ -127,6 +127,8 @@ type Config struct {
 	Alive   func(id string) (alive, known bool)
 	// ForgetAfter is how long a node without a vote may be dead before it is removed. Negative: for ever.
 	ForgetAfter time.Duration
+	// HTTP fetches backups from other cells.
+	HTTP *peer.HTTPClient
 	// Services receives the handlers for the Operators of other nodes.
 	Services *peer.Services
 	Clock    env.Clock

@@ -47,7 +47,9 @@ func (l *testLog) View(fn func(*store.Store)) {
 
 func (l *testLog) HashAt(uint64) (hash, at uint64, ok bool) { return 0, 0, true }
 
-func (l *testLog) WriteBackup(w io.Writer) error { return l.backup(w) }
+func (l *testLog) WriteBackup(w io.Writer) (store.BackupPart, error) {
+	return store.BackupPart{}, l.backup(w)
+}
 
 func (l *testLog) apply(cmds ...*wire.Command) []*wire.Result {
 	l.mu.Lock()

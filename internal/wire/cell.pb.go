@@ -25,11 +25,16 @@ const (
 // CellCall wraps each request to another cell. A node of any other cell refuses it with UNAVAILABLE,
 // because an address may have passed to another node.
 type CellCall struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cell          uint32                 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
-	Body          []byte                 `protobuf:"bytes,2,opt,name=body,proto3" json:"body,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Cell  uint32                 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
+	Body  []byte                 `protobuf:"bytes,2,opt,name=body,proto3" json:"body,omitempty"`
+	// The newest recovery of that cell that the caller knows, the caller's cell, and its recovery; see
+	// CellRecord.recovered_us. A node of a former log neither serves nor makes calls.
+	RecoveredUs     uint64 `protobuf:"varint,570,opt,name=recovered_us,json=recoveredUs,proto3" json:"recovered_us,omitempty"`
+	From            uint32 `protobuf:"varint,571,opt,name=from,proto3" json:"from,omitempty"`
+	FromRecoveredUs uint64 `protobuf:"varint,572,opt,name=from_recovered_us,json=fromRecoveredUs,proto3" json:"from_recovered_us,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *CellCall) Reset() {
@@ -69,6 +74,27 @@ func (x *CellCall) GetBody() []byte {
 		return x.Body
 	}
 	return nil
+}
+
+func (x *CellCall) GetRecoveredUs() uint64 {
+	if x != nil {
+		return x.RecoveredUs
+	}
+	return 0
+}
+
+func (x *CellCall) GetFrom() uint32 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *CellCall) GetFromRecoveredUs() uint64 {
+	if x != nil {
+		return x.FromRecoveredUs
+	}
+	return 0
 }
 
 // RosterReq begins or ends an exchange of roster records between two leaders.
@@ -278,6 +304,204 @@ func (x *RevocationPage) GetRevocations() []*Revocation {
 	return nil
 }
 
+// CellAddress is the management address of a node of a cell.
+type CellAddress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cell          uint32                 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
+	Addr          string                 `protobuf:"bytes,2,opt,name=addr,proto3" json:"addr,omitempty"` // empty: the responding node
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CellAddress) Reset() {
+	*x = CellAddress{}
+	mi := &file_wire_cell_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CellAddress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CellAddress) ProtoMessage() {}
+
+func (x *CellAddress) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_cell_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CellAddress) GetCell() uint32 {
+	if x != nil {
+		return x.Cell
+	}
+	return 0
+}
+
+func (x *CellAddress) GetAddr() string {
+	if x != nil {
+		return x.Addr
+	}
+	return ""
+}
+
+type CellAddresses struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Found         []*CellAddress         `protobuf:"bytes,1,rep,name=found,proto3" json:"found,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CellAddresses) Reset() {
+	*x = CellAddresses{}
+	mi := &file_wire_cell_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CellAddresses) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CellAddresses) ProtoMessage() {}
+
+func (x *CellAddresses) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_cell_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CellAddresses) GetFound() []*CellAddress {
+	if x != nil {
+		return x.Found
+	}
+	return nil
+}
+
+// SurveyReq is a recovering cell's request to the leader of another cell, which commits fence first.
+type SurveyReq struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Fence            *FenceCell             `protobuf:"bytes,1,opt,name=fence,proto3" json:"fence,omitempty"`
+	Versions         []*CellVersion         `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty"`                                         // the response has the records that are newer
+	RevocationsAfter *Revocation            `protobuf:"bytes,3,opt,name=revocations_after,json=revocationsAfter,proto3" json:"revocations_after,omitempty"` // if set, it has the next revocations of identities instead
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *SurveyReq) Reset() {
+	*x = SurveyReq{}
+	mi := &file_wire_cell_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SurveyReq) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SurveyReq) ProtoMessage() {}
+
+func (x *SurveyReq) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_cell_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SurveyReq) GetFence() *FenceCell {
+	if x != nil {
+		return x.Fence
+	}
+	return nil
+}
+
+func (x *SurveyReq) GetVersions() []*CellVersion {
+	if x != nil {
+		return x.Versions
+	}
+	return nil
+}
+
+func (x *SurveyReq) GetRevocationsAfter() *Revocation {
+	if x != nil {
+		return x.RevocationsAfter
+	}
+	return nil
+}
+
+type SurveyResp struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Report        *CellReport            `protobuf:"bytes,1,opt,name=report,proto3" json:"report,omitempty"`
+	Copy          *CopyRoster            `protobuf:"bytes,2,opt,name=copy,proto3" json:"copy,omitempty"`
+	Revocations   []*Revocation          `protobuf:"bytes,3,rep,name=revocations,proto3" json:"revocations,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SurveyResp) Reset() {
+	*x = SurveyResp{}
+	mi := &file_wire_cell_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SurveyResp) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SurveyResp) ProtoMessage() {}
+
+func (x *SurveyResp) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_cell_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SurveyResp) GetReport() *CellReport {
+	if x != nil {
+		return x.Report
+	}
+	return nil
+}
+
+func (x *SurveyResp) GetCopy() *CopyRoster {
+	if x != nil {
+		return x.Copy
+	}
+	return nil
+}
+
+func (x *SurveyResp) GetRevocations() []*Revocation {
+	if x != nil {
+		return x.Revocations
+	}
+	return nil
+}
+
 // ExportReq is the target's request for the pivot of a move between cells.
 type ExportReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -289,7 +513,7 @@ type ExportReq struct {
 
 func (x *ExportReq) Reset() {
 	*x = ExportReq{}
-	mi := &file_wire_cell_proto_msgTypes[5]
+	mi := &file_wire_cell_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -301,7 +525,7 @@ func (x *ExportReq) String() string {
 func (*ExportReq) ProtoMessage() {}
 
 func (x *ExportReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_cell_proto_msgTypes[5]
+	mi := &file_wire_cell_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -336,7 +560,7 @@ type ExportResp struct {
 
 func (x *ExportResp) Reset() {
 	*x = ExportResp{}
-	mi := &file_wire_cell_proto_msgTypes[6]
+	mi := &file_wire_cell_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -348,7 +572,7 @@ func (x *ExportResp) String() string {
 func (*ExportResp) ProtoMessage() {}
 
 func (x *ExportResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_cell_proto_msgTypes[6]
+	mi := &file_wire_cell_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -383,7 +607,7 @@ type MigrationReq struct {
 
 func (x *MigrationReq) Reset() {
 	*x = MigrationReq{}
-	mi := &file_wire_cell_proto_msgTypes[7]
+	mi := &file_wire_cell_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -395,7 +619,7 @@ func (x *MigrationReq) String() string {
 func (*MigrationReq) ProtoMessage() {}
 
 func (x *MigrationReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_cell_proto_msgTypes[7]
+	mi := &file_wire_cell_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -424,7 +648,7 @@ type MissingImports struct {
 
 func (x *MissingImports) Reset() {
 	*x = MissingImports{}
-	mi := &file_wire_cell_proto_msgTypes[8]
+	mi := &file_wire_cell_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -436,7 +660,7 @@ func (x *MissingImports) String() string {
 func (*MissingImports) ProtoMessage() {}
 
 func (x *MissingImports) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_cell_proto_msgTypes[8]
+	mi := &file_wire_cell_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -465,10 +689,13 @@ var File_wire_cell_proto protoreflect.FileDescriptor
 
 const file_wire_cell_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/cell.proto\x12\rbaton.wire.v1\x1a\x0ewire/log.proto\"2\n" +
+	"\x0fwire/cell.proto\x12\rbaton.wire.v1\x1a\x0ewire/log.proto\"\x98\x01\n" +
 	"\bCellCall\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x12\n" +
-	"\x04body\x18\x02 \x01(\fR\x04body\"\xa5\x01\n" +
+	"\x04body\x18\x02 \x01(\fR\x04body\x12\"\n" +
+	"\frecovered_us\x18\xba\x04 \x01(\x04R\vrecoveredUs\x12\x13\n" +
+	"\x04from\x18\xbb\x04 \x01(\rR\x04from\x12+\n" +
+	"\x11from_recovered_us\x18\xbc\x04 \x01(\x04R\x0ffromRecoveredUs\"\xa5\x01\n" +
 	"\tRosterReq\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\x04R\x06digest\x126\n" +
 	"\bversions\x18\x02 \x03(\v2\x1a.baton.wire.v1.CellVersionR\bversions\x12-\n" +
@@ -483,7 +710,21 @@ const file_wire_cell_proto_rawDesc = "" +
 	"\x04from\x18\x02 \x01(\x06R\x04from\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\"M\n" +
 	"\x0eRevocationPage\x12;\n" +
-	"\vrevocations\x18\x01 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"q\n" +
+	"\vrevocations\x18\x01 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"5\n" +
+	"\vCellAddress\x12\x12\n" +
+	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x12\n" +
+	"\x04addr\x18\x02 \x01(\tR\x04addr\"A\n" +
+	"\rCellAddresses\x120\n" +
+	"\x05found\x18\x01 \x03(\v2\x1a.baton.wire.v1.CellAddressR\x05found\"\xbb\x01\n" +
+	"\tSurveyReq\x12.\n" +
+	"\x05fence\x18\x01 \x01(\v2\x18.baton.wire.v1.FenceCellR\x05fence\x126\n" +
+	"\bversions\x18\x02 \x03(\v2\x1a.baton.wire.v1.CellVersionR\bversions\x12F\n" +
+	"\x11revocations_after\x18\x03 \x01(\v2\x19.baton.wire.v1.RevocationR\x10revocationsAfter\"\xab\x01\n" +
+	"\n" +
+	"SurveyResp\x121\n" +
+	"\x06report\x18\x01 \x01(\v2\x19.baton.wire.v1.CellReportR\x06report\x12-\n" +
+	"\x04copy\x18\x02 \x01(\v2\x19.baton.wire.v1.CopyRosterR\x04copy\x12;\n" +
+	"\vrevocations\x18\x03 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"q\n" +
 	"\tExportReq\x120\n" +
 	"\x05pivot\x18\x01 \x01(\v2\x1a.baton.wire.v1.CommitPivotR\x05pivot\x122\n" +
 	"\x06roster\x18\x02 \x03(\v2\x1a.baton.wire.v1.CellVersionR\x06roster\"r\n" +
@@ -497,41 +738,54 @@ const file_wire_cell_proto_rawDesc = "" +
 	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12\x1a\n" +
 	"\bsessions\x18\x02 \x03(\tR\bsessionsB.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
-var file_wire_cell_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_wire_cell_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_wire_cell_proto_goTypes = []any{
 	(*CellCall)(nil),            // 0: baton.wire.v1.CellCall
 	(*RosterReq)(nil),           // 1: baton.wire.v1.RosterReq
 	(*RosterResp)(nil),          // 2: baton.wire.v1.RosterResp
 	(*RevocationRangesReq)(nil), // 3: baton.wire.v1.RevocationRangesReq
 	(*RevocationPage)(nil),      // 4: baton.wire.v1.RevocationPage
-	(*ExportReq)(nil),           // 5: baton.wire.v1.ExportReq
-	(*ExportResp)(nil),          // 6: baton.wire.v1.ExportResp
-	(*MigrationReq)(nil),        // 7: baton.wire.v1.MigrationReq
-	(*MissingImports)(nil),      // 8: baton.wire.v1.MissingImports
-	(*CellVersion)(nil),         // 9: baton.wire.v1.CellVersion
-	(*CopyRoster)(nil),          // 10: baton.wire.v1.CopyRoster
-	(*Revocation)(nil),          // 11: baton.wire.v1.Revocation
-	(*CommitPivot)(nil),         // 12: baton.wire.v1.CommitPivot
-	(*Result)(nil),              // 13: baton.wire.v1.Result
-	(*ImportSessions)(nil),      // 14: baton.wire.v1.ImportSessions
-	(*Handoff)(nil),             // 15: baton.wire.v1.Handoff
+	(*CellAddress)(nil),         // 5: baton.wire.v1.CellAddress
+	(*CellAddresses)(nil),       // 6: baton.wire.v1.CellAddresses
+	(*SurveyReq)(nil),           // 7: baton.wire.v1.SurveyReq
+	(*SurveyResp)(nil),          // 8: baton.wire.v1.SurveyResp
+	(*ExportReq)(nil),           // 9: baton.wire.v1.ExportReq
+	(*ExportResp)(nil),          // 10: baton.wire.v1.ExportResp
+	(*MigrationReq)(nil),        // 11: baton.wire.v1.MigrationReq
+	(*MissingImports)(nil),      // 12: baton.wire.v1.MissingImports
+	(*CellVersion)(nil),         // 13: baton.wire.v1.CellVersion
+	(*CopyRoster)(nil),          // 14: baton.wire.v1.CopyRoster
+	(*Revocation)(nil),          // 15: baton.wire.v1.Revocation
+	(*FenceCell)(nil),           // 16: baton.wire.v1.FenceCell
+	(*CellReport)(nil),          // 17: baton.wire.v1.CellReport
+	(*CommitPivot)(nil),         // 18: baton.wire.v1.CommitPivot
+	(*Result)(nil),              // 19: baton.wire.v1.Result
+	(*ImportSessions)(nil),      // 20: baton.wire.v1.ImportSessions
+	(*Handoff)(nil),             // 21: baton.wire.v1.Handoff
 }
 var file_wire_cell_proto_depIdxs = []int32{
-	9,  // 0: baton.wire.v1.RosterReq.versions:type_name -> baton.wire.v1.CellVersion
-	10, // 1: baton.wire.v1.RosterReq.copy:type_name -> baton.wire.v1.CopyRoster
-	9,  // 2: baton.wire.v1.RosterResp.versions:type_name -> baton.wire.v1.CellVersion
-	10, // 3: baton.wire.v1.RosterResp.copy:type_name -> baton.wire.v1.CopyRoster
-	11, // 4: baton.wire.v1.RevocationPage.revocations:type_name -> baton.wire.v1.Revocation
-	12, // 5: baton.wire.v1.ExportReq.pivot:type_name -> baton.wire.v1.CommitPivot
-	9,  // 6: baton.wire.v1.ExportReq.roster:type_name -> baton.wire.v1.CellVersion
-	13, // 7: baton.wire.v1.ExportResp.result:type_name -> baton.wire.v1.Result
-	14, // 8: baton.wire.v1.ExportResp.import:type_name -> baton.wire.v1.ImportSessions
-	15, // 9: baton.wire.v1.MissingImports.handoff:type_name -> baton.wire.v1.Handoff
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	13, // 0: baton.wire.v1.RosterReq.versions:type_name -> baton.wire.v1.CellVersion
+	14, // 1: baton.wire.v1.RosterReq.copy:type_name -> baton.wire.v1.CopyRoster
+	13, // 2: baton.wire.v1.RosterResp.versions:type_name -> baton.wire.v1.CellVersion
+	14, // 3: baton.wire.v1.RosterResp.copy:type_name -> baton.wire.v1.CopyRoster
+	15, // 4: baton.wire.v1.RevocationPage.revocations:type_name -> baton.wire.v1.Revocation
+	5,  // 5: baton.wire.v1.CellAddresses.found:type_name -> baton.wire.v1.CellAddress
+	16, // 6: baton.wire.v1.SurveyReq.fence:type_name -> baton.wire.v1.FenceCell
+	13, // 7: baton.wire.v1.SurveyReq.versions:type_name -> baton.wire.v1.CellVersion
+	15, // 8: baton.wire.v1.SurveyReq.revocations_after:type_name -> baton.wire.v1.Revocation
+	17, // 9: baton.wire.v1.SurveyResp.report:type_name -> baton.wire.v1.CellReport
+	14, // 10: baton.wire.v1.SurveyResp.copy:type_name -> baton.wire.v1.CopyRoster
+	15, // 11: baton.wire.v1.SurveyResp.revocations:type_name -> baton.wire.v1.Revocation
+	18, // 12: baton.wire.v1.ExportReq.pivot:type_name -> baton.wire.v1.CommitPivot
+	13, // 13: baton.wire.v1.ExportReq.roster:type_name -> baton.wire.v1.CellVersion
+	19, // 14: baton.wire.v1.ExportResp.result:type_name -> baton.wire.v1.Result
+	20, // 15: baton.wire.v1.ExportResp.import:type_name -> baton.wire.v1.ImportSessions
+	21, // 16: baton.wire.v1.MissingImports.handoff:type_name -> baton.wire.v1.Handoff
+	17, // [17:17] is the sub-list for method output_type
+	17, // [17:17] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_wire_cell_proto_init() }
@@ -546,7 +800,7 @@ func file_wire_cell_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_cell_proto_rawDesc), len(file_wire_cell_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

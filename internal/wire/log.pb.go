@@ -803,6 +803,9 @@ type Command struct {
 	//	*Command_DispatchMessages
 	//	*Command_DeliverMessages
 	//	*Command_SettleMessages
+	//	*Command_FenceCell
+	//	*Command_ReconcileCell
+	//	*Command_PurgeSessions
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1369,6 +1372,33 @@ func (x *Command) GetSettleMessages() *SettleMessages {
 	return nil
 }
 
+func (x *Command) GetFenceCell() *FenceCell {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_FenceCell); ok {
+			return x.FenceCell
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetReconcileCell() *ReconcileCell {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ReconcileCell); ok {
+			return x.ReconcileCell
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetPurgeSessions() *PurgeSessions {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_PurgeSessions); ok {
+			return x.PurgeSessions
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1605,6 +1635,18 @@ type Command_SettleMessages struct {
 	SettleMessages *SettleMessages `protobuf:"bytes,514,opt,name=settle_messages,json=settleMessages,proto3,oneof"`
 }
 
+type Command_FenceCell struct {
+	FenceCell *FenceCell `protobuf:"bytes,570,opt,name=fence_cell,json=fenceCell,proto3,oneof"`
+}
+
+type Command_ReconcileCell struct {
+	ReconcileCell *ReconcileCell `protobuf:"bytes,571,opt,name=reconcile_cell,json=reconcileCell,proto3,oneof"`
+}
+
+type Command_PurgeSessions struct {
+	PurgeSessions *PurgeSessions `protobuf:"bytes,572,opt,name=purge_sessions,json=purgeSessions,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -1720,6 +1762,12 @@ func (*Command_DispatchMessages) isCommand_Kind() {}
 func (*Command_DeliverMessages) isCommand_Kind() {}
 
 func (*Command_SettleMessages) isCommand_Kind() {}
+
+func (*Command_FenceCell) isCommand_Kind() {}
+
+func (*Command_ReconcileCell) isCommand_Kind() {}
+
+func (*Command_PurgeSessions) isCommand_Kind() {}
 
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
@@ -10087,6 +10135,8 @@ type CellRecord struct {
 	Retired      bool                   `protobuf:"varint,8,opt,name=retired,proto3" json:"retired,omitempty"`                                     // see RetireCell
 	Cells        *CellList              `protobuf:"bytes,9,opt,name=cells,proto3" json:"cells,omitempty"`                                          // only in the first cell's record
 	UnixOffsetUs int64                  `protobuf:"zigzag64,540,opt,name=unix_offset_us,json=unixOffsetUs,proto3" json:"unix_offset_us,omitempty"` // likewise: Unix time minus log time, at the record's last change
+	// The number of the cell's last recovery, or 0. It is the Unix time of that recovery, unless a higher number was needed.
+	RecoveredUs uint64 `protobuf:"varint,570,opt,name=recovered_us,json=recoveredUs,proto3" json:"recovered_us,omitempty"`
 	// A CellRow omits the following fields, because they derive from other tables.
 	Workers       []*WorkerRow `protobuf:"bytes,20,rep,name=workers,proto3" json:"workers,omitempty"` // by id
 	FeatureLevel  uint32       `protobuf:"varint,21,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
@@ -10188,6 +10238,13 @@ func (x *CellRecord) GetCells() *CellList {
 func (x *CellRecord) GetUnixOffsetUs() int64 {
 	if x != nil {
 		return x.UnixOffsetUs
+	}
+	return 0
+}
+
+func (x *CellRecord) GetRecoveredUs() uint64 {
+	if x != nil {
+		return x.RecoveredUs
 	}
 	return 0
 }
@@ -10388,6 +10445,8 @@ type CellRow struct {
 	HoldUntilUs        uint64                 `protobuf:"varint,4,opt,name=hold_until_us,json=holdUntilUs,proto3" json:"hold_until_us,omitempty"`                      // log time up to which the outgoing slots refuse Opens
 	Ceded              *OwnSlots              `protobuf:"bytes,5,opt,name=ceded,proto3" json:"ceded,omitempty"`                                                        // from CedeSlots to ForgetSlots: the command for the target
 	RevocationsVersion uint64                 `protobuf:"varint,540,opt,name=revocations_version,json=revocationsVersion,proto3" json:"revocations_version,omitempty"` // as in the last CopyRoster with revocations
+	Recovery           *CellRecovery          `protobuf:"bytes,570,opt,name=recovery,proto3" json:"recovery,omitempty"`                                                // present while the cell is recovering
+	RecoveredEpochs    uint64                 `protobuf:"varint,571,opt,name=recovered_epochs,json=recoveredEpochs,proto3" json:"recovered_epochs,omitempty"`          // the epoch counter when the recovered log began
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -10459,22 +10518,93 @@ func (x *CellRow) GetRevocationsVersion() uint64 {
 	return 0
 }
 
+func (x *CellRow) GetRecovery() *CellRecovery {
+	if x != nil {
+		return x.Recovery
+	}
+	return nil
+}
+
+func (x *CellRow) GetRecoveredEpochs() uint64 {
+	if x != nil {
+		return x.RecoveredEpochs
+	}
+	return 0
+}
+
+// CellRecovery is the progress of a cell's recovery.
+type CellRecovery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`                  // of the record in the recovered state
+	Reconciled    bool                   `protobuf:"varint,2,opt,name=reconciled,proto3" json:"reconciled,omitempty"`            // ReconcileCell has decided the slots
+	PurgedTo      string                 `protobuf:"bytes,3,opt,name=purged_to,json=purgedTo,proto3" json:"purged_to,omitempty"` // the last session id that PurgeSessions has examined
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CellRecovery) Reset() {
+	*x = CellRecovery{}
+	mi := &file_wire_log_proto_msgTypes[108]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CellRecovery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CellRecovery) ProtoMessage() {}
+
+func (x *CellRecovery) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[108]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CellRecovery) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *CellRecovery) GetReconciled() bool {
+	if x != nil {
+		return x.Reconciled
+	}
+	return false
+}
+
+func (x *CellRecovery) GetPurgedTo() string {
+	if x != nil {
+		return x.PurgedTo
+	}
+	return ""
+}
+
 // CellLink is a cell's state towards one other cell, or towards itself.
 type CellLink struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cell          uint32                 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
-	Expected      uint64                 `protobuf:"varint,2,opt,name=expected,proto3" json:"expected,omitempty"` // generation of the last ExpectSlots with that cell as the source
-	Sent          uint64                 `protobuf:"varint,3,opt,name=sent,proto3" json:"sent,omitempty"`         // number of the last batch of messages for that cell
-	Batch         []*MessageRef          `protobuf:"bytes,4,rep,name=batch,proto3" json:"batch,omitempty"`        // that batch, until it is settled
-	Received      uint64                 `protobuf:"varint,5,opt,name=received,proto3" json:"received,omitempty"` // number of the last batch from that cell
-	Receipts      []*Receipt             `protobuf:"bytes,6,rep,name=receipts,proto3" json:"receipts,omitempty"`  // of that batch
+	Expected      uint64                 `protobuf:"varint,2,opt,name=expected,proto3" json:"expected,omitempty"`                   // generation of the last ExpectSlots with that cell as the source
+	Sent          uint64                 `protobuf:"varint,3,opt,name=sent,proto3" json:"sent,omitempty"`                           // number of the last batch of messages for that cell
+	Batch         []*MessageRef          `protobuf:"bytes,4,rep,name=batch,proto3" json:"batch,omitempty"`                          // that batch, until it is settled
+	Received      uint64                 `protobuf:"varint,5,opt,name=received,proto3" json:"received,omitempty"`                   // number of the last batch from that cell
+	Receipts      []*Receipt             `protobuf:"bytes,6,rep,name=receipts,proto3" json:"receipts,omitempty"`                    // of that batch
+	FencedUs      uint64                 `protobuf:"varint,570,opt,name=fenced_us,json=fencedUs,proto3" json:"fenced_us,omitempty"` // as in the last FenceCell of that cell
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10486,7 +10616,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10539,6 +10669,13 @@ func (x *CellLink) GetReceipts() []*Receipt {
 	return nil
 }
 
+func (x *CellLink) GetFencedUs() uint64 {
+	if x != nil {
+		return x.FencedUs
+	}
+	return 0
+}
+
 // MessageRef names an outgoing message.
 type MessageRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10550,7 +10687,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10562,7 +10699,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10600,7 +10737,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10612,7 +10749,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10656,7 +10793,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10668,7 +10805,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10752,7 +10889,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10764,7 +10901,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10802,7 +10939,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10814,7 +10951,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10865,7 +11002,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10877,7 +11014,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10914,7 +11051,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10926,7 +11063,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10961,7 +11098,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10973,7 +11110,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11001,7 +11138,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11013,7 +11150,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11035,7 +11172,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11047,7 +11184,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11080,7 +11217,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11092,7 +11229,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11146,7 +11283,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11158,7 +11295,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11202,7 +11339,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11214,7 +11351,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11261,7 +11398,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11273,7 +11410,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11357,7 +11494,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11369,7 +11506,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11401,7 +11538,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11413,7 +11550,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11463,7 +11600,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11475,7 +11612,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11506,7 +11643,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11518,7 +11655,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11563,7 +11700,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11575,7 +11712,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11620,7 +11757,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11632,7 +11769,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11664,6 +11801,227 @@ func (x *SettleMessages) GetReceipts() []*Receipt {
 	return nil
 }
 
+// FenceCell records that another cell is recovering. Until the roster has its new record, handoffs with it and messages
+// from it are refused with RETRY. It ends a handoff from that cell that has brought no session.
+// Refusals: BAD_REQUEST, UNKNOWN_CELL, STALE_EPOCH if a later recovery is known.
+type FenceCell struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cell          uint32                 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
+	RecoveredUs   uint64                 `protobuf:"varint,2,opt,name=recovered_us,json=recoveredUs,proto3" json:"recovered_us,omitempty"` // as in CellRecord
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FenceCell) Reset() {
+	*x = FenceCell{}
+	mi := &file_wire_log_proto_msgTypes[130]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FenceCell) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FenceCell) ProtoMessage() {}
+
+func (x *FenceCell) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[130]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *FenceCell) GetCell() uint32 {
+	if x != nil {
+		return x.Cell
+	}
+	return 0
+}
+
+func (x *FenceCell) GetRecoveredUs() uint64 {
+	if x != nil {
+		return x.RecoveredUs
+	}
+	return 0
+}
+
+// CellReport is a cell's state after its FenceCell for a recovering cell.
+type CellReport struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Record         *CellRecord            `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`                                         // only id, slots, generation, handoffs and recovered_us
+	Unreconciled   bool                   `protobuf:"varint,2,opt,name=unreconciled,proto3" json:"unreconciled,omitempty"`                            // the cell is recovering too, and has not decided its slots
+	Link           *CellLink              `protobuf:"bytes,3,opt,name=link,proto3" json:"link,omitempty"`                                             // towards the recovering cell; only sent, received and receipts
+	Highest        uint64                 `protobuf:"varint,4,opt,name=highest,proto3" json:"highest,omitempty"`                                      // of its epoch counter, and of the versions and generations that it knows
+	ClockUs        uint64                 `protobuf:"varint,5,opt,name=clock_us,json=clockUs,proto3" json:"clock_us,omitempty"`                       // its open clock
+	Imported       uint64                 `protobuf:"varint,6,opt,name=imported,proto3" json:"imported,omitempty"`                                    // the sessions that its incoming handoff has brought
+	RevocationsSum uint64                 `protobuf:"fixed64,7,opt,name=revocations_sum,json=revocationsSum,proto3" json:"revocations_sum,omitempty"` // as in Settings
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *CellReport) Reset() {
+	*x = CellReport{}
+	mi := &file_wire_log_proto_msgTypes[131]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CellReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CellReport) ProtoMessage() {}
+
+func (x *CellReport) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[131]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CellReport) GetRecord() *CellRecord {
+	if x != nil {
+		return x.Record
+	}
+	return nil
+}
+
+func (x *CellReport) GetUnreconciled() bool {
+	if x != nil {
+		return x.Unreconciled
+	}
+	return false
+}
+
+func (x *CellReport) GetLink() *CellLink {
+	if x != nil {
+		return x.Link
+	}
+	return nil
+}
+
+func (x *CellReport) GetHighest() uint64 {
+	if x != nil {
+		return x.Highest
+	}
+	return 0
+}
+
+func (x *CellReport) GetClockUs() uint64 {
+	if x != nil {
+		return x.ClockUs
+	}
+	return 0
+}
+
+func (x *CellReport) GetImported() uint64 {
+	if x != nil {
+		return x.Imported
+	}
+	return 0
+}
+
+func (x *CellReport) GetRevocationsSum() uint64 {
+	if x != nil {
+		return x.RevocationsSum
+	}
+	return 0
+}
+
+// ReconcileCell decides the slots of a recovering cell, and raises its counters. Refusals, with the cell that they concern
+// in Result.cell: BAD_REQUEST; RETRY if a cell's report is missing or of a former log; SESSIONS_LEFT while an unreconciled
+// cell has a lower id, or is the source of any cell's incoming handoff.
+type ReconcileCell struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reports       []*CellReport          `protobuf:"bytes,1,rep,name=reports,proto3" json:"reports,omitempty"` // of all other cells, at one moment
+	Former        *CellRecord            `protobuf:"bytes,2,opt,name=former,proto3" json:"former,omitempty"`   // their newest copy of this cell's record, if there is one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReconcileCell) Reset() {
+	*x = ReconcileCell{}
+	mi := &file_wire_log_proto_msgTypes[132]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReconcileCell) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReconcileCell) ProtoMessage() {}
+
+func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[132]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ReconcileCell) GetReports() []*CellReport {
+	if x != nil {
+		return x.Reports
+	}
+	return nil
+}
+
+func (x *ReconcileCell) GetFormer() *CellRecord {
+	if x != nil {
+		return x.Former
+	}
+	return nil
+}
+
+// PurgeSessions drops the next sessions of a reconciled cell that lie outside its slots. The last one ends the recovery.
+// It is refused with RETRY before ReconcileCell.
+type PurgeSessions struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PurgeSessions) Reset() {
+	*x = PurgeSessions{}
+	mi := &file_wire_log_proto_msgTypes[133]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PurgeSessions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PurgeSessions) ProtoMessage() {}
+
+func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[133]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
 type Presence_Member struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -11674,7 +12032,7 @@ type Presence_Member struct {
 
 func (x *Presence_Member) Reset() {
 	*x = Presence_Member{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11686,7 +12044,7 @@ func (x *Presence_Member) String() string {
 func (*Presence_Member) ProtoMessage() {}
 
 func (x *Presence_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11719,7 +12077,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xdf\x1b\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xab\x1d\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
@@ -11791,7 +12149,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"\fforget_slots\x18\xff\x03 \x01(\v2\x1a.baton.wire.v1.ForgetSlotsH\x00R\vforgetSlots\x12O\n" +
 	"\x11dispatch_messages\x18\x80\x04 \x01(\v2\x1f.baton.wire.v1.DispatchMessagesH\x00R\x10dispatchMessages\x12L\n" +
 	"\x10deliver_messages\x18\x81\x04 \x01(\v2\x1e.baton.wire.v1.DeliverMessagesH\x00R\x0fdeliverMessages\x12I\n" +
-	"\x0fsettle_messages\x18\x82\x04 \x01(\v2\x1d.baton.wire.v1.SettleMessagesH\x00R\x0esettleMessagesB\x06\n" +
+	"\x0fsettle_messages\x18\x82\x04 \x01(\v2\x1d.baton.wire.v1.SettleMessagesH\x00R\x0esettleMessages\x12:\n" +
+	"\n" +
+	"fence_cell\x18\xba\x04 \x01(\v2\x18.baton.wire.v1.FenceCellH\x00R\tfenceCell\x12F\n" +
+	"\x0ereconcile_cell\x18\xbb\x04 \x01(\v2\x1c.baton.wire.v1.ReconcileCellH\x00R\rreconcileCell\x12F\n" +
+	"\x0epurge_sessions\x18\xbc\x04 \x01(\v2\x1c.baton.wire.v1.PurgeSessionsH\x00R\rpurgeSessionsB\x06\n" +
 	"\x04kind\"\xdf\x04\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
@@ -12592,7 +12954,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bCellList\x123\n" +
 	"\amembers\x18\x01 \x03(\v2\x19.baton.wire.v1.CellMemberR\amembers\x12\x17\n" +
 	"\anext_id\x18\x02 \x01(\rR\x06nextId\x12\x16\n" +
-	"\x06paused\x18\x03 \x01(\bR\x06paused\"\xb9\x04\n" +
+	"\x06paused\x18\x03 \x01(\bR\x06paused\"\xdd\x04\n" +
 	"\n" +
 	"CellRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x18\n" +
@@ -12606,7 +12968,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bincoming\x18\a \x01(\v2\x16.baton.wire.v1.HandoffR\bincoming\x12\x18\n" +
 	"\aretired\x18\b \x01(\bR\aretired\x12-\n" +
 	"\x05cells\x18\t \x01(\v2\x17.baton.wire.v1.CellListR\x05cells\x12%\n" +
-	"\x0eunix_offset_us\x18\x9c\x04 \x01(\x12R\funixOffsetUs\x122\n" +
+	"\x0eunix_offset_us\x18\x9c\x04 \x01(\x12R\funixOffsetUs\x12\"\n" +
+	"\frecovered_us\x18\xba\x04 \x01(\x04R\vrecoveredUs\x122\n" +
 	"\aworkers\x18\x14 \x03(\v2\x18.baton.wire.v1.WorkerRowR\aworkers\x12#\n" +
 	"\rfeature_level\x18\x15 \x01(\rR\ffeatureLevel\x12\x1e\n" +
 	"\breleased\x18\x16 \x03(\rB\x02\x10\x00R\breleased\x12\x16\n" +
@@ -12627,21 +12990,30 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0fRevocationRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x06R\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\x06R\x04last\x12;\n" +
-	"\vrevocations\x18\x03 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"\x80\x02\n" +
+	"\vrevocations\x18\x03 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"\xe6\x02\n" +
 	"\aCellRow\x121\n" +
 	"\x06record\x18\x01 \x01(\v2\x19.baton.wire.v1.CellRecordR\x06record\x12\x15\n" +
 	"\x06log_id\x18\x02 \x01(\fR\x05logId\x12&\n" +
 	"\x0fclock_offset_us\x18\x03 \x01(\x04R\rclockOffsetUs\x12\"\n" +
 	"\rhold_until_us\x18\x04 \x01(\x04R\vholdUntilUs\x12-\n" +
 	"\x05ceded\x18\x05 \x01(\v2\x17.baton.wire.v1.OwnSlotsR\x05ceded\x120\n" +
-	"\x13revocations_version\x18\x9c\x04 \x01(\x04R\x12revocationsVersion\"\xcf\x01\n" +
+	"\x13revocations_version\x18\x9c\x04 \x01(\x04R\x12revocationsVersion\x128\n" +
+	"\brecovery\x18\xba\x04 \x01(\v2\x1b.baton.wire.v1.CellRecoveryR\brecovery\x12*\n" +
+	"\x10recovered_epochs\x18\xbb\x04 \x01(\x04R\x0frecoveredEpochs\"e\n" +
+	"\fCellRecovery\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1e\n" +
+	"\n" +
+	"reconciled\x18\x02 \x01(\bR\n" +
+	"reconciled\x12\x1b\n" +
+	"\tpurged_to\x18\x03 \x01(\tR\bpurgedTo\"\xed\x01\n" +
 	"\bCellLink\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x1a\n" +
 	"\bexpected\x18\x02 \x01(\x04R\bexpected\x12\x12\n" +
 	"\x04sent\x18\x03 \x01(\x04R\x04sent\x12/\n" +
 	"\x05batch\x18\x04 \x03(\v2\x19.baton.wire.v1.MessageRefR\x05batch\x12\x1a\n" +
 	"\breceived\x18\x05 \x01(\x04R\breceived\x122\n" +
-	"\breceipts\x18\x06 \x03(\v2\x16.baton.wire.v1.ReceiptR\breceipts\"2\n" +
+	"\breceipts\x18\x06 \x03(\v2\x16.baton.wire.v1.ReceiptR\breceipts\x12\x1c\n" +
+	"\tfenced_us\x18\xba\x04 \x01(\x04R\bfencedUs\"2\n" +
 	"\n" +
 	"MessageRef\x12\x14\n" +
 	"\x05inbox\x18\x01 \x01(\tR\x05inbox\x12\x0e\n" +
@@ -12724,7 +13096,23 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0eSettleMessages\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x122\n" +
-	"\breceipts\x18\x03 \x03(\v2\x16.baton.wire.v1.ReceiptR\breceipts*x\n" +
+	"\breceipts\x18\x03 \x03(\v2\x16.baton.wire.v1.ReceiptR\breceipts\"B\n" +
+	"\tFenceCell\x12\x12\n" +
+	"\x04cell\x18\x01 \x01(\rR\x04cell\x12!\n" +
+	"\frecovered_us\x18\x02 \x01(\x04R\vrecoveredUs\"\x8a\x02\n" +
+	"\n" +
+	"CellReport\x121\n" +
+	"\x06record\x18\x01 \x01(\v2\x19.baton.wire.v1.CellRecordR\x06record\x12\"\n" +
+	"\funreconciled\x18\x02 \x01(\bR\funreconciled\x12+\n" +
+	"\x04link\x18\x03 \x01(\v2\x17.baton.wire.v1.CellLinkR\x04link\x12\x18\n" +
+	"\ahighest\x18\x04 \x01(\x04R\ahighest\x12\x19\n" +
+	"\bclock_us\x18\x05 \x01(\x04R\aclockUs\x12\x1a\n" +
+	"\bimported\x18\x06 \x01(\x04R\bimported\x12'\n" +
+	"\x0frevocations_sum\x18\a \x01(\x06R\x0erevocationsSum\"w\n" +
+	"\rReconcileCell\x123\n" +
+	"\areports\x18\x01 \x03(\v2\x19.baton.wire.v1.CellReportR\areports\x121\n" +
+	"\x06former\x18\x02 \x01(\v2\x19.baton.wire.v1.CellRecordR\x06former\"\x0f\n" +
+	"\rPurgeSessions*x\n" +
 	"\vWorkerState\x12\x1c\n" +
 	"\x18WORKER_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13WORKER_STATE_ACTIVE\x10\x01\x12\x19\n" +
@@ -12824,7 +13212,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 130)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(Reason)(0),               // 1: baton.wire.v1.Reason
@@ -12945,30 +13333,35 @@ var file_wire_log_proto_goTypes = []any{
 	(*Settings)(nil),          // 116: baton.wire.v1.Settings
 	(*RevocationRange)(nil),   // 117: baton.wire.v1.RevocationRange
 	(*CellRow)(nil),           // 118: baton.wire.v1.CellRow
-	(*CellLink)(nil),          // 119: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 120: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 121: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 122: baton.wire.v1.Parcel
-	(*CellVersion)(nil),       // 123: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 124: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 125: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 126: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 127: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 128: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 129: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 130: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 131: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 132: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 133: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 134: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 135: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 136: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 137: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 138: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 139: baton.wire.v1.SettleMessages
-	(*Presence_Member)(nil),   // 140: baton.wire.v1.Presence.Member
-	(Code)(0),                 // 141: baton.wire.v1.Code
-	(Permission)(0),           // 142: baton.wire.v1.Permission
+	(*CellRecovery)(nil),      // 119: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 120: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 121: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 122: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 123: baton.wire.v1.Parcel
+	(*CellVersion)(nil),       // 124: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 125: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 126: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 127: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 128: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 129: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 130: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 131: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 132: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 133: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 134: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 135: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 136: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 137: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 138: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 139: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 140: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 141: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 142: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 143: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 144: baton.wire.v1.PurgeSessions
+	(*Presence_Member)(nil),   // 145: baton.wire.v1.Presence.Member
+	(Code)(0),                 // 146: baton.wire.v1.Code
+	(Permission)(0),           // 147: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	12,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -13015,204 +13408,212 @@ var file_wire_log_proto_depIdxs = []int32{
 	82,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
 	83,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
 	110, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	125, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	126, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	127, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	128, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	129, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	130, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	131, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	132, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	133, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	134, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	135, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	136, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	137, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	138, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	139, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	141, // 59: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	29,  // 60: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	102, // 61: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	103, // 62: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	14,  // 63: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	104, // 64: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	70,  // 65: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	121, // 66: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	15,  // 67: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	16,  // 68: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	141, // 69: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	124, // 70: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	16,  // 71: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	20,  // 72: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 73: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	15,  // 74: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	15,  // 75: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	15,  // 76: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	15,  // 77: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	141, // 78: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	30,  // 79: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
-	29,  // 80: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
-	100, // 81: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
-	15,  // 82: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	28,  // 83: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	29,  // 84: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	30,  // 85: baton.wire.v1.Write.record:type_name -> baton.wire.v1.KeyedCall
-	41,  // 86: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
-	42,  // 87: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
-	15,  // 88: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
-	34,  // 89: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	36,  // 90: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	38,  // 91: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
-	141, // 92: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	140, // 93: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
-	141, // 94: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	15,  // 95: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	29,  // 96: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
-	29,  // 97: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
-	38,  // 98: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	29,  // 99: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	37,  // 100: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
-	37,  // 101: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
-	15,  // 102: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	15,  // 103: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	15,  // 104: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	15,  // 105: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	15,  // 106: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	15,  // 107: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	1,   // 108: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	49,  // 109: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	15,  // 110: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	59,  // 111: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	15,  // 112: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	15,  // 113: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	2,   // 114: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	3,   // 115: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	59,  // 116: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	15,  // 117: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	58,  // 118: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 119: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	4,   // 120: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	58,  // 121: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	4,   // 122: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	141, // 123: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	68,  // 124: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	7,   // 125: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	141, // 126: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	69,  // 127: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	69,  // 128: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	73,  // 129: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	75,  // 130: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	70,  // 131: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	77,  // 132: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	77,  // 133: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	78,  // 134: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	8,   // 135: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	142, // 136: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	81,  // 137: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	15,  // 138: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	95,  // 139: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	94,  // 140: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	92,  // 141: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	91,  // 142: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	77,  // 143: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	77,  // 144: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	78,  // 145: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	89,  // 146: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	81,  // 147: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
-	90,  // 148: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	93,  // 149: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	16,  // 150: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 151: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	20,  // 152: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	29,  // 153: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	98,  // 154: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	15,  // 155: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	15,  // 156: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	97,  // 157: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	28,  // 158: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	99,  // 159: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	100, // 160: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	101, // 161: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	42,  // 162: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	15,  // 163: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	15,  // 164: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	9,   // 165: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 166: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	49,  // 167: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	3,   // 168: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	4,   // 169: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	58,  // 170: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	5,   // 171: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	141, // 172: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	105, // 173: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	59,  // 174: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	15,  // 175: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	141, // 176: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	88,  // 177: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	96,  // 178: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	102, // 179: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	103, // 180: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	106, // 181: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	109, // 182: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	104, // 183: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	107, // 184: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	34,  // 185: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
-	31,  // 186: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
-	32,  // 187: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
-	74,  // 188: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	71,  // 189: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	72,  // 190: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	118, // 191: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
-	115, // 192: baton.wire.v1.SnapshotRecord.roster_record:type_name -> baton.wire.v1.CellRecord
-	119, // 193: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
-	122, // 194: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
-	34,  // 195: baton.wire.v1.SnapshotRecord.outgoing_message:type_name -> baton.wire.v1.Message
-	10,  // 196: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	113, // 197: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	111, // 198: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	112, // 199: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	112, // 200: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	114, // 201: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	96,  // 202: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	116, // 203: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	95,  // 204: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	81,  // 205: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	77,  // 206: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	77,  // 207: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	78,  // 208: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	107, // 209: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	115, // 210: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	135, // 211: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	120, // 212: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	121, // 213: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	141, // 214: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	102, // 215: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
-	34,  // 216: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	34,  // 217: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	107, // 218: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	15,  // 219: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	100, // 220: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
-	10,  // 221: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	115, // 222: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	117, // 223: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	112, // 224: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	112, // 225: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	112, // 226: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	123, // 227: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	122, // 228: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	31,  // 229: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
-	106, // 230: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
-	107, // 231: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	112, // 232: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	112, // 233: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	112, // 234: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	34,  // 235: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	121, // 236: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	237, // [237:237] is the sub-list for method output_type
-	237, // [237:237] is the sub-list for method input_type
-	237, // [237:237] is the sub-list for extension type_name
-	237, // [237:237] is the sub-list for extension extendee
-	0,   // [0:237] is the sub-list for field type_name
+	126, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	127, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	128, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	129, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	130, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	131, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	132, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	133, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	134, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	135, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	136, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	137, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	138, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	139, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	140, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	141, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	143, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	144, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	146, // 62: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	29,  // 63: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	102, // 64: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	103, // 65: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	14,  // 66: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	104, // 67: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	70,  // 68: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	122, // 69: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	15,  // 70: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	16,  // 71: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	146, // 72: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	125, // 73: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	16,  // 74: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	20,  // 75: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 76: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	15,  // 77: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	15,  // 78: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	15,  // 79: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	15,  // 80: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	146, // 81: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	30,  // 82: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
+	29,  // 83: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
+	100, // 84: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
+	15,  // 85: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	28,  // 86: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	29,  // 87: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	30,  // 88: baton.wire.v1.Write.record:type_name -> baton.wire.v1.KeyedCall
+	41,  // 89: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
+	42,  // 90: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
+	15,  // 91: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
+	34,  // 92: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	36,  // 93: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	38,  // 94: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
+	146, // 95: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	145, // 96: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
+	146, // 97: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	15,  // 98: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	29,  // 99: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
+	29,  // 100: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
+	38,  // 101: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	29,  // 102: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	37,  // 103: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
+	37,  // 104: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
+	15,  // 105: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	15,  // 106: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	15,  // 107: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	15,  // 108: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	15,  // 109: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	15,  // 110: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	1,   // 111: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	49,  // 112: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	15,  // 113: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	59,  // 114: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	15,  // 115: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	15,  // 116: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	2,   // 117: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	3,   // 118: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	59,  // 119: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	15,  // 120: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	58,  // 121: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 122: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	4,   // 123: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	58,  // 124: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	4,   // 125: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	146, // 126: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	68,  // 127: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	7,   // 128: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	146, // 129: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	69,  // 130: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	69,  // 131: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	73,  // 132: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	75,  // 133: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	70,  // 134: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	77,  // 135: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	77,  // 136: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	78,  // 137: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	8,   // 138: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	147, // 139: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	81,  // 140: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	15,  // 141: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	95,  // 142: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	94,  // 143: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	92,  // 144: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	91,  // 145: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	77,  // 146: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	77,  // 147: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	78,  // 148: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	89,  // 149: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	81,  // 150: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
+	90,  // 151: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	93,  // 152: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	16,  // 153: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 154: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	20,  // 155: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	29,  // 156: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	98,  // 157: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	15,  // 158: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	15,  // 159: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	97,  // 160: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	28,  // 161: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	99,  // 162: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	100, // 163: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	101, // 164: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	42,  // 165: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	15,  // 166: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	15,  // 167: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	9,   // 168: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 169: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	49,  // 170: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	3,   // 171: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	4,   // 172: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	58,  // 173: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	5,   // 174: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	146, // 175: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	105, // 176: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	59,  // 177: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	15,  // 178: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	146, // 179: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	88,  // 180: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	96,  // 181: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	102, // 182: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	103, // 183: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	106, // 184: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	109, // 185: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	104, // 186: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	107, // 187: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	34,  // 188: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
+	31,  // 189: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
+	32,  // 190: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
+	74,  // 191: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	71,  // 192: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	72,  // 193: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	118, // 194: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
+	115, // 195: baton.wire.v1.SnapshotRecord.roster_record:type_name -> baton.wire.v1.CellRecord
+	120, // 196: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
+	123, // 197: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
+	34,  // 198: baton.wire.v1.SnapshotRecord.outgoing_message:type_name -> baton.wire.v1.Message
+	10,  // 199: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	113, // 200: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	111, // 201: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	112, // 202: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	112, // 203: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	114, // 204: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	96,  // 205: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	116, // 206: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	95,  // 207: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	81,  // 208: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	77,  // 209: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	77,  // 210: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	78,  // 211: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	107, // 212: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	115, // 213: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	136, // 214: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	119, // 215: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	121, // 216: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	122, // 217: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	146, // 218: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	102, // 219: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
+	34,  // 220: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	34,  // 221: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	107, // 222: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	15,  // 223: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	100, // 224: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
+	10,  // 225: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	115, // 226: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	117, // 227: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	112, // 228: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 229: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 230: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	124, // 231: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	123, // 232: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	31,  // 233: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
+	106, // 234: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
+	107, // 235: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	112, // 236: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 237: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 238: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	34,  // 239: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	122, // 240: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	115, // 241: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	120, // 242: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	142, // 243: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	115, // 244: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	245, // [245:245] is the sub-list for method output_type
+	245, // [245:245] is the sub-list for method input_type
+	245, // [245:245] is the sub-list for extension type_name
+	245, // [245:245] is the sub-list for extension extendee
+	0,   // [0:245] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -13281,6 +13682,9 @@ func file_wire_log_proto_init() {
 		(*Command_DispatchMessages)(nil),
 		(*Command_DeliverMessages)(nil),
 		(*Command_SettleMessages)(nil),
+		(*Command_FenceCell)(nil),
+		(*Command_ReconcileCell)(nil),
+		(*Command_PurgeSessions)(nil),
 	}
 	file_wire_log_proto_msgTypes[97].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
@@ -13310,7 +13714,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   130,
+			NumMessages:   135,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

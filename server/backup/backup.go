@@ -34,7 +34,8 @@ type Target interface {
 	String() string
 }
 
-// The name of a backup is NamePrefix, then TIME-CLUSTER-INDEX, then NameSuffix.
+// The name of a backup is NamePrefix, then TIME-CLUSTER-INDEX, then NameSuffix. The file of a cell has
+// .CELL.SUM before the suffix.
 const (
 	NamePrefix = "baton-"
 	NameSuffix = ".snap"
@@ -42,7 +43,7 @@ const (
 	timeLayout = "20060102T150405Z"
 )
 
-var namePattern = regexp.MustCompile(`^` + NamePrefix + `(\d{8}T\d{6}Z)-([0-9a-f]+)-(\d+)` + regexp.QuoteMeta(NameSuffix) + `$`)
+var namePattern = regexp.MustCompile(`^` + NamePrefix + `(\d{8}T\d{6}Z)-([0-9a-f]+)-(\d+)(?:\.([a-z0-9-]+)\.([0-9a-f]{16}))?` + regexp.QuoteMeta(NameSuffix) + `$`)
 
 // Info describes a backup by the parts of its name.
 type Info struct {
@@ -53,13 +54,21 @@ type Info struct {
 	// Index is a log index that the backup includes. It orders the backups of one cluster, even if
 	// a clock was wrong.
 	Index uint64 `json:"index"`
+	// Cell is the name of the cell whose state the file has; empty if the cluster has never had a second cell.
+	Cell string `json:"cell,omitempty"`
+	// Sum is a checksum of the cell and its slots; see [Set.IsComplete].
+	Sum uint64 `json:"-"`
 	// Bytes is the size of the file. Only [List] sets it.
 	Bytes int64 `json:"bytes"`
 }
 
 // Name returns the backup's file name.
 func (i Info) Name() string {
-	return fmt.Sprintf("%s%s-%s-%d%s", NamePrefix, i.Time.UTC().Format(timeLayout), i.ClusterID, i.Index, NameSuffix)
+	name := fmt.Sprintf("%s%s-%s-%d", NamePrefix, i.Time.UTC().Format(timeLayout), i.ClusterID, i.Index)
+	if i.Cell != "" {
+		name += fmt.Sprintf(".%s.%016x", i.Cell, i.Sum)
+	}
+	return name + NameSuffix
 }
 
 // ParseName is the inverse of [Info.Name]. ok is false for the name of any other file.
@@ -70,11 +79,13 @@ func ParseName(name string) (info Info, ok bool) {
 	}
 	at, timeErr := time.Parse(timeLayout, m[1])
 	index, indexErr := strconv.ParseUint(m[3], 10, 64)
-	info = Info{Time: at, ClusterID: m[2], Index: index}
+	sum, _ := strconv.ParseUint(m[5], 16, 64) // 0 without a cell
+	info = Info{Time: at, ClusterID: m[2], Index: index, Cell: m[4], Sum: sum}
 	return info, timeErr == nil && indexErr == nil && info.Name() == name
 }
 
-// List returns the backups at a target, sorted by cluster, and then oldest first.
+// List returns the backups at a target, sorted by cluster, and then oldest first. The files of cells follow
+// the others, and are sorted by time, because the indexes of different logs cannot be compared.
 func List(ctx context.Context, t Target) ([]Info, error) {
 	files, err := t.List(ctx)
 	if err != nil {
@@ -88,35 +99,19 @@ func List(ctx context.Context, t Target) ([]Info, error) {
 		}
 	}
 	slices.SortFunc(list, func(a, b Info) int {
-		return cmp.Or(cmp.Compare(a.ClusterID, b.ClusterID), cmp.Compare(a.Index, b.Index), a.Time.Compare(b.Time))
+		if a.Cell != "" && b.Cell != "" {
+			return cmp.Or(cmp.Compare(a.ClusterID, b.ClusterID), a.Time.Compare(b.Time), cmp.Compare(a.Cell, b.Cell), cmp.Compare(a.Index, b.Index))
+		}
+		return cmp.Or(cmp.Compare(a.ClusterID, b.ClusterID), cmp.Compare(a.Cell, b.Cell), cmp.Compare(a.Index, b.Index), a.Time.Compare(b.Time))
 	})
 	return list, nil
 }
 
-// Newest returns the newest backup at a target. It fails if there is none. It also fails if the
-// target has backups of unrelated clusters, because the newest might then be that of an empty
-// cluster that was started after a disaster. A restored cluster is related to its original.
+// Newest returns the newest backup at a target; with several cells, the first cell's file. It fails like [NewestSet].
 func Newest(ctx context.Context, t Target) (Info, error) {
-	list, err := List(ctx, t)
-	if err != nil {
-		return Info{}, err
-	}
-	var heads []Info // the newest backup of each cluster
-	for i, b := range list {
-		if i == len(list)-1 || list[i+1].ClusterID != b.ClusterID {
-			heads = append(heads, b)
-		}
-	}
-	if len(heads) == 0 {
-		return Info{}, fmt.Errorf("%v has no backups", t)
-	}
-	newest := slices.MaxFunc(heads, func(a, b Info) int { return a.Time.Compare(b.Time) })
-	for _, b := range heads {
-		if b.ClusterID != newest.ClusterID && !areRelated(b.ClusterID, newest.ClusterID) {
-			return Info{}, fmt.Errorf("%v has backups of unrelated clusters: name a file, such as %s or %s", t, b.Name(), newest.Name())
-		}
-	}
-	return newest, nil
+	set, err := NewestSet(ctx, t)
+	first, _ := set.Find(wire.FirstCellName)
+	return first, err
 }
 
 func areRelated(clusterA, clusterB string) bool {

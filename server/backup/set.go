@@ -1,0 +1,136 @@
+package backup
+
+import (
+	"archive/tar"
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Set holds the files of one backup: one file for each cell, all with the same Time, or a single file if the
+// cluster has never had a second cell.
+type Set []Info
+
+// IsComplete reports whether the set has a file of each cell, and each slot is in exactly one of them.
+func (s Set) IsComplete() bool {
+	var sum uint64
+	for _, b := range s {
+		sum += b.Sum
+	}
+	return len(s) > 0 && sum == 0
+}
+
+// Find returns the file of the cell with the given name. A file without a cell is the first cell's.
+func (s Set) Find(cell string) (Info, bool) {
+	i := slices.IndexFunc(s, func(b Info) bool { return b.Cell == cell || b.Cell == "" && cell == wire.FirstCellName })
+	if i < 0 {
+		return Info{}, false
+	}
+	return s[i], true
+}
+
+// Sets groups the result of [List], and keeps its order. Of two files of one cell it takes the later.
+func Sets(list []Info) (sets []Set) {
+	for i, b := range list {
+		if i == 0 || b.Cell == "" || list[i-1].Cell == "" || list[i-1].ClusterID != b.ClusterID || !list[i-1].Time.Equal(b.Time) {
+			sets = append(sets, nil)
+		}
+		last := &sets[len(sets)-1]
+		*last = append(slices.DeleteFunc(*last, func(other Info) bool { return other.Cell == b.Cell }), b)
+	}
+	return sets
+}
+
+// NewestSet returns the newest complete backup at a target. It fails if there is none. It also fails if the
+// target has backups of unrelated clusters, because the newest might then be that of an empty
+// cluster that was started after a disaster. A restored cluster is related to its original.
+func NewestSet(ctx context.Context, t Target) (Set, error) {
+	list, err := List(ctx, t)
+	if err != nil {
+		return nil, err
+	}
+	sets := slices.DeleteFunc(Sets(list), func(s Set) bool { return !s.IsComplete() })
+	var heads []Set // the newest backup of each cluster
+	for i, s := range sets {
+		if i == len(sets)-1 || sets[i+1][0].ClusterID != s[0].ClusterID {
+			heads = append(heads, s)
+		}
+	}
+	switch {
+	case len(list) == 0:
+		return nil, fmt.Errorf("%v has no backups", t)
+	case len(heads) == 0:
+		return nil, fmt.Errorf("%v has no backup of all cells: name a file, such as %s", t, list[len(list)-1].Name())
+	}
+	newest := slices.MaxFunc(heads, func(a, b Set) int { return a[0].Time.Compare(b[0].Time) })
+	for _, s := range heads {
+		if s[0].ClusterID != newest[0].ClusterID && !areRelated(s[0].ClusterID, newest[0].ClusterID) {
+			return nil, fmt.Errorf("%v has backups of unrelated clusters: name a file, such as %s or %s", t, s[0].Name(), newest[0].Name())
+		}
+	}
+	return newest, nil
+}
+
+// WriteArchive writes the files of a set to w as a tar archive. open returns the content of a file, which has
+// Info.Bytes bytes.
+func WriteArchive(w io.Writer, set Set, open func(Info) (io.ReadCloser, error)) error {
+	archive := tar.NewWriter(w)
+	for _, b := range set {
+		r, err := open(b)
+		if err != nil {
+			return err
+		}
+		if err = archive.WriteHeader(&tar.Header{Name: b.Name(), Size: b.Bytes, Mode: 0o600, ModTime: b.Time, Format: tar.FormatGNU}); err == nil {
+			_, err = io.Copy(archive, r)
+		}
+		if _ = r.Close(); err != nil {
+			return err
+		}
+	}
+	return archive.Close()
+}
+
+// ReadArchive calls visit for each file in the output of [WriteArchive], and returns its first error. If r is not
+// a tar archive, it calls visit once, with the zero Info and all of r. It fails with SNAPSHOT_BAD if the archive is
+// damaged, or has other files.
+func ReadArchive(r io.Reader, visit func(Info, io.Reader) error) error {
+	const magicAt, magic = 257, "ustar" // in a tar header (POSIX.1-2017, pax)
+	buffered := bufio.NewReader(r)
+	if head, _ := buffered.Peek(magicAt + len(magic)); len(head) < magicAt || string(head[magicAt:]) != magic || string(head[:len("BATON")]) == "BATON" {
+		return visit(Info{}, buffered)
+	}
+	for archive := tar.NewReader(buffered); ; {
+		header, err := archive.Next()
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return wire.Errorf(wire.Code_SNAPSHOT_BAD, "the archive of backups is damaged: %w", err)
+		}
+		info, ok := ParseName(header.Name)
+		if !ok {
+			return wire.Errorf(wire.Code_SNAPSHOT_BAD, "the archive has the file %q, which is not a backup", header.Name)
+		}
+		info.Bytes = header.Size
+		if err := visit(info, archive); err != nil {
+			return err
+		}
+	}
+}
+
+// FirstInArchive returns the first file in the output of [WriteArchive], and the offset of its content. It fails with
+// SNAPSHOT_BAD unless r has all of that file.
+func FirstInArchive(r *io.SectionReader) (info Info, offset int64, err error) {
+	if header, err := tar.NewReader(r).Next(); err == nil {
+		info, ok := ParseName(header.Name)
+		offset, _ = r.Seek(0, io.SeekCurrent)
+		if info.Bytes = header.Size; ok && info.Bytes <= r.Size()-offset {
+			return info, offset, nil
+		}
+	}
+	return Info{}, 0, wire.Errorf(wire.Code_SNAPSHOT_BAD, "the archive of backups is damaged")
+}
