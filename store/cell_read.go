@@ -43,6 +43,9 @@ func (c Cells) Record(id uint32) *wire.CellRecord {
 	}
 	r := proto.CloneOf(c.s.cells.record())
 	r.FeatureLevel = c.s.featureLevel
+	if c.Recovering() {
+		r.Version = 0 // no roster copies it
+	}
 	c.s.workers.Scan(func(w *worker) bool {
 		r.Workers = append(r.Workers, &wire.WorkerRow{
 			Id: w.id, Name: w.name, Incarnation: w.incarnation, Endpoint: w.endpoint(), Zone: w.zone, Capacity: w.capacity,
@@ -75,7 +78,7 @@ func (c Cells) Others() []*wire.CellRecord {
 }
 
 // Versions returns the versions of this cell's record and of the roster's records, sorted by cell. It omits
-// this cell's while that is recovering, so that the record is not published.
+// this cell's while that is recovering.
 func (c Cells) Versions() (list []*wire.CellVersion) {
 	if !c.Enabled() {
 		return nil

@@ -1,0 +1,206 @@
+package server_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/server/backup"
+)
+
+// recoveryTest is a cluster of the cells first and c1, with sessions that count their increments.
+type recoveryTest struct {
+	*testCluster
+	ctx      context.Context
+	sessions []*baton.Session
+}
+
+func startRecoveryTest(t *testing.T, edit func(int, *server.Config)) *recoveryTest {
+	if testing.Short() {
+		t.Skip("a recovered cell waits for the leases of its former log")
+	}
+	t.Parallel()
+	c := &recoveryTest{testCluster: startClusterWith(t, edit), ctx: testContext(t)}
+	c.addCell("c1")
+	client := c.client()
+	for i := range 16 {
+		s, err := client.Open(c.ctx, baton.OpenOptions{ID: fmt.Sprint("s", i)})
+		must(t, err)
+		c.sessions = append(c.sessions, s)
+	}
+	c.increment()
+	return c
+}
+
+func (c *recoveryTest) increment() {
+	for _, s := range c.sessions {
+		_, _, err := s.Incr(c.ctx, "n", 1)
+		must(c.t, err)
+	}
+}
+
+func (c *recoveryTest) balance(a *admin.Client) {
+	eventually(c.t, "the cells are balanced", func() bool {
+		_ = a.BalanceCells(c.ctx) // refused until the first cell knows the new nodes
+		status, err := a.Cells(c.ctx)
+		return err == nil && status.Settled && status.Cells[1].Slots > 0
+	})
+}
+
+func (c *recoveryTest) save(a *admin.Client) []byte {
+	var file bytes.Buffer
+	_, err := a.SaveSnapshot(c.ctx, &file)
+	must(c.t, err)
+	return file.Bytes()
+}
+
+// restore restores a cell onto a new node, and starts that node.
+func (c *recoveryTest) restore(file []byte, cell, clusterID string) (node int, info server.SnapshotInfo) {
+	i := c.reserveNode(cell)
+	info, err := server.Restore(server.NewCluster{
+		Data: filepath.Join(c.dir, c.name(i)), PKI: c.pki, Name: c.name(i), MgmtAddr: c.mgmt[i], Cell: cell, ClusterID: clusterID,
+	}, bytes.NewReader(file))
+	must(c.t, err)
+	must(c.t, c.open(i))
+	return i, info
+}
+
+func (c *recoveryTest) isRecovering(node int) bool {
+	return slices.ContainsFunc(c.nodes[node].Faults(), func(f admin.Fault) bool { return f.Code == "recovering" })
+}
+
+func (c *recoveryTest) adminOf(node int) *admin.Client {
+	a, err := admin.Dial(c.ctx, admin.Config{Addrs: c.mgmt[node : node+1], PKI: c.pki})
+	must(c.t, err)
+	c.t.Cleanup(func() { _ = a.Close() })
+	return a
+}
+
+// checkSessions resumes each session through a node, and checks that it exists once, and has the count that want
+// returns for its owner.
+func (c *recoveryTest) checkSessions(node int, want func(owner string) int64) {
+	client := c.client(c.user[node])
+	for _, old := range c.sessions {
+		var s *baton.Session
+		var err error
+		eventually(c.t, old.ID()+" has an owner", func() bool {
+			s, err = client.Resume(c.ctx, old.ID(), old.Secret())
+			return err == nil || errors.Is(err, baton.ErrUnknownSession)
+		})
+		must(c.t, err)
+		sum, r, err := s.Incr(c.ctx, "n", 0)
+		if err != nil || sum != want(r.Node) {
+			c.t.Errorf("%s has the count %d on %s: %v", s.ID(), sum, r.Node, err)
+		}
+	}
+	status, err := c.adminOf(node).Cells(c.ctx)
+	must(c.t, err)
+	if a, b := status.Cells[0], status.Cells[1]; a.Slots != 2048 || b.Slots != 2048 || a.Sessions+b.Sessions != len(c.sessions) {
+		c.t.Errorf("the cells are %+v", status)
+	}
+}
+
+// The first cell is restored from a backup in which it had all slots. Then c1 is recovered from one of its nodes.
+func TestOneCellIsRestoredAndRecovered(t *testing.T) {
+	c := startRecoveryTest(t, nil)
+	a := c.adminOf(3)
+	file := c.save(a.InCell("first"))
+	before, err := server.InspectSnapshot(bytes.NewReader(file))
+	if err != nil || before.Cell != "first" || !slices.Equal(before.Slots, []string{"0-4095"}) {
+		t.Fatalf("the backup is %+v: %v", before, err)
+	}
+	c.balance(a)
+	c.increment()
+	_, err = a.Disconnect(c.ctx, admin.DisconnectRequest{Identity: "eve"})
+	must(t, err)
+	_, _, err = a.CreateAPIToken(c.ctx, admin.APITokenRequest{Name: "late", Life: time.Hour})
+	must(t, err)
+	c.closeAll(0, 1, 2)
+	if _, err := a.SaveSnapshot(c.ctx, &bytes.Buffer{}); err == nil || !strings.Contains(err.Error(), "no backup of cell first") {
+		t.Errorf("a backup without the first cell: %v", err)
+	}
+
+	first, _ := c.restore(file, "first", before.ClusterID)
+	want := func(owner string) int64 {
+		if owner == c.name(first) {
+			return 1
+		}
+		return 2
+	}
+	c.checkSessions(3, want)
+	for _, s := range c.sessions { // the clients of the restored sessions learn that writes may be lost
+		if _, r, err := s.Incr(c.ctx, "n", 0); r.Node == c.name(first) || err != nil && !errors.Is(err, baton.ErrClientGone) && !errors.Is(err, baton.ErrDisplaced) {
+			t.Errorf("the former client of %s is served by %q: %v", s.ID(), r.Node, err)
+		}
+	}
+	revocations, err := c.nodes[first].Access().Revocations(c.ctx, admin.RevocationKey{})
+	must(t, err)
+	tokens, err := c.adminOf(first).APITokens(c.ctx)
+	if err != nil || len(revocations) != 1 || len(tokens) != 1 {
+		t.Errorf("the first cell has the revocations %v and the tokens %v: %v", revocations, tokens, err)
+	}
+
+	c.save(a) // node 3 has applied all writes of c1
+	c.closeAll(3, 4, 5)
+	_, err = server.Recover(server.NewCluster{Data: filepath.Join(c.dir, c.name(3)), PKI: c.pki}, false)
+	must(t, err)
+	must(t, c.open(3))
+	must(t, os.RemoveAll(filepath.Join(c.dir, c.name(4))))
+	must(t, c.open(4))
+	c.checkSessions(first, want)
+}
+
+// All cells are restored from a scheduled backup, at new addresses, while the former cluster runs.
+func TestAllCellsAreRestored(t *testing.T) {
+	target, joinFrom := backup.Folder(t.TempDir()), 0
+	c := startRecoveryTest(t, func(_ int, cfg *server.Config) {
+		if cfg.Join = cfg.Join[joinFrom:]; joinFrom == 0 {
+			cfg.Backups = &server.Backups{To: target, Every: time.Second, Keep: -1}
+		}
+	})
+	a := c.adminOf(4)
+	c.balance(a)
+	c.increment()
+	after := time.Now()
+	var set backup.Set
+	eventually(t, "a scheduled backup of all cells", func() bool {
+		set, _ = backup.NewestSet(c.ctx, target)
+		return len(set) == 2 && set[0].Time.After(after)
+	})
+	archive := c.save(a)
+	saved, err := server.InspectSnapshot(bytes.NewReader(archive))
+	if err != nil || len(saved.OtherCells) != 1 || !slices.Equal(saved.OtherCells[0].Slots, []string{"2048-4095"}) {
+		t.Fatalf("the archive is %+v: %v", saved, err)
+	}
+	c.increment()
+
+	joinFrom = len(c.nodes)
+	part, _ := set.Find("first")
+	file, err := os.ReadFile(filepath.Join(target.String(), part.Name()))
+	must(t, err)
+	first, info := c.restore(file, "first", "")
+	restored := c.adminOf(first)
+	eventually(t, "the first cell waits for c1", func() bool {
+		status, _ := restored.Cells(c.ctx)
+		return strings.Contains(status.Obstacles(), "it needs cell c1")
+	})
+	if !c.isRecovering(first) || info.ClusterID == saved.ClusterID {
+		t.Fatalf("cluster %s has the faults %v", info.ClusterID, c.nodes[first].Faults())
+	}
+	second, _ := c.restore(archive, "c1", info.ClusterID)
+	c.checkSessions(second, func(string) int64 { return 2 })
+	if c.isRecovering(first) || c.isRecovering(second) {
+		t.Error("a cell that serves is recovering")
+	}
+	c.increment() // the former cluster has not noticed
+}
