@@ -137,12 +137,12 @@ func TestOneCellIsRestoredAndRecovered(t *testing.T) {
 		}
 		return 2
 	}
-	c.checkSessions(3, want)
 	for _, s := range c.sessions { // the clients of the restored sessions learn that writes may be lost
-		if _, r, err := s.Incr(c.ctx, "n", 0); r.Node == c.name(first) || err != nil && !errors.Is(err, baton.ErrClientGone) && !errors.Is(err, baton.ErrDisplaced) {
+		if _, r, err := s.Incr(c.ctx, "n", 0); r.Node == c.name(first) || err != nil && baton.CodeOf(err) != baton.CodeClientGone {
 			t.Errorf("the former client of %s is served by %q: %v", s.ID(), r.Node, err)
 		}
 	}
+	c.checkSessions(3, want)
 	revocations, err := c.nodes[first].Access().Revocations(c.ctx, admin.RevocationKey{})
 	must(t, err)
 	tokens, err := c.adminOf(first).APITokens(c.ctx)

@@ -169,7 +169,7 @@ var cellRules = []Mutant{
 	},
 	{
 		Name: "c9-export-of-bound", Fault: "a session is exported while its message is bound", Package: "store", Tests: randomCells,
-		Edits: []Edit{{"store/parcel.go", "if slices.ContainsFunc(outgoing, s.cells.outgoing.isBound) {", "if false {"}},
+		Edits: []Edit{{"store/parcel.go", "if slices.ContainsFunc(s.cells.outgoing.sentBy(r.id), s.cells.outgoing.isBound) {", "if false {"}},
 	},
 	{
 		Name: "c9-old-receipts", Fault: "delayed receipts settle a later batch", Package: "store", Tests: randomCells,
