@@ -29,7 +29,7 @@ func newSnapshotCmd(con *console) *cobra.Command {
 		Args: cobra.ArbitraryArgs,
 		RunE: requireSubcommand,
 	}
-	cmd.AddCommand(newSnapshotSaveCmd(con), newSnapshotListCmd(con), newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con))
+	cmd.AddCommand(withCellFlag(newSnapshotSaveCmd(con)), newSnapshotListCmd(con), newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con))
 	return cmd
 }
 

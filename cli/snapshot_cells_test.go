@@ -1,0 +1,67 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/store"
+)
+
+// TestRestoreChoosesACell: a directory has a backup of the cells first and b, and a later file of b alone.
+func TestRestoreChoosesACell(t *testing.T) {
+	dir, certs, id := t.TempDir(), filepath.Join(t.TempDir(), "pki"), bytes.Repeat([]byte{7}, wire.IDBytes)
+	if err := errors.Join(pki.Init(certs), pki.Issue(certs, "n1", []string{"127.0.0.1"})); err != nil {
+		t.Fatal(err)
+	}
+	save := func(s *store.Store, at int64, cmds ...*wire.Command) {
+		s.Apply(s.Index()+1, &wire.Entry{Commands: cmds})
+		var file bytes.Buffer
+		part := s.Snapshot().Part()
+		info := backup.Info{Time: time.Unix(at, 0), ClusterID: hex.EncodeToString(id), Index: s.Index(), Cell: part.Cell, Sum: part.Sum}
+		if err := errors.Join(fsm.WriteSnapshot(&file, s.Snapshot()), os.WriteFile(filepath.Join(dir, info.Name()), file.Bytes(), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	begin := func(cell *wire.NewCell) *wire.Command {
+		return &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: id, FeatureLevel: wire.CellsLevel, Cell: cell}}}
+	}
+	first, b := store.New(), store.New()
+	save(first, 1000, begin(nil), &wire.Command{Kind: &wire.Command_AddCell{AddCell: &wire.AddCell{Name: "b", LogId: id}}})
+	save(b, 1000, begin(&wire.NewCell{Id: 1, Name: "b", LogId: id}))
+	save(b, 2000, &wire.Command{Kind: &wire.Command_CopyRoster{CopyRoster: &wire.CopyRoster{Records: []*wire.CellRecord{first.Cells().Record(0)}}}})
+
+	d := &disaster{t: t}
+	if out := d.run(exitOK, "snapshot", "inspect", dir).stdout; !strings.Contains(out, "first\nslots        0-4095\n") || !strings.Contains(out, "b\nslots        none\n") {
+		t.Errorf("inspect prints:\n%s", out)
+	}
+	restore := func(flags ...string) result {
+		return runBaton(nil, "", append([]string{"snapshot", "restore", dir, "--json", "--name", "n1", "--pki", certs, "--data", t.TempDir(), "--mgmt-addr", "127.0.0.1:1"}, flags...)...)
+	}
+	own, restored := hex.EncodeToString(id), restore().fields(t)["cluster_id"].(string)
+	for _, c := range []struct {
+		flags string
+		ok    bool
+		want  string
+	}{
+		{"--cell b --cluster-id " + restored, true, "T001640Z"},
+		{"--cell b --cluster-id " + own, true, "T003320Z"},
+		{"--cell first --empty --cluster-id " + own, true, "T003320Z"},
+		{"--cell b", false, "--cluster-id " + own},
+		{"--cell c --cluster-id " + own, false, "unknown_cell"},
+		{"--cell b --cluster-id " + strings.Repeat("ab", wire.IDBytes), false, "wrong_cluster"},
+	} {
+		if r := restore(strings.Fields(c.flags)...); (r.code == exitOK) != c.ok || !strings.Contains(r.stdout+r.stderr, c.want) {
+			t.Errorf("restore %s: exit code %d, want %q in\n%s%s", c.flags, r.code, c.want, r.stdout, r.stderr)
+		}
+	}
+}
