@@ -55,7 +55,7 @@ func TestEmptyCommands(t *testing.T) {
 		switch h := newHarness(t); c.Kind.(type) {
 		case *wire.Command_Tick, *wire.Command_Locate:
 			h.ok(c)
-		case *wire.Command_PauseHandoffs, *wire.Command_RemoveCell, *wire.Command_SettleMessages:
+		case *wire.Command_PauseHandoffs, *wire.Command_RemoveCell, *wire.Command_SettleMessages, *wire.Command_ReconcileCell, *wire.Command_PurgeSessions:
 			h.duplicate(c)
 		default:
 			if res := h.do(c); res.Code == wire.Code_OK {
