@@ -10294,7 +10294,7 @@ type Settings struct {
 	IdentityQuota  *Quota                 `protobuf:"bytes,5,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
 	AddressQuota   *Quota                 `protobuf:"bytes,6,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
 	KeyQuotas      []*KeyQuota            `protobuf:"bytes,7,rep,name=key_quotas,json=keyQuotas,proto3" json:"key_quotas,omitempty"`
-	RevocationsSum uint64                 `protobuf:"fixed64,8,opt,name=revocations_sum,json=revocationsSum,proto3" json:"revocations_sum,omitempty"` // digest of the revocations that name no session
+	RevocationsSum uint64                 `protobuf:"varint,8,opt,name=revocations_sum,json=revocationsSum,proto3" json:"revocations_sum,omitempty"` // digest of the revocations that name no session
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -10383,8 +10383,8 @@ func (x *Settings) GetRevocationsSum() uint64 {
 // RevocationRange holds all revocations without a session whose identities hash to first, last or a value between.
 type RevocationRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	First         uint64                 `protobuf:"fixed64,1,opt,name=first,proto3" json:"first,omitempty"`
-	Last          uint64                 `protobuf:"fixed64,2,opt,name=last,proto3" json:"last,omitempty"`
+	First         uint64                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
+	Last          uint64                 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
 	Revocations   []*Revocation          `protobuf:"bytes,3,rep,name=revocations,proto3" json:"revocations,omitempty"` // with identity and issued_us only
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -11854,13 +11854,13 @@ func (x *FenceCell) GetRecoveredUs() uint64 {
 // CellReport is a cell's state after its FenceCell for a recovering cell.
 type CellReport struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
-	Record         *CellRecord            `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`                                         // only id, slots, generation, handoffs and recovered_us
-	Unreconciled   bool                   `protobuf:"varint,2,opt,name=unreconciled,proto3" json:"unreconciled,omitempty"`                            // the cell is recovering too, and has not decided its slots
-	Link           *CellLink              `protobuf:"bytes,3,opt,name=link,proto3" json:"link,omitempty"`                                             // towards the recovering cell; only sent, received and receipts
-	Highest        uint64                 `protobuf:"varint,4,opt,name=highest,proto3" json:"highest,omitempty"`                                      // of its epoch counter, and of the versions and generations that it knows
-	ClockUs        uint64                 `protobuf:"varint,5,opt,name=clock_us,json=clockUs,proto3" json:"clock_us,omitempty"`                       // its open clock
-	Imported       uint64                 `protobuf:"varint,6,opt,name=imported,proto3" json:"imported,omitempty"`                                    // the sessions that its incoming handoff has brought
-	RevocationsSum uint64                 `protobuf:"fixed64,7,opt,name=revocations_sum,json=revocationsSum,proto3" json:"revocations_sum,omitempty"` // as in Settings
+	Record         *CellRecord            `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`                                        // only id, slots, generation, handoffs and recovered_us
+	Unreconciled   bool                   `protobuf:"varint,2,opt,name=unreconciled,proto3" json:"unreconciled,omitempty"`                           // the cell is recovering too, and has not decided its slots
+	Link           *CellLink              `protobuf:"bytes,3,opt,name=link,proto3" json:"link,omitempty"`                                            // towards the recovering cell; only sent, received and receipts
+	Highest        uint64                 `protobuf:"varint,4,opt,name=highest,proto3" json:"highest,omitempty"`                                     // of its epoch counter, and of the versions and generations that it knows
+	ClockUs        uint64                 `protobuf:"varint,5,opt,name=clock_us,json=clockUs,proto3" json:"clock_us,omitempty"`                      // its open clock
+	Imported       uint64                 `protobuf:"varint,6,opt,name=imported,proto3" json:"imported,omitempty"`                                   // the sessions that its incoming handoff has brought
+	RevocationsSum uint64                 `protobuf:"varint,7,opt,name=revocations_sum,json=revocationsSum,proto3" json:"revocations_sum,omitempty"` // as in Settings
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -12986,10 +12986,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\raddress_quota\x18\x06 \x01(\v2\x14.baton.wire.v1.QuotaR\faddressQuota\x126\n" +
 	"\n" +
 	"key_quotas\x18\a \x03(\v2\x17.baton.wire.v1.KeyQuotaR\tkeyQuotas\x12'\n" +
-	"\x0frevocations_sum\x18\b \x01(\x06R\x0erevocationsSum\"x\n" +
+	"\x0frevocations_sum\x18\b \x01(\x04R\x0erevocationsSum\"x\n" +
 	"\x0fRevocationRange\x12\x14\n" +
-	"\x05first\x18\x01 \x01(\x06R\x05first\x12\x12\n" +
-	"\x04last\x18\x02 \x01(\x06R\x04last\x12;\n" +
+	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
+	"\x04last\x18\x02 \x01(\x04R\x04last\x12;\n" +
 	"\vrevocations\x18\x03 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"\xe6\x02\n" +
 	"\aCellRow\x121\n" +
 	"\x06record\x18\x01 \x01(\v2\x19.baton.wire.v1.CellRecordR\x06record\x12\x15\n" +
@@ -13108,7 +13108,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\ahighest\x18\x04 \x01(\x04R\ahighest\x12\x19\n" +
 	"\bclock_us\x18\x05 \x01(\x04R\aclockUs\x12\x1a\n" +
 	"\bimported\x18\x06 \x01(\x04R\bimported\x12'\n" +
-	"\x0frevocations_sum\x18\a \x01(\x06R\x0erevocationsSum\"w\n" +
+	"\x0frevocations_sum\x18\a \x01(\x04R\x0erevocationsSum\"w\n" +
 	"\rReconcileCell\x123\n" +
 	"\areports\x18\x01 \x03(\v2\x19.baton.wire.v1.CellReportR\areports\x121\n" +
 	"\x06former\x18\x02 \x01(\v2\x19.baton.wire.v1.CellRecordR\x06former\"\x0f\n" +
