@@ -215,7 +215,7 @@ func (w *world) auditImport(c *testCell, before, now *sessionEntry, cmd *wire.Im
 			return string(v.Client) != testClient && !c.s.isWindowOfValidNode(&window{client: string(v.Client)})
 		})
 		for _, a := range p.Alarms {
-			a.DueUs, a.Set = 0, 0
+			a.DueUs, a.Set, a.State = 0, 0, nil
 		}
 		return p
 	}

@@ -179,12 +179,9 @@ func TestImportConvertsTheTimeInAnAlarmsState(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.write("s0", &wire.Write{Alarms: []*wire.AlarmChange{{Name: "a", AfterUs: ttl, State: state}}})
-	w.exportIdle("s0")
-	page, got := newImport(w.from, w.handoff), &wire.AlarmState{}
-	parcel, _ := w.from.s.Cells().Parcel("s0")
-	page.Parcels = []*wire.Parcel{parcel}
-	w.to.s.Apply(w.to.s.index+1, &wire.Entry{Commands: []*wire.Command{commandOf(page)}}) // the ledger expects an unchanged state
-	want := &wire.AlarmState{Failures: 2, ScheduledUs: w.to.s.timeUS + second, Traceparent: "span"}
+	origin, got := wire.UniquePosition(w.from.id, w.from.s.position), &wire.AlarmState{}
+	w.move("s0")
+	want := &wire.AlarmState{Failures: 2, ScheduledUs: w.to.s.timeUS + second, Origin: origin, Traceparent: "span"}
 	if err := proto.Unmarshal(w.to.s.Row("s0").Alarms[0].State, got); err != nil || !proto.Equal(got, want) {
 		t.Fatalf("got %v (%v), want %v", got, err, want)
 	}
