@@ -31,6 +31,7 @@ func change(m protoreflect.Message, left *int) string {
 	for i := range fields.Len() {
 		f := fields.Get(i)
 		switch {
+		case f.ContainingOneof() != nil && !m.Has(f): // setting it would replace the record
 		case f.IsList() && f.Message() != nil:
 			for j := range m.Get(f).List().Len() {
 				if name := change(m.Mutable(f).List().Get(j).Message(), left); name != "" {

@@ -113,10 +113,10 @@ func (s *Store) postponeDeadlines(jumpUS uint64) {
 // began after an outage but before its jump begins again at the jump's end. That covers the sessions
 // that had clients during the outage. Rows are not changed by the jump, as there may be millions (S6).
 func (s *Store) expiryOf(r *row) uint64 {
-	if r.expiresUS == 0 {
-		return 0
+	if r.expiresUS < r.ttlUS { // the TTL does not run, or it began in another cell before this log did
+		return r.expiresUS
 	}
-	start := r.expiresUS - min(r.expiresUS, r.ttlUS)
+	start := r.expiresUS - r.ttlUS
 	for _, j := range s.wallClock.GetJumps() {
 		if j.GetSinceUs() < start && start < j.GetToUs() {
 			start = j.GetToUs() + max(start, j.GetFromUs()) - j.GetFromUs() // keeps the clients' time to reconnect

@@ -108,6 +108,10 @@ var cellRules = []Mutant{
 		Edits: []Edit{{"store/parcel.go", "timeShift{from: p.GetTimeUs(), to: s.timeUS}", "timeShift{}"}},
 	},
 	{
+		Name: "c6-ttl-restarts", Fault: "a TTL begins again in a cell whose log is younger than the TTL", Package: "test/explore/handoff", Tests: exploredCells,
+		Edits: []Edit{{"store/timejump.go", "\t\treturn r.expiresUS\n", "\t\treturn r.ttlUS * min(r.expiresUS, 1)\n"}},
+	},
+	{
 		Name: "c6-records-stay-behind", Fault: "a parcel comes without its idempotency records", Package: "store", Tests: randomCells,
 		Edits: []Edit{{"store/parcel_read.go", "\treturn p, records\n", "\treturn p, records[:0]\n"}},
 	},

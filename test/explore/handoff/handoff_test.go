@@ -35,20 +35,20 @@ type scope struct {
 }
 
 var scopes = []scope{
-	{name: "there and back", handoffs: 2, delays: 1},
+	{name: "there and back", handoffs: 2, reopens: true, delays: 1},
 	{name: "a token", handoffs: 1, reopens: true, ticks: 1},
 	{name: "a request and a restart", handoffs: 1, client: true, request: true, restarts: 1},
 	{name: "a foreign call", handoffs: 1, client: true, call: true},
 	{name: "messages to the session", handoffs: 1, messages: 2, sender: staying, receiver: moving, misses: 1},
 	{name: "an alarm", handoffs: 1, alarm: true, ticks: 2},
+	{name: "a TTL", handoffs: 1, ttl: true, ticks: 2},
 }
 
 // wide are searched only by make explore.
 var wide = []scope{
-	{name: "two delayed commands", handoffs: 2, delays: 2},
+	{name: "two delayed commands", handoffs: 2, reopens: true, delays: 2},
 	{name: "a token and a delayed command", handoffs: 1, reopens: true, ticks: 1, delays: 1},
 	{name: "a token, there and back", handoffs: 2, reopens: true, ticks: 1},
-	{name: "reopened, there and back", handoffs: 2, reopens: true, delays: 1},
 	{name: "a request, there and back", handoffs: 2, client: true, request: true, delays: 1},
 	{name: "a request and two restarts", handoffs: 1, client: true, request: true, restarts: 2, delays: 1},
 	{name: "a foreign call and a delayed command", handoffs: 1, client: true, call: true, delays: 1},
@@ -56,7 +56,8 @@ var wide = []scope{
 	{name: "messages from the session, there and back", handoffs: 2, messages: 2, sender: moving, receiver: staying, misses: 1},
 	{name: "messages and a delayed command", handoffs: 1, messages: 2, sender: staying, receiver: moving, misses: 1, delays: 1},
 	{name: "an alarm, there and back", handoffs: 2, alarm: true, ticks: 2},
-	{name: "a TTL, there and back", handoffs: 2, ttl: true, ticks: 2},
+	{name: "a TTL, there and back", handoffs: 2, ttl: true, ticks: 3, delays: 1},
+	{name: "all of a session, there and back", handoffs: 2, client: true, request: true, call: true, restarts: 1},
 }
 
 // TestHandoff searches the small scopes. With BATON_EXPLORE=1 it also searches the wide scopes.

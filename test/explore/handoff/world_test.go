@@ -157,6 +157,7 @@ func (w world) after(s state, cmd *command) state {
 		s.nonce, s.opened = cmd.arg, s.opened|cmd.arg
 	case expire, closeSession:
 		failIf(cmd.kind == expire && uint64(s.ticks)*tickUS < timerUS, "the TTL has ended early")
+		failIf(out.next.row != nil, "the TTL is extended")
 		s.nonce, s.applied = 0, [tick]bool{}
 	case request, call, runAlarm:
 		failIf(s.applied[cmd.kind], kindNames[cmd.kind]+" has taken effect twice")
