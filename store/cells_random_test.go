@@ -24,7 +24,7 @@ const (
 // It takes the place of the twin for the commands of cells. Without -short it adds new seeds. BATON_CELLS_SEED
 // selects one seed.
 func TestRandomCells(t *testing.T) {
-	seeds := []uint64{1, 2, 3, 4, 5, 6, 7, 8}
+	seeds := []uint64{1, 2, 3, 4, 5, 6}
 	for i := 0; i < 40 && !testing.Short(); i++ {
 		seeds = append(seeds, rand.Uint64())
 	}

@@ -23,7 +23,7 @@ var cellRules = []Mutant{
 		Edits: []Edit{{"store/slots.go", "case s.Cells().SessionsIn(h) > 0:", "case false:"}},
 	},
 	{
-		Name: "c1-expect-again", Fault: "a delayed ExpectSlots makes the slots arrive again", Package: "store", Tests: randomCells,
+		Name: "c1-expect-again", Fault: "a delayed ExpectSlots makes the slots arrive again", Package: "test/explore/handoff", Tests: exploredCells,
 		Edits: []Edit{{"store/slots.go", "case h.GetGeneration() <= s.cells.links[h.GetSource()].GetExpected(), s.isAbandoned(h):", "case false:"}},
 	},
 	{
@@ -97,11 +97,11 @@ var cellRules = []Mutant{
 	},
 	{
 		Name: "c6-inbox-stays-behind", Fault: "a parcel lacks the inbox", Package: "store", Tests: randomCells,
-		Edits: []Edit{{"store/parcel.go", "Inbox: messageProtos(inbox), ", ""}},
+		Edits: []Edit{{"store/parcel.go", "messageProtos(inbox)", "messageProtos(inbox[:0])"}},
 	},
 	{
 		Name: "c6-outgoing-stays-behind", Fault: "a parcel lacks the unsent messages", Package: "store", Tests: randomCells,
-		Edits: []Edit{{"store/parcel.go", " Outgoing: messageProtos(outgoing),", ""}},
+		Edits: []Edit{{"store/parcel.go", "messageProtos(outgoing)", "messageProtos(outgoing[:0])"}},
 	},
 	{
 		Name: "c6-times-not-shifted", Fault: "alarms and TTLs keep the log times of the source", Package: "store", Tests: randomCells, Cells: true,

@@ -40,6 +40,7 @@ var scopes = []scope{
 	{name: "a request and a restart", handoffs: 1, client: true, request: true, restarts: 1},
 	{name: "a foreign call", handoffs: 1, client: true, call: true},
 	{name: "messages to the session", handoffs: 1, messages: 2, sender: staying, receiver: moving, misses: 1},
+	{name: "messages from the session", handoffs: 1, messages: 2, sender: moving, receiver: staying, misses: 1},
 	{name: "an alarm", handoffs: 1, alarm: true, ticks: 2},
 	{name: "a TTL", handoffs: 1, ttl: true, ticks: 2},
 }
