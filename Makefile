@@ -8,7 +8,7 @@ PEER     ?=
 SESSIONS ?= 1000000
 JEPSEN   ?=
 MODULES  := . test/jepsen-lite tools
-PROTOS   := wire/code.proto wire/log.proto wire/client.proto wire/peer.proto wire/cell.proto
+PROTOS   := wire/code.proto wire/log.proto wire/client.proto wire/peer.proto wire/cell.proto wire/gateway.proto
 VERSION  ?= dev
 LINT     ?= lint
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/app"
 	"github.com/baton-cluster/baton/internal/task"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/store"
 )
@@ -28,12 +29,20 @@ func (n *Node) openApps() (worker.Application, task.Apps) {
 	return app.Router{Application: application{n.cfg.Mux}, Pool: n.apps}, n.apps
 }
 
-// listWebPorts returns the web ports of the workers. It includes fenced workers, so that an app
+// listWebPorts returns the web ports of the workers of all cells. It includes fenced workers, so that an app
 // reconnects to a restarted node before that node gets sessions.
 func listWebPorts(st *store.Store, scheme string) (nodes []app.Node) {
-	for _, w := range st.Workers() {
+	for _, w := range append(st.Workers(), listForeignWorkers(st)...) {
 		e := w.GetEndpoint()
 		nodes = append(nodes, app.Node{Name: w.GetName(), URL: scheme + net.JoinHostPort(e.GetHost(), strconv.Itoa(int(e.GetUserPort())))})
 	}
 	return nodes
+}
+
+// listForeignWorkers returns the workers of the other cells.
+func listForeignWorkers(st *store.Store) (rows []*wire.WorkerRow) {
+	for _, r := range st.Cells().Others() {
+		rows = append(rows, r.GetWorkers()...)
+	}
+	return rows
 }

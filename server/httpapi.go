@@ -5,22 +5,31 @@ import (
 	"net/http"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/cells"
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/store"
 )
 
-// openHTTPAPI constructs the HTTP API of the web port.
-func (n *Node) openHTTPAPI(auth *authorizer) *httpapi.API {
-	api := httpapi.New(httpapi.Config{
-		Sessions: n.backend, View: n.cluster.FSM().View, WatchSession: n.cluster.FSM().WatchSession, CatchUp: n.worker.Backend().CatchUp,
-		Users: httpUsers{auth, n.rates}, Signer: n.identity, Wall: n.wall,
-		AllowOrigin: func(r *http.Request) bool { return n.web.gateway.AllowOrigin(r) }, // the gateway needs the API, so it is constructed later
+// openGateways connects the HTTP API and the Redis port to other cells.
+func (n *Node) openGateways(context.Context) error {
+	n.lane = cells.NewLane(n.cells, n.lanePeers, n.id)
+	n.web.views = httpapi.NewViews(httpapi.Replica{
+		View: n.cluster.FSM().View, WatchSession: n.cluster.FSM().WatchSession, CatchUp: n.worker.Backend().CatchUp,
 		HasLeader: func() bool {
 			id, _ := n.cluster.Leader()
 			return id != ""
 		},
+	}, n.lane, n.cluster.FSM().Subscribe)
+	return nil
+}
+
+// openHTTPAPI constructs the HTTP API of the web port.
+func (n *Node) openHTTPAPI(auth *authorizer) *httpapi.API {
+	api := httpapi.New(httpapi.Config{
+		Sessions: n.backend, Views: n.web.views, Users: httpUsers{auth, n.rates}, Signer: n.identity, Wall: n.wall,
+		AllowOrigin: func(r *http.Request) bool { return n.web.gateway.AllowOrigin(r) }, // the gateway needs the API, so it is constructed later
 	})
 	n.cluster.FSM().Subscribe(func(_ uint64, events []store.Event) { api.Observe(events) })
 	n.spawn(func() { api.Run(n.ctx) })

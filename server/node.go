@@ -61,6 +61,7 @@ type Node struct {
 	services   *peer.Services // the calls that other nodes can make
 	peers      *peer.Peers
 	callPeers  *peer.Peers // only for the methods with sessionCallLimit
+	lanePeers  *peer.Peers // only for lane
 	locator    *incarnation.Locator
 	liveness   *liveness
 	deaths     *incarnation.Deaths
@@ -68,6 +69,7 @@ type Node struct {
 	cluster    *cluster.Cluster
 	roster     *roster.Roster
 	cells      *cells.Client
+	lane       *cells.Lane
 	keys       *keyring.Keyring
 	meter      *meter.Meter
 	journal    *journal.Journal
@@ -163,6 +165,7 @@ func (n *Node) start(ctx context.Context) error {
 		n.followLog,       // after all parts that receive events
 		n.openOperator,    // the admin API uses all of the above
 		n.openSpreader,    // it uses the admin API's status
+		n.openGateways,    // they serve other cells through the worker
 		n.serveManagement, // after all handlers are registered
 		n.openUserPort,    // bind early, so that a port in use fails at once
 		n.joinCluster,     // find or form the cluster
@@ -225,10 +228,11 @@ func (n *Node) openManagement(context.Context) (err error) {
 		Services: n.services, Network: n.cfg.Network, Clock: n.cfg.Clock,
 		TLS: n.identity.PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer, Identify: pki.Identify, Log: n.cfg.Log,
 	}
-	n.peers, n.callPeers = peer.New(peers), peer.New(peers)
+	n.peers, n.callPeers, n.lanePeers = peer.New(peers), peer.New(peers), peer.New(peers)
 	n.mgmt.Handle(rpcnet.ALPNPeer, n.peers.Serve)
 	n.onClose.add(n.peers.Close)
 	n.onClose.add(n.callPeers.Close)
+	n.onClose.add(n.lanePeers.Close)
 	return nil
 }
 
@@ -425,7 +429,7 @@ func (n *Node) followLog(context.Context) error {
 // serveManagement registers the remaining calls between nodes, and begins to accept connections.
 func (n *Node) serveManagement(context.Context) error {
 	n.redis = &redisPort{
-		ctx: n.ctx, roster: n.roster, barrier: n.cluster.Barrier, ready: n.checkReady, departing: n.departure.underWay,
+		ctx: n.ctx, roster: n.roster, lane: n.lane, barrier: n.cluster.Barrier, ready: n.checkReady, departing: n.departure.underWay,
 		tls: n.cfg.RedisTLS, network: n.cfg.Network, clock: n.cfg.Clock, log: n.cfg.Log,
 	}
 	n.servePeers(n.services)

@@ -31,11 +31,21 @@ func (n *Node) openRedis(context.Context) error {
 	if n.cfg.RedisLogin != nil {
 		config.Login = n.redisLogin
 	}
+	var forwarder *redis.Forwarder
+	if n.cells.ID() != wire.FirstCell {
+		forwarder = redis.NewForwarder(n.ctx, n.redis.sendToFirstCell)
+		config.Backend, config.Applied = forwarder, forwarder.Applied
+		config.Contended = func(string) bool { return true } // this node does not see the first cell's other writers
+	}
 	server := redis.New(config)
 	n.onClose.add(server.Close)
 	n.afterClose.add(server.Wait)
-	n.cluster.FSM().SubscribeKeys(server.PublishEvents)
-	server.PublishEvents(n.appliedIndex(), []store.KeyEvent{{Kind: store.KeysMissed}})
+	if forwarder != nil {
+		n.spawn(func() { forwarder.Run(server, n.cfg.Log) })
+	} else {
+		n.cluster.FSM().SubscribeKeys(server.PublishEvents)
+		server.PublishEvents(n.appliedIndex(), []store.KeyEvent{{Kind: store.KeysMissed}})
+	}
 	n.redis.open.Store(&openRedisPort{server, addr})
 	n.spawn(func() { _ = server.Serve(l) })
 	return nil

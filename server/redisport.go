@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/cells"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gateway/redis"
 	"github.com/baton-cluster/baton/internal/peer"
@@ -29,11 +30,12 @@ const (
 )
 
 // redisPort is the part of the Redis port that involves other nodes: it counts the subscribers
-// of the whole cluster, and redirects clients at a shutdown. Every node has one, because a node
-// without a Redis port still responds to the others.
+// of the whole cluster, forwards commands to the first cell, and redirects clients at a shutdown. Every
+// node has one, because a node without a Redis port still responds to the others.
 type redisPort struct {
 	ctx       context.Context // ends when the node stops
 	roster    *roster.Roster
+	lane      *cells.Lane
 	barrier   func(context.Context) error
 	ready     func() error // see Node.checkReady
 	departing func() bool
@@ -72,6 +74,7 @@ const (
 	callSubscribers peer.JSONMethod[[]string, []int]  = "node.subscribers"
 	callChannels    peer.JSONMethod[string, []string] = "node.channels"
 	callRedis       peer.JSONMethod[struct{}, string] = "node.redis"
+	callKeys                                          = "cell.keys"
 )
 
 func (p *redisPort) registerPeerCalls(s *peer.Services) {
@@ -85,6 +88,21 @@ func (p *redisPort) registerPeerCalls(s *peer.Services) {
 		}
 		return p.addr(), nil
 	})
+	cells.RegisterOnLane(p.lane, callKeys, func(ctx context.Context, req *wire.KeyForwardReq) (*wire.KeyForwardResp, error) {
+		if p.server() == nil {
+			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "this node has no Redis port: start the nodes of the first cell with --redis")
+		}
+		return p.server().ServeForwarded(ctx, req)
+	})
+}
+
+// sendToFirstCell is a redis.SendFunc.
+func (p *redisPort) sendToFirstCell(ctx context.Context, wait time.Duration, req *wire.KeyForwardReq) (*wire.KeyForwardResp, error) {
+	resp := &wire.KeyForwardResp{}
+	if err := p.lane.Try(ctx, wire.FirstCell, callKeys, wait, req, resp); err != nil {
+		return nil, err
+	}
+	return resp, nil
 }
 
 // localSubscribers returns how many clients of the Redis protocol at this node have subscribed to each
@@ -124,17 +142,38 @@ func (p *redisPort) allChannels(prefix string) []string {
 
 // gatherSubscribers sends a request about subscribers to all nodes that are not fenced. The
 // subscribers of a dead node reconnect to other nodes, so it retries for a few seconds until
-// all nodes respond.
+// all nodes respond. It does not wait for another cell of which no node responds.
 func gatherSubscribers[Q, A any](p *redisPort, call peer.JSONMethod[Q, A], req Q, local func(Q) A) map[string]A {
 	ctx, cancel := context.WithTimeout(p.ctx, roster.CallTimeout)
 	defer cancel()
 	_ = p.barrier(ctx) // a node that has just joined may have subscribers; without a majority, count the reachable nodes
 	for end := p.clock.Now() + 3*roster.CallTimeout; ; {
-		responses, unreachable := roster.CallWorkers(p.ctx, p.roster, p.roster.UnfencedWorkers(), call, req, func(_ context.Context, q Q) (A, error) { return local(q), nil })
-		if len(unreachable) == 0 || p.clock.Now() >= end || env.Sleep(p.ctx, p.clock, overloadedRetry) != nil {
+		byCell := p.listUnfencedWorkers()
+		responses, _ := roster.CallWorkers(p.ctx, p.roster, slices.Concat(byCell...), call, req, func(_ context.Context, q Q) (A, error) { return local(q), nil })
+		responded := func(w *wire.WorkerRow) bool {
+			_, ok := responses[w.GetId()]
+			return ok
+		}
+		incomplete := slices.ContainsFunc(byCell, func(cell []*wire.WorkerRow) bool {
+			return slices.ContainsFunc(cell, responded) && slices.ContainsFunc(cell, func(w *wire.WorkerRow) bool { return !responded(w) })
+		})
+		if !incomplete || p.clock.Now() >= end || env.Sleep(p.ctx, p.clock, overloadedRetry) != nil {
 			return responses
 		}
 	}
+}
+
+// listUnfencedWorkers returns the workers that are not fenced, in one list for each cell.
+func (p *redisPort) listUnfencedWorkers() [][]*wire.WorkerRow {
+	byCell := [][]*wire.WorkerRow{p.roster.UnfencedWorkers()}
+	p.roster.View(func(st *store.Store) {
+		for _, r := range st.Cells().Others() {
+			byCell = append(byCell, slices.DeleteFunc(slices.Clone(r.GetWorkers()), func(w *wire.WorkerRow) bool {
+				return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED
+			}))
+		}
+	})
+	return byCell
 }
 
 // redirectClients sends the clients of the Redis protocol to another node. The channel is

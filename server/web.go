@@ -43,6 +43,7 @@ type webPort struct {
 	tcp     net.Listener // refuses connections until gateway serves it
 	gateway *web.Gateway
 	api     *httpapi.API
+	views   *httpapi.Views // also without Config.Web, for the nodes of other cells
 }
 
 // bindTries is how many random ports bind tries, to find a port that is free

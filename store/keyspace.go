@@ -5,8 +5,12 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// applyKeyWrite runs a gateway's write on the keyspace.
+// applyKeyWrite runs a gateway's write on the keyspace, which only the first cell has.
 func (s *Store) applyKeyWrite(c *wire.KeyWrite, res *wire.Result) {
+	if s.cells.id() != wire.FirstCell {
+		res.Code, res.Cell = wire.Code_OTHER_CELL, wire.FirstCell
+		return
+	}
 	if len(c.GetOps()) > 0 {
 		s.activity.recordWrite(actor{prefix: string(c.GetUser())}, s.timeUS)
 	}

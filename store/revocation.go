@@ -76,6 +76,14 @@ func (s *Store) Revocations(session, identity string, limit int) (list []*wire.R
 	return list
 }
 
+// SessionRevocations returns the records that name a session, ordered by identity.
+func (s *Store) SessionRevocations(session string) (list []*wire.Revocation) {
+	for _, v := range s.revocationsOf(session) {
+		list = append(list, v.proto())
+	}
+	return list
+}
+
 // RevocationCount returns the number of revocation records.
 func (s *Store) RevocationCount() int { return s.revocations.Len() }
 

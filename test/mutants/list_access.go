@@ -22,6 +22,10 @@ var access = []Mutant{
 		Edits: []Edit{{"internal/gateway/httpapi/pushes.go", "\t\tp.skipTo(push.GetSeq())\n", ""}},
 	},
 	{
+		Name: "view-omits-revocations", Fault: "a node ignores the revocations of a session in another cell", Package: "server", Tests: "TestGatewaysAcrossCells",
+		Edits: []Edit{{"internal/gateway/httpapi/views.go", "return appliesTo(v, identity) && issuedUS <= v.GetIssuedUs()", "return false"}},
+	},
+	{
 		Name: "log-admits-revoked", Fault: "only nodes, which may lag, refuse revoked credentials", Package: "store", Tests: "TestRevocation",
 		Edits: []Edit{{"store/attach.go", "case s.Revoked(r.id, identity, c.GetIssuedUs()):", "case false:"}},
 	},

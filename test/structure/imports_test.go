@@ -65,7 +65,7 @@ var importTable = map[string]string{
 	"cluster":                    "cluster/group internal/keyspace/service internal/raftlog internal/transport fsm internal/env internal/lease internal/wire rpcnet internal/peer store",
 	"":                           "internal/client internal/codec internal/topic internal/env internal/kv internal/wire pki",
 	"internal/gateway/web":       "internal/httphost internal/httppace internal/livefile js rpcnet",
-	"internal/gateway/httpapi":   "internal/backend internal/kv internal/topic internal/tracing internal/wire internal/worker store",
+	"internal/gateway/httpapi":   "internal/backend internal/cells internal/kv internal/topic internal/tracing internal/wire internal/worker store",
 	"js":                         "",
 	"admin":                      "internal/env internal/peer internal/wire pki rpcnet",
 	"internal/dashboard":         "admin internal/httppace internal/peer internal/wire",

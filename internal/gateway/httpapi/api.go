@@ -3,7 +3,8 @@
 // docs/http.md its guide.
 //
 // Requests reach a session's owner through package backend. Pushes come from the history in the
-// node's own state machine, so a stream does not depend on the owner.
+// node's own state machine, so a stream does not depend on the owner. For a session of another cell, the
+// checks of credentials and the streams read views from a node of that cell instead (views.go).
 package httpapi
 
 import (
@@ -60,15 +61,9 @@ type Signer interface {
 // Config holds the dependencies of an API. All fields are required.
 type Config struct {
 	Sessions *backend.Caller
-	View     func(func(*store.Store))
-	// WatchSession is fsm.FSM.WatchSession.
-	WatchSession func(id string) (changed <-chan struct{}, stop func())
-	// CatchUp returns when View shows all entries that were committed before the call.
-	CatchUp func(context.Context) error
-	// HasLeader reports whether the node is in contact with a leader.
-	HasLeader func() bool
-	Users     Users
-	Signer    Signer
+	Views    *Views
+	Users    Users
+	Signer   Signer
 	// AllowOrigin reports whether the page that sends a request may use the node.
 	AllowOrigin func(*http.Request) bool
 	Wall        func() time.Time
@@ -81,6 +76,8 @@ type API struct {
 	auth    authenticator
 	pending budget // of requests other than streams
 	streams *streams
+	polls   polls
+	cells   foreignCells
 	counts  counters
 	// strangers paces the requests that show no valid credentials.
 	strangers *rate.Limiter
@@ -92,7 +89,10 @@ func New(cfg Config) *API {
 	a.auth.cfg = &a.cfg
 	a.pending.limits = a.limits.pending
 	a.streams = newStreams(a.limits.streams)
-	a.strangers = rate.NewLimiter(rate.Limit(a.limits.strangersPerSecond), a.limits.strangersPerSecond)
+	a.strangers = a.limits.newStrangerLimiter()
+	a.polls = polls{views: cfg.Views, budget: &a.streams.budget, byKey: map[pollKey]*poll{}}
+	a.cells.views, a.cells.limits = cfg.Views, &a.limits
+	a.cells.ctx, a.cells.stop = context.WithCancel(context.Background())
 	return a
 }
 
@@ -100,7 +100,10 @@ func New(cfg Config) *API {
 func (a *API) Observe(events []store.Event) { a.streams.observe(events) }
 
 // Run ends the streams whenever the node has lost contact with its cluster. It returns when ctx ends.
-func (a *API) Run(ctx context.Context) { a.streams.watchLeader(ctx, a.cfg.HasLeader) }
+func (a *API) Run(ctx context.Context) {
+	defer a.cells.stop()
+	a.streams.watchLeader(ctx, a.cfg.Views.local.HasLeader)
+}
 
 // EndStreams ends all streams and refuses new streams, so that their clients connect to other nodes.
 func (a *API) EndStreams() { a.streams.stop() }

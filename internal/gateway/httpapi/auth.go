@@ -41,7 +41,7 @@ func (c *caller) external() *wire.ExternalCaller {
 
 // checkAccess returns an error if the caller has lost its access to a session, or if there is no
 // such session.
-func (c *caller) checkAccess(st *store.Store, session string) error {
+func (c *caller) checkAccess(st state, session string) error {
 	for _, t := range [...]*wire.APIToken{c.token, c.issuer} {
 		if t != nil && st.APITokenByHash(t.GetHash()) == nil {
 			return errTokenRevoked
@@ -97,37 +97,68 @@ func (c caller) withAccount(session string) caller {
 	return c
 }
 
-// confirm runs check on the local state. If check fails, it catches up with the log and runs check
+// subject names the session whose state a check reads, and the identity whose revocations it reads. It is
+// zero for a check of API tokens.
+type subject struct{ session, identity string }
+
+// confirm runs check on a state that may lag. If check fails, it catches up with the log and runs check
 // again, so that a node that lags refuses no valid credentials.
-func (a authenticator) confirm(ctx context.Context, check func(*store.Store) error) (err error) {
-	if a.cfg.View(func(st *store.Store) { err = check(st) }); err == nil {
+func (a authenticator) confirm(ctx context.Context, of subject, check func(state) error) error {
+	if a.runCheck(ctx, of, false, check) == nil {
 		return nil
 	}
-	return a.checkCurrent(ctx, check)
+	return a.checkCurrent(ctx, of, check)
 }
 
 // checkCurrent runs check on a state that has all entries that were committed before the call.
-func (a authenticator) checkCurrent(ctx context.Context, check func(*store.Store) error) error {
-	err := a.cfg.CatchUp(ctx)
+func (a authenticator) checkCurrent(ctx context.Context, of subject, check func(state) error) error {
+	if err := a.cfg.Views.local.CatchUp(ctx); err != nil {
+		return err
+	}
+	return a.runCheck(ctx, of, true, check)
+}
+
+// runCheck runs check on the local state, or on a foreignState if another cell answers for the session.
+func (a authenticator) runCheck(ctx context.Context, of subject, current bool, check func(state) error) (err error) {
+	views, here := a.cfg.Views, false
+	views.local.View(func(st *store.Store) {
+		if here = of.session == "" || answersFor(st, of.session); here {
+			err = check(st)
+		}
+	})
+	if here {
+		return err
+	}
+	read := views.read
+	if current {
+		read = views.readWithRetries
+	}
+	view, err := read(ctx, &wire.SessionViewReq{Session: of.session, Identity: of.identity, Current: current})
 	if err == nil {
-		a.cfg.View(func(st *store.Store) { err = check(st) })
+		views.local.View(func(st *store.Store) { err = check(foreignState{st, view}) })
 	}
 	return err
 }
 
+// answersFor reports whether st has a session, or may say that it does not exist.
+func answersFor(st *store.Store, session string) bool {
+	_, here := st.Cells().CellOf(session)
+	return here
+}
+
 func (a authenticator) checkBearer(ctx context.Context, q *request, r *http.Request) (c caller, err error) {
 	hash := wire.HashAPIToken(q.bearer)
-	find := func(st *store.Store) error {
+	find := func(st state) error {
 		if c.token = st.APITokenByHash(hash); c.token == nil {
 			return errUnknownToken
 		}
 		return nil
 	}
-	if a.cfg.View(func(st *store.Store) { err = find(st) }); err != nil {
+	if a.runCheck(ctx, subject{}, false, find) != nil {
 		if t, ok := parseTicket(q.bearer); ok {
 			return a.checkTicket(ctx, q, r, t)
 		}
-		err = a.checkCurrent(ctx, find)
+		err = a.checkCurrent(ctx, subject{}, find)
 	}
 	switch {
 	case err != nil:
@@ -172,7 +203,7 @@ func (a authenticator) checkTicket(ctx context.Context, q *request, r *http.Requ
 	}
 	g := admission.Grant
 	g.Requested, c.grant = requested, g
-	err = a.confirm(ctx, func(st *store.Store) error {
+	err = a.confirm(ctx, subject{q.session, g.GetIdentity()}, func(st state) error {
 		loc := st.Location(q.session)
 		if loc.GetFound() && !secretMatches(t.Secret, loc) {
 			return errBadSecret

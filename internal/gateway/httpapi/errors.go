@@ -81,7 +81,7 @@ func (x *exchange) writeError(err error) {
 		h.Set("Allow", strings.Join(x.allow, ", "))
 	case status == http.StatusUnauthorized:
 		h.Set("WWW-Authenticate", "Bearer")
-	case status == http.StatusTooManyRequests:
+	case status == http.StatusTooManyRequests, status == http.StatusServiceUnavailable && x.cell != nil:
 		h.Set("Retry-After", "1")
 	}
 	x.writeJSON(status, newErrorBody(e))

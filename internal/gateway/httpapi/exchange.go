@@ -26,10 +26,14 @@ type exchange struct {
 	r   *http.Request
 	request
 
-	ctx  context.Context // has the request's deadline
-	who  caller
-	body []byte
-	// reserved is the request's part of API.pending.
+	ctx    context.Context // has the request's deadline
+	cancel context.CancelFunc
+	who    caller
+	body   []byte
+	// cell is the session's cell and uptime its state when the request began. They are nil for this node's cell.
+	cell   *foreignCell
+	uptime *uptime
+	// reserved is the request's part of API.pending, and of the cell's budget.
 	reserved usage
 	// streaming is set once the header of an event stream has been sent.
 	streaming bool
@@ -43,9 +47,26 @@ func (x *exchange) serve() (err error) {
 		}
 		return err
 	}
-	var cancel context.CancelFunc
-	x.ctx, cancel = context.WithTimeout(tracing.WithParent(x.r.Context(), x.r.Header.Get("Traceparent")), x.timeout)
-	defer cancel()
+	x.ctx, x.cancel = context.WithTimeout(tracing.WithParent(x.r.Context(), x.r.Header.Get("Traceparent")), x.timeout)
+	defer x.cancel()
+	if x.cell = x.api.cells.find(x.session); x.cell == nil {
+		return x.serveWithCredentials()
+	}
+	if x.uptime = x.cell.uptime.Load(); x.uptime.Err() != nil {
+		x.paceStranger()
+		return context.Cause(x.uptime)
+	}
+	x.ctx = x.api.cells.watch(x.ctx, x.cell, x.uptime)
+	if err = x.serveWithCredentials(); err != nil && !x.streaming && x.uptime.Err() != nil {
+		return context.Cause(x.uptime)
+	}
+	return err
+}
+
+func (x *exchange) subject() subject { return subject{x.session, x.who.grant.GetIdentity()} }
+
+// serveWithCredentials authenticates a valid request, and runs its route.
+func (x *exchange) serveWithCredentials() (err error) {
 	if x.route.label == labelOpen && x.bearer == "" {
 		return x.serveOpenByPage()
 	}
@@ -108,22 +129,41 @@ func (x *exchange) serveWithoutCredentials() (done bool, err error) {
 func (x *exchange) paceStranger() {
 	ctx, cancel := context.WithTimeout(x.r.Context(), strangerDelayMax)
 	defer cancel()
-	if x.api.strangers.Wait(ctx) != nil {
+	limiter := x.api.strangers
+	if x.uptime != nil && x.uptime.Err() != nil {
+		limiter = x.cell.strangers
+	}
+	if limiter.Wait(ctx) != nil {
 		x.w.Header().Set("Connection", "close")
 	}
 }
 
 func (x *exchange) reserve(u usage) error {
+	if x.cell != nil {
+		if err := x.cell.pending.reserve(x.who.account, u); err != nil {
+			return err
+		}
+	}
 	err := x.api.pending.reserve(x.who.account, u)
 	if err == nil {
 		x.reserved = x.reserved.plus(u)
+	} else if x.cell != nil {
+		x.cell.pending.add(x.who.account, usage{-u.count, -u.bytes})
 	}
 	return err
 }
 
+// addUsage is reserve without limits. u may be negative.
+func (x *exchange) addUsage(u usage) {
+	x.reserved = x.reserved.plus(u)
+	if x.api.pending.add(x.who.account, u); x.cell != nil {
+		x.cell.pending.add(x.who.account, u)
+	}
+}
+
 func (x *exchange) releaseBudget() {
 	if u := x.reserved; u != (usage{}) {
-		x.api.pending.add(x.who.account, usage{-u.count, -u.bytes})
+		x.addUsage(usage{-u.count, -u.bytes})
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -34,10 +36,15 @@ type limits struct {
 var defaultLimits = limits{
 	bodyTime: 10 * time.Second, writeTime: 10 * time.Second, heartbeat: 10 * time.Second, strangersPerSecond: 1000,
 	pending: budgetLimits{backend: usage{2048, 64 << 20}, page: usage{256, 8 << 20}, pages: usage{8192, 128 << 20}, all: usage{16384, 384 << 20}},
-	streams: budgetLimits{backend: usage{count: 8192}, page: usage{count: 1024}, pages: usage{count: 24576}, all: usage{count: 32768}},
+	streams: budgetLimits{backend: usage{8192, 64 << 20}, page: usage{1024, 8 << 20}, pages: usage{24576, 128 << 20}, all: usage{32768, 256 << 20}},
 }
 
-// usage is a number of requests, and the bytes of their bodies and responses.
+func (l *limits) newStrangerLimiter() *rate.Limiter {
+	return rate.NewLimiter(rate.Limit(l.strangersPerSecond), l.strangersPerSecond)
+}
+
+// usage is a number of requests, and the bytes of their bodies and responses. The bytes of streams are
+// those of the views that they hold.
 type usage struct{ count, bytes int }
 
 func (u usage) plus(v usage) usage { return usage{u.count + v.count, u.bytes + v.bytes} }
@@ -47,6 +54,11 @@ func (u usage) exceeds(limit usage) bool { return u.count > limit.count || u.byt
 // budgetLimits bounds the usage of one API token, of one page's credential, of all pages, and of
 // all callers. Pages cannot exhaust the budget of back ends.
 type budgetLimits struct{ backend, page, pages, all usage }
+
+func (l budgetLimits) halved() budgetLimits {
+	half := func(u usage) usage { return usage{(u.count + 1) / 2, u.bytes / 2} }
+	return budgetLimits{half(l.backend), half(l.page), half(l.pages), half(l.all)}
+}
 
 // account identifies a credential in a budget.
 type account struct {

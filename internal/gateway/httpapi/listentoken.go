@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 )
 
 // A listen token lets an EventSource, which cannot send headers, read the pushes of one session.
@@ -41,7 +40,7 @@ func (x *exchange) serveListenToken() error {
 		}
 	}
 	err := x.withSession(func() error {
-		return x.api.auth.checkCurrent(x.ctx, func(st *store.Store) error {
+		return x.api.auth.checkCurrent(x.ctx, x.subject(), func(st state) error {
 			loc := st.Location(x.session)
 			g.FirstEpoch, g.SecretVersion = loc.GetFirstEpoch(), loc.GetSecretVersion()
 			if s, _ := st.Session(x.session); x.who.token != nil && !s.Shared {
@@ -86,7 +85,7 @@ func (a authenticator) checkListenToken(ctx context.Context, session, text, remo
 		return c, errBadListenToken
 	}
 	if issuer != "" {
-		err = a.confirm(ctx, func(st *store.Store) error {
+		err = a.confirm(ctx, subject{}, func(st state) error {
 			if c.issuer = st.APITokenByName(issuer); c.issuer == nil {
 				return errBadListenToken
 			}

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"errors"
 	"math"
 	"net/http"
 	"time"
@@ -25,6 +26,8 @@ type pushStream struct {
 	events     eventWriter
 	firstEpoch uint64 // of the session
 	last       uint64 // number of the last push that was sent, or reported as missed
+	// follower is nil while the stream reads the local history.
+	follower *follower
 }
 
 // servePushes serves the session's pushes as server-sent events. It returns nil if the client left.
@@ -37,7 +40,7 @@ func (x *exchange) servePushes() error {
 		return err
 	}
 	defer streams.remove(&p.stream)
-	changed, stop := x.api.cfg.WatchSession(x.session)
+	changed, stop := x.api.cfg.Views.local.WatchSession(x.session)
 	defer stop()
 	if err := streams.checkServing(); err != nil {
 		return err
@@ -45,17 +48,22 @@ func (x *exchange) servePushes() error {
 	ctx, cancel := context.WithTimeout(x.ctx, connectTime)
 	defer cancel()
 	// The state must be current, because the client may come from a node that was ahead of this node.
-	err = x.api.auth.checkCurrent(ctx, func(st *store.Store) error {
+	err = x.api.auth.checkCurrent(ctx, x.subject(), func(st state) error {
 		if g := x.who.grant; g != nil && !st.QuotaAllowsListener(g.GetIdentity(), g.GetAddress(), ofIdentity, ofAddress) {
 			return wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user, or this address, has as many sessions and listeners as it may: leave some first")
 		}
 		_, next := st.PushesAfter(x.session, math.MaxInt64, 0)
 		p.firstEpoch, p.last = st.Location(x.session).GetFirstEpoch(), max(next, 1)-1
+		if f, ok := st.(foreignState); ok {
+			p.follower = &follower{}
+			p.follower.recordView(f.view)
+		}
 		return x.who.checkAccess(st, x.session)
 	})
 	if err != nil {
 		return err
 	}
+	x.cancel() // a stream has no deadline, and its polls detect a cell's failure
 	x.beginStream()
 	p.events.writeRetry(false)
 	switch {
@@ -75,6 +83,7 @@ func (p *pushStream) run(changed <-chan struct{}) error {
 	api := p.x.api
 	heartbeat := time.NewTicker(api.limits.heartbeat)
 	defer heartbeat.Stop()
+	defer p.leavePoll()
 	var expired <-chan time.Time
 	if us := p.who.grant.GetExpiresUs(); us != 0 {
 		expired = time.After(time.UnixMicro(us).Sub(api.cfg.Wall()))
@@ -91,6 +100,8 @@ func (p *pushStream) run(changed <-chan struct{}) error {
 		}
 		select {
 		case <-changed:
+			p.x.extendWriteDeadline()
+		case <-p.follower.pollDone():
 			p.x.extendWriteDeadline()
 		case <-p.wake:
 			p.x.extendWriteDeadline()
@@ -111,10 +122,61 @@ func (p *pushStream) sendBatch() (more bool, err error) {
 	if err := p.x.api.streams.checkServing(); err != nil {
 		return false, err
 	}
+	if p.follower == nil {
+		if more, err = p.sendFrom(nil); err != errMoved {
+			return more, err
+		}
+		p.follower = &follower{}
+	}
+	return false, p.sendNextView()
+}
+
+// errMoved means that the session has left this cell. It never reaches a client.
+var errMoved = errors.New("the session is in another cell")
+
+// sendNextView is sendBatch for a stream with a follower. It leaves a poll pending.
+func (p *pushStream) sendNextView() error {
+	f, polls := p.follower, &p.x.api.polls
+	// Without a new view, only the local part of the access can have changed.
+	view := &wire.SessionView{Location: &wire.Location{Found: true, FirstEpoch: p.firstEpoch, SecretVersion: p.who.grant.GetSecretVersion()}}
+	var err error
+	select {
+	case <-f.pollDone():
+		if view, err = polls.take(f.poll, p.who.account); err != nil {
+			return err
+		}
+		f.recordView(view)
+		_, err = p.sendFrom(view)
+		p.leavePoll()
+	default:
+		_, err = p.sendFrom(view)
+	}
+	if err == nil && f.poll == nil {
+		f.poll = polls.join(pollKey{p.session, p.firstEpoch, p.last, f.access}, f.cell, f.index)
+	}
+	return err
+}
+
+func (p *pushStream) leavePoll() {
+	if f := p.follower; f != nil && f.poll != nil {
+		p.x.api.polls.leave(f.poll)
+		f.poll = nil
+	}
+}
+
+// sendFrom is sendBatch for a view, or for the local state if view is nil.
+func (p *pushStream) sendFrom(view *wire.SessionView) (more bool, err error) {
 	var pushes []*wire.Push
 	var next uint64
 	accessChanged := p.accessChanged.Swap(false)
-	p.x.api.cfg.View(func(st *store.Store) {
+	p.x.api.cfg.Views.local.View(func(local *store.Store) {
+		var st state = local
+		if view != nil {
+			st = foreignState{local, view}
+		} else if !answersFor(local, p.session) {
+			err = errMoved
+			return
+		}
 		if err = p.who.checkAccess(st, p.session); err == nil && st.Location(p.session).GetFirstEpoch() != p.firstEpoch {
 			err = errSessionReplaced
 		}
@@ -124,7 +186,7 @@ func (p *pushStream) sendBatch() (more bool, err error) {
 		case isGone(err) && !accessChanged && !p.accessChanged.Load():
 			// The session's last pushes precede the end event. Its secret and revocations have
 			// ended with it, so the previous check of the access must still be valid.
-			pushes = st.PastPushes(p.firstEpoch, p.last, math.MaxInt)
+			pushes, next = st.PastPushes(p.firstEpoch, p.last, math.MaxInt), view.GetNextPush()
 		}
 	})
 	if len(pushes) == 0 {

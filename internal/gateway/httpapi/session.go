@@ -8,7 +8,6 @@ import (
 	"github.com/baton-cluster/baton/internal/backend"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
-	"github.com/baton-cluster/baton/store"
 )
 
 // openedBody is the response to PUT /v1/sessions/ID.
@@ -79,7 +78,7 @@ func (x *exchange) openSession(o backend.SessionOptions, page *worker.Admission)
 	}
 	body := openedBody{ID: x.session}
 	if o.Secret != nil {
-		if err := x.api.auth.checkCurrent(x.ctx, func(st *store.Store) error {
+		if err := x.api.auth.checkCurrent(x.ctx, x.subject(), func(st state) error {
 			if secretMatches(o.Secret, st.Location(x.session)) {
 				body.Ticket = ticket{x.session, o.Secret}.String()
 			}
@@ -115,7 +114,7 @@ func (x *exchange) authorizeOpen() (o backend.SessionOptions, page worker.Admiss
 // serveClose checks the caller's access on a current state, because the owner does not.
 func (x *exchange) serveClose() error {
 	var firstEpoch uint64
-	err := x.api.auth.checkCurrent(x.ctx, func(st *store.Store) error {
+	err := x.api.auth.checkCurrent(x.ctx, x.subject(), func(st state) error {
 		firstEpoch = st.Location(x.session).GetFirstEpoch()
 		return x.who.checkAccess(st, x.session)
 	})
@@ -176,8 +175,7 @@ func (x *exchange) call(method string, payload []byte) ([]byte, error) {
 		x.w.Header()["Idempotent-Replayed"] = valueTrue
 	}
 	if u := x.chargeReply(resp.Payload); u.bytes > 0 { // the call has taken effect, so no limit refuses its reply
-		x.api.pending.add(x.who.account, u)
-		x.reserved = x.reserved.plus(u)
+		x.addUsage(u)
 	}
 	return resp.Payload, err
 }

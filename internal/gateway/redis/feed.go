@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/baton-cluster/baton/internal/keyspace"
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // feed holds the latest messages of all channels in log order, which is the same on all nodes. Each
@@ -54,9 +55,7 @@ func (f *feed) appendEvents(index uint64, events []keyspace.Event) {
 	for i, e := range events {
 		at := index<<placeBits | uint64(min(i, 1<<placeBits-1))
 		if e.Kind == keyspace.Missed {
-			f.dropOldest(len(f.messages))
-			f.first++ // make every subscriber see a gap
-			f.missed = max(f.missed, (index+1)<<placeBits-1)
+			f.recordGap((index+1)<<placeBits - 1)
 			continue
 		}
 		m := message{at: at, channel: e.Key, text: e.Text}
@@ -66,6 +65,36 @@ func (f *feed) appendEvents(index uint64, events []keyspace.Event) {
 		f.messages = append(f.messages, m)
 		f.bytes += m.size()
 	}
+	f.trimAndWake()
+}
+
+// appendCopies appends the messages of another node's feed.
+func (f *feed) appendCopies(resp *wire.KeyForwardResp) {
+	if !resp.GetGap() && len(resp.GetMessages()) == 0 {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if resp.GetGap() {
+		f.recordGap(resp.GetPosition())
+	}
+	for _, p := range resp.GetMessages() {
+		m := message{at: p.GetPosition(), channel: string(p.GetChannel()), text: string(p.GetText()), ofKey: p.GetOfKey()}
+		f.messages = append(f.messages, m)
+		f.bytes += m.size()
+	}
+	f.trimAndWake()
+}
+
+// recordGap records that messages up to a log position may be missing. f.mu is held.
+func (f *feed) recordGap(until uint64) {
+	f.dropOldest(len(f.messages))
+	f.first++ // make every subscriber see a gap
+	f.missed = max(f.missed, until)
+}
+
+// trimAndWake drops the messages beyond the feed's limits, and wakes the subscribers. f.mu is held.
+func (f *feed) trimAndWake() {
 	n := 0
 	for left := f.bytes; left > feedBytesMax || len(f.messages)-n > feedMessagesMax; n++ {
 		left -= f.messages[n].size()

@@ -129,6 +129,11 @@ func (c *conn) runAgentTasks(tasks []*task) {
 }
 
 func (s *Server) startAgentTask(t *task, done func(*wire.KeyAnswer, error)) {
+	if f, ok := s.cfg.Backend.(*Forwarder); ok && f.outage.Load() {
+		// The agent must try another node, but not at once: all nodes may fail.
+		time.AfterFunc(responseTimeout, func() { done(nil, errLate) })
+		return
+	}
 	ops := s.resolveDeadlines(t.ops)
 	if w := t.forward.write; w != nil {
 		w.Ops = ops

@@ -211,7 +211,7 @@ func (c *conn) writeTaskReply(t *task) bool {
 func (t *task) errorReply() error {
 	code := wire.CodeOf(t.err)
 	switch {
-	case t.forward != nil && code != wire.Code_SHUTTING_DOWN && !errors.Is(t.err, errEvicted) && t.err != errLate:
+	case t.forward != nil && code != wire.Code_SHUTTING_DOWN && !errors.Is(t.err, errEvicted) && t.err != errLate && t.err != errOutage:
 		return refusal(agentError + code.Label())
 	case !canRetryInParts(t.err):
 		return nil
