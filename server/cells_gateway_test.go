@@ -46,6 +46,10 @@ func configureGateways(i int, cfg *server.Config) {
 	cfg.Mux.Handle("finish", func(tx *server.Tx, _ []byte) ([]byte, error) {
 		return nil, errors.Join(tx.Push([]byte("0")), tx.Close())
 	})
+	cfg.Mux.HandleRead("wait", func(v *server.View, _ []byte) ([]byte, error) {
+		<-v.Context().Done()
+		return nil, nil
+	})
 	cfg.Mux.HandleRead("cell", func(*server.View, []byte) ([]byte, error) { return strconv.AppendInt(nil, int64(i/3), 10), nil })
 }
 
@@ -159,6 +163,7 @@ func TestGatewaysAcrossCells(t *testing.T) {
 		t.Run(fmt.Sprint("routes of cell ", cell), func(t *testing.T) { g.testRoutes(t, id, 3-3*cell) })
 	}
 	t.Run("access", g.testAccess)
+	t.Run("limits", g.testLimits)
 	t.Run("apps", func(t *testing.T) { g.testApps(t, appToken) })
 	t.Run("redis", g.testRedis)
 	if !testing.Short() {
@@ -281,6 +286,37 @@ func (g *gatewayTest) testAccess(t *testing.T) {
 	must(t, err)
 	g.backend(t, 3).expect("200 2", "POST "+id+"/calls/count")
 	other.expect(`"bad_secret"`, "EOF")
+}
+
+// testLimits sends more requests for the first cell than a user may have pending at a node for all cells.
+func (g *gatewayTest) testLimits(t *testing.T) {
+	const pendingMax = 256
+	slow, near := g.ids[0]+"slow", g.ids[1]+"near"
+	slowTicket, nearTicket := g.backend(t, 3).expect("201", "PUT "+slow).Ticket, g.backend(t, 3).expect("201", "PUT "+near).Ticket
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	ctx, cancel := context.WithCancel(testContext(t))
+	defer cancel()
+	statuses := make(chan string, pendingMax+1)
+	for range pendingMax + 1 {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+g.user[3]+"/v1/sessions/"+slow+"/queries/wait", nil)
+		must(t, err)
+		req.Header = http.Header{"Authorization": {"Bearer " + slowTicket}, "Baton-Credentials": {"busy"}}
+		requests.Go(func() {
+			if resp, err := http.DefaultClient.Do(req); err != nil {
+				statuses <- err.Error()
+			} else {
+				_ = resp.Body.Close()
+				statuses <- resp.Status
+			}
+		})
+	}
+	for range pendingMax/2 + 1 {
+		if status := <-statuses; !strings.HasPrefix(status, "429") {
+			t.Fatalf("got %s, want 429", status)
+		}
+	}
+	g.page(t, 3, nearTicket, "busy").expect("200 1", "POST "+near+"/calls/count")
 }
 
 func (g *gatewayTest) testApps(t *testing.T, token string) {
