@@ -32,3 +32,10 @@ func TestOthersWrote(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheFirstCellHasKeys(t *testing.T) {
+	first, other := newSettingsCells(t)
+	register := &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 7}}}
+	other.apply(wire.Code_OTHER_CELL, register)
+	first.apply(wire.Code_OK, register)
+}
