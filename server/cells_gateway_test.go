@@ -375,7 +375,7 @@ func (g *gatewayTest) testRedis(t *testing.T) {
 	second.expect("+OK", "SET k 1")
 	first.expect(":2", "INCR k")
 	second.expect("2", "GET k")
-	second.expect(":3", `EVAL "return redis.call('incr',KEYS[1])" 1 k`)
+	second.expect(":3", "EVAL return(redis.call(ARGV[1],KEYS[1])) 1 k incr")
 
 	second.expect("+OK", "WATCH k")
 	first.expect(":4", "INCR k")
