@@ -249,6 +249,13 @@ func (c *Client) addrsOf(cell uint32) (addrs []string) {
 	return addrs
 }
 
+// isFailing reports whether the last request to a node of the cell has failed.
+func (c *Client) isFailing(cell uint32) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.contacts[cell] != nil && c.contacts[cell].failing != nil
+}
+
 func (c *Client) recordContact(cell uint32, next string, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -288,7 +295,15 @@ func (c *Client) commit(ctx context.Context, cell uint32, cmd *wire.Command) (*w
 // or RETRY if the session is between two cells.
 func (c *Client) Follow(session string, try func(cell uint32) (next uint32, elsewhere bool, err error)) error {
 	var cell uint32
-	c.read(func(cells store.Cells) { cell, _ = cells.CellOf(session) })
+	var leaving *wire.Handoff
+	c.read(func(cells store.Cells) {
+		if cell, _ = cells.CellOf(session); cell != cells.ID() {
+			leaving = cells.Record(cell).GetOutgoing()
+		}
+	})
+	if leaving.Contains(wire.SlotOf(session)) && c.isFailing(cell) {
+		cell = leaving.GetTarget() // it may have the session already
+	}
 	for range hopsMax {
 		next, elsewhere, err := try(cell)
 		if err != nil || !elsewhere {
