@@ -2,24 +2,22 @@ package mutants
 
 func init() { All = append(All, cellRecovery...) }
 
-const restoredCells = "TestRestored|TestFormerLog|TestSourceKeepsParcels|TestPurge"
-
 // cellRecovery takes out the rules of invariant C10 in internal/cells/DESIGN.md.
 var cellRecovery = []Mutant{
 	{
-		Name: "c10-keeps-given-slots", Fault: "a restored cell keeps slots that it gave away", Package: "store", Tests: restoredCells,
+		Name: "c10-keeps-given-slots", Fault: "a restored cell keeps slots that it gave away", Package: "store",
 		Edits: []Edit{{"store/cell_recovery.go", "!old.known || old.generation < generation {", "!old.known || old.generation < generation || cell == reports[len(reports)-1].GetRecord().GetId() {"}},
 	},
 	{
-		Name: "c10-keeps-given-sessions", Fault: "a restored cell keeps the sessions of slots that it gave away", Package: "store", Tests: restoredCells,
+		Name: "c10-keeps-given-sessions", Fault: "a restored cell keeps the sessions of slots that it gave away", Package: "store",
 		Edits: []Edit{{"store/cell_recovery.go", "if isForeign(id) {", "if false {"}},
 	},
 	{
-		Name: "c10-all-at-once", Fault: "two restored cells take the same unclaimed slots", Package: "store", Tests: restoredCells,
+		Name: "c10-all-at-once", Fault: "two restored cells take the same unclaimed slots", Package: "store",
 		Edits: []Edit{{"store/cell_recovery.go", "p.GetUnreconciled() && m.GetId() < c.ID()", "false"}},
 	},
 	{
-		Name: "c10-old-batch-numbers", Fault: "a restored cell's messages are taken for repeats", Package: "store", Tests: restoredCells,
+		Name: "c10-old-batch-numbers", Fault: "a restored cell's messages are taken for repeats", Package: "store",
 		Edits: []Edit{{"store/cell_recovery.go", "l.Sent, l.Batch, l.Expected = base,", "l.Sent, l.Batch, l.Expected = l.Sent,"}},
 	},
 }
