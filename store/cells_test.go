@@ -136,6 +136,19 @@ func (w *twoCells) carry(from, to *testCell, inbox string) (codes []wire.Code) {
 	return codes
 }
 
+func TestOutgoingMessagesOfOneSenderAreBounded(t *testing.T) {
+	w := newTwoCells(t, "s0", "s1")
+	w.move("s1")
+	for i := range wire.InboxMax + 1 {
+		w.from.s.enqueueOutgoing(message{inbox: fmt.Sprint("receiver", i), from: "s0", method: "m"})
+	}
+	r := w.from.s.Row("s0")
+	send := &wire.Write{Session: "s0", Epoch: r.Epoch, Owner: r.Owner, Base: r.Change, Sends: []*wire.Message{{To: "s1", Method: "m"}}}
+	if results, _ := w.from.s.Apply(w.from.s.Index()+1, &wire.Entry{Commands: []*wire.Command{commandOf(send)}}); results[0].Code != wire.Code_INBOX_FULL {
+		t.Errorf("one more message, for an empty inbox: %v", results[0].Code)
+	}
+}
+
 func TestMessagesBetweenCellsAreBounded(t *testing.T) {
 	w := newTwoCells(t, "s0", "s1", "s2")
 	w.move("s1")

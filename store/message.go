@@ -73,6 +73,7 @@ type queueKey struct{ inbox, sender string }
 const (
 	allSenders       = "\x00" // all messages that have not failed
 	returnedMessages = "\x01" // the session's own messages that have failed
+	unsentMessages   = "\x02" // the session's own messages that wait to leave the cell
 )
 
 // queueKeys returns the queues that m counts towards.
@@ -95,9 +96,9 @@ func (q queueSize) exceeds(count, bytes int) bool { return q.count > count || q.
 // queueSizes holds the sizes of the queues that are not empty.
 type queueSizes map[queueKey]queueSize
 
-// resize adds m to its queues if sign is 1, and removes it if sign is -1.
-func (sizes queueSizes) resize(m *message, sign int) {
-	for _, key := range m.queueKeys() {
+// resize adds m to the queues if sign is 1, and removes it if sign is -1.
+func (sizes queueSizes) resize(keys []queueKey, m *message, sign int) {
+	for _, key := range keys {
 		if sizes[key] = sizes[key].plus(queueSize{sign, sign * len(m.payload)}); sizes[key].count == 0 {
 			delete(sizes, key)
 		}
@@ -133,7 +134,8 @@ func (t *messages) list(inbox string, after uint64, limit int) (list []*message)
 }
 
 // hasRoom reports whether a session may send the messages. A sender must also handle its returned
-// messages before it sends more, because a return is never refused.
+// messages before it sends more, because a return is never refused. Its outgoing messages are bounded
+// in total too, because any id of a cell that is down has a queue (P9).
 func (t *messages) hasRoom(from string, sends []*wire.Message, outgoing queueSizes) bool {
 	if len(sends) == 0 {
 		return true
@@ -146,7 +148,8 @@ func (t *messages) hasRoom(from string, sends []*wire.Message, outgoing queueSiz
 			return false
 		}
 	}
-	return !t.sizes[queueKey{from, returnedMessages}].exceeds(wire.InboxMax, wire.InboxBytesMax)
+	return !t.sizes[queueKey{from, returnedMessages}].exceeds(wire.InboxMax, wire.InboxBytesMax) &&
+		!outgoing[queueKey{from, unsentMessages}].exceeds(wire.InboxMax, wire.InboxBytesMax)
 }
 
 // checkSends validates a Write's messages without reference to the state.
@@ -170,14 +173,14 @@ func (s *Store) addMessage(m *message) {
 	s.sum ^= s.h.hashMessage(m)
 	s.used += uint64(messageCharge(m.payload))
 	s.messages.table.Set(m)
-	s.messages.sizes.resize(m, 1)
+	s.messages.sizes.resize(m.queueKeys(), m, 1)
 }
 
 func (s *Store) removeMessage(m *message) {
 	s.sum ^= s.h.hashMessage(m)
 	s.used -= uint64(messageCharge(m.payload))
 	s.messages.table.Delete(m)
-	s.messages.sizes.resize(m, -1)
+	s.messages.sizes.resize(m.queueKeys(), m, -1)
 }
 
 // enqueueMessage appends m to its inbox.

@@ -45,6 +45,10 @@ func (m *message) origin() string {
 	return m.from
 }
 
+func (m *message) outgoingQueueKeys() []queueKey {
+	return append(m.queueKeys(), queueKey{m.origin(), unsentMessages})
+}
+
 func outgoingKey(inbox string, id uint64) *message {
 	return &message{slot: wire.SlotOf(inbox), inbox: inbox, id: id}
 }
@@ -91,7 +95,7 @@ func (s *Store) addOutgoing(m *message) {
 	s.used += uint64(messageCharge(m.payload))
 	t.byInbox.Set(m)
 	t.byOrigin.Set(m)
-	t.sizes.resize(m, 1)
+	t.sizes.resize(m.outgoingQueueKeys(), m, 1)
 }
 
 func (s *Store) removeOutgoing(m *message) {
@@ -100,7 +104,7 @@ func (s *Store) removeOutgoing(m *message) {
 	s.used -= uint64(messageCharge(m.payload))
 	t.byInbox.Delete(m)
 	t.byOrigin.Delete(m)
-	t.sizes.resize(m, -1)
+	t.sizes.resize(m.outgoingQueueKeys(), m, -1)
 }
 
 func (h *hasher) hashOutgoing(m *message) uint64 {
