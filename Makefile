@@ -231,11 +231,12 @@ test-install: release-native ## a first cluster from the release's archive, on t
 	$(ISOLATED) -run 'TestFirstCluster|TestDebianPackage'
 
 .PHONY: test-helm
-test-helm: release-native ## the chart in a real Kubernetes under load: install, scale, upgrade, roll back; needs root on Debian, installs what it needs
+test-helm: release-native ## the chart in a real Kubernetes under load: install, scale, upgrade, roll back, add and remove a cell; needs root on Debian, installs what it needs
 	TOOLS=$(TOOLS) test/install/setup.sh
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w -X main.version=next' -o dist/next ./cmd/baton
 	$(TOOLS)/kubernetes/bin/docker-compose -f deploy/compose.yaml config -q
-	$(ISOLATED) -run TestHelm
+	$(ISOLATED) -run 'TestHelm$$'
+	$(ISOLATED) -run TestHelmCells
 
 .PHONY: test-backup
 test-backup: build ## scheduled backups to SeaweedFS, a restore from there, and Prometheus's alert when the store is down; installs what it needs

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 )
 
@@ -46,7 +48,8 @@ func newCellsPauseCmd(con *console, verb, short, done string, paused bool) *cobr
 }
 
 func newCellsBalanceCmd(con *console) *cobra.Command {
-	return bindCellChange(con, &cobra.Command{
+	var expect int
+	cmd := bindCellChange(con, &cobra.Command{
 		Use:   "balance",
 		Short: "Give the new cells an equal share of the sessions",
 		Long: "Blocks until each cell has its share. Sessions move live, as in a drain. The cells do the work by\n" +
@@ -58,26 +61,45 @@ func newCellsBalanceCmd(con *console) *cobra.Command {
 			start:   func(ctx context.Context, a *admin.Client) error { return a.BalanceCells(ctx) },
 			isDone:  func(s admin.CellsStatus) bool { return s.Settled },
 			message: "each cell has its share",
+			expect:  expect,
 		}
 	})
+	cmd.Flags().IntVar(&expect, "expect", 0, "first wait until this many cells respond, the first included")
+	return cmd
 }
 
 func newCellsRemoveCmd(con *console) *cobra.Command {
-	return bindCellChange(con, &cobra.Command{
-		Use:   "remove CELL",
+	var ifExists bool
+	cmd := bindCellChange(con, &cobra.Command{
+		Use:   "remove CELL…",
 		Short: "Move a cell's sessions to the other cells, and remove it",
 		Long: "Blocks until the cell's nodes may be stopped. Ctrl-C leaves the work running, and the same command\n" +
 			"follows it again. A new cell is removed at once, even if it is down. The first cell cannot be removed.",
 		Example: "  baton cells remove b",
-		Args:    cobra.ExactArgs(1),
-	}, func(args []string) cellChange {
+		Args:    cobra.MinimumNArgs(1),
+	}, func(names []string) cellChange {
+		message := fmt.Sprintf("cell %s is removed: its nodes may be stopped", names[0])
+		if len(names) > 1 {
+			message = fmt.Sprintf("cells %s are removed: their nodes may be stopped", strings.Join(names, ", "))
+		}
 		return cellChange{
-			start: func(ctx context.Context, a *admin.Client) error { return a.RemoveCell(ctx, args[0]) },
+			start: func(ctx context.Context, a *admin.Client) error {
+				for _, name := range names {
+					if err := a.RemoveCell(ctx, name); err != nil && (!ifExists || baton.CodeOf(err).String() != "unknown_cell") {
+						return err
+					}
+				}
+				return nil
+			},
 			// Without the first cell, the list may be too old to have a cell that was added a moment ago.
-			isDone:  func(s admin.CellsStatus) bool { return s.Cell(args[0]) == nil && s.Cells[0].Reachable },
-			message: fmt.Sprintf("cell %s is removed: its nodes may be stopped", args[0]),
+			isDone: func(s admin.CellsStatus) bool {
+				return s.Cells[0].Reachable && !slices.ContainsFunc(names, func(name string) bool { return s.Cell(name) != nil })
+			},
+			message: message,
 		}
 	})
+	cmd.Flags().BoolVar(&ifExists, "if-exists", false, "succeed if the cluster has no such cell")
+	return cmd
 }
 
 // cellChange is a change of the cells that takes time.
@@ -85,6 +107,7 @@ type cellChange struct {
 	start   func(context.Context, *admin.Client) error
 	isDone  func(admin.CellsStatus) bool
 	message string // printed once it is done
+	expect  int    // the number of cells that must respond before start
 }
 
 // bindCellChange makes cmd start the change that describe returns for its arguments, and follow it.
@@ -99,6 +122,9 @@ func bindCellChange(con *console, cmd *cobra.Command, describe func(args []strin
 			return err
 		}
 		defer a.Close()
+		if err := awaitCells(ctx, con, a, change.expect, r.timeout); err != nil {
+			return err
+		}
 		start, stop := context.WithTimeout(ctx, r.timeout)
 		defer stop()
 		if err := change.start(start, a); err != nil {
@@ -111,6 +137,32 @@ func bindCellChange(con *console, cmd *cobra.Command, describe func(args []strin
 		return change.follow(ctx, con, a, r.timeout)
 	})
 	return cmd
+}
+
+// awaitCells waits until at least n cells respond. timeout bounds each request.
+func awaitCells(ctx context.Context, con *console, a *admin.Client, n int, timeout time.Duration) error {
+	for last := -1; n > 0; {
+		call, cancel := context.WithTimeout(ctx, timeout)
+		s, err := a.Cells(call)
+		cancel()
+		if err != nil && !isTransient(err) {
+			return err
+		}
+		have := len(slices.DeleteFunc(s.Cells, func(c admin.CellStatus) bool { return !c.Reachable }))
+		if have >= n {
+			break
+		}
+		if have != last {
+			con.logf("waiting: %d of %d cells respond", have, n)
+		}
+		last = have
+		select {
+		case <-ctx.Done():
+			return localError{errors.New("interrupted before the cells had formed")}
+		case <-time.After(cellsPoll):
+		}
+	}
+	return nil
 }
 
 // follow prints the progress of the change until it is done, and then the cells. An interruption is an error,

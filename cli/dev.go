@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -20,6 +22,7 @@ import (
 
 type devNodeJSON struct {
 	Name     string `json:"name"`
+	Cell     string `json:"cell,omitempty"` // empty in the first cell
 	UserAddr string `json:"user_addr"`
 	MgmtAddr string `json:"mgmt_addr"`
 	PID      int    `json:"pid"`
@@ -40,9 +43,13 @@ type devJSON struct {
 // devPort is the first node's user port, if that port is free.
 const devPort = 7400
 
+// devCellsMax bounds --cells.
+const devCellsMax = 16
+
 // newDevCmd returns the command "dev". app holds the application's page, or is nil.
 func newDevCmd(con *console, app fs.FS) *cobra.Command {
 	var dir, addr, redisAddr, page string
+	var cells int
 	cmd := &cobra.Command{
 		Use:     "dev [-- COMMAND [ARG…]]",
 		Short:   "Run three nodes on this machine until Ctrl-C",
@@ -59,7 +66,11 @@ func newDevCmd(con *console, app fs.FS) *cobra.Command {
 	cmd.Flags().StringVar(&addr, "http", "", "serve a page here that shows the nodes and their sessions, and the first node's /livez, /readyz and /metrics,\nfor example 127.0.0.1:7402 (default: none, unless the application has a page)")
 	cmd.Flags().StringVar(&redisAddr, "redis", "", "serve Redis clients here through an agent, for example 127.0.0.1:6379 (default: none)")
 	cmd.Flags().StringVar(&page, "page", "", "serve this directory on the nodes' web ports (default with an app: ./"+devPageDir+", if it exists)")
+	cmd.Flags().IntVar(&cells, "cells", 1, "run this many cells of three nodes, which share the sessions")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, command []string) error {
+		if cells < 1 || cells > devCellsMax {
+			return usageError{fmt.Errorf("--cells must be 1 to %d", devCellsMax), "baton dev"}
+		}
 		for flag, a := range map[string]string{"--http": addr, "--redis": redisAddr} {
 			if a == "" {
 				continue
@@ -75,7 +86,15 @@ func newDevCmd(con *console, app fs.FS) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return runDev(ctx, con, dir, addr, redisAddr, app, user)
+		f, err := newDevCluster(dir, cells, devPort)
+		if err != nil {
+			f, err = newDevCluster(dir, cells, 0)
+		}
+		if err != nil {
+			return localError{err}
+		}
+		defer f.Close()
+		return runDev(ctx, con, f, addr, redisAddr, app, user)
 	})
 	return cmd
 }
@@ -92,15 +111,26 @@ func defaultPageAddr() string {
 	return addr
 }
 
-func runDev(ctx context.Context, con *console, dir, addr, redisAddr string, app fs.FS, user devApp) error {
-	f, err := localcluster.New("", dir, devPort)
+// newDevCluster prepares the nodes of all cells. The other arguments are those of localcluster.New.
+func newDevCluster(dir string, cells, basePort int) (*localcluster.Cluster, error) {
+	f, err := localcluster.New("", dir, basePort)
 	if err != nil {
-		f, err = localcluster.New("", dir, 0)
+		return nil, err
+	}
+	for i := 1; i < cells && err == nil; i++ {
+		_, err = f.AddCell(fmt.Sprintf("c%d", i))
+	}
+	if err == nil && isDir(filepath.Join(f.Dir, fmt.Sprintf("n%d", len(f.Nodes)+1))) {
+		err = fmt.Errorf("the cluster in %s has more cells: raise --cells, or use another --dir", f.Dir)
 	}
 	if err != nil {
-		return localError{err}
+		f.Close()
+		return nil, err
 	}
-	defer f.Close()
+	return f, nil
+}
+
+func runDev(ctx context.Context, con *console, f *localcluster.Cluster, addr, redisAddr string, app fs.FS, user devApp) error {
 	if addr == "" {
 		f.EnableWeb()
 	}
@@ -117,6 +147,9 @@ func runDev(ctx context.Context, con *console, dir, addr, redisAddr string, app 
 	}
 	if err = f.Run(ctx); err == nil {
 		err = user.createTokens(ctx, f)
+	}
+	if err == nil && len(f.Nodes) > localcluster.Size {
+		err = f.Balance(ctx)
 	}
 	if err != nil {
 		if ctx.Err() != nil {
@@ -201,11 +234,16 @@ func printDev(con *console, f *localcluster.Cluster, view *localcluster.Page, re
 		out.App = view.URL() + localcluster.AppPath
 	}
 	for _, n := range f.Nodes {
-		out.Nodes = append(out.Nodes, devNodeJSON{n.Name, n.User, n.Mgmt, n.Process.PID()})
+		out.Nodes = append(out.Nodes, devNodeJSON{n.Name, n.Cell, n.User, n.Mgmt, n.Process.PID()})
 	}
 	con.print(out, func(w io.Writer) {
+		all := "all three"
 		for _, n := range out.Nodes {
-			fmt.Fprintf(w, "%s  clients %s  management %s  pid %d\n", n.Name, n.UserAddr, n.MgmtAddr, n.PID)
+			cell := ""
+			if len(out.Nodes) > localcluster.Size {
+				all, cell = "all nodes", "  cell "+cmp.Or(n.Cell, "first")
+			}
+			fmt.Fprintf(w, "%s  clients %s  management %s  pid %d%s\n", n.Name, n.UserAddr, n.MgmtAddr, n.PID, cell)
 		}
 		fmt.Fprintf(w, "Their logs are in %s\n", f.Dir)
 		if out.App != "" {
@@ -222,6 +260,6 @@ func printDev(con *console, f *localcluster.Cluster, view *localcluster.Page, re
 		}
 		fmt.Fprintf(w, "\nIn another terminal:\n  export BATON_ADDR=%s BATON_PKI=%s\n", strings.Join(f.MgmtAddrs(), ","), f.PKI)
 		fmt.Fprintf(w, "  %[1]s status\n  %[1]s session open --id demo\n\n", os.Args[0])
-		fmt.Fprintf(w, "Every user of this machine can use this cluster; `start` requires credentials.\nCtrl-C ends all three.\n")
+		fmt.Fprintf(w, "Every user of this machine can use this cluster; `start` requires credentials.\nCtrl-C ends %s.\n", all)
 	})
 }

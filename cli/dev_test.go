@@ -70,6 +70,41 @@ func TestDev(t *testing.T) {
 	}
 }
 
+// TestDevWithCells: the cells are balanced when it prints the nodes.
+func TestDevWithCells(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts six nodes")
+	}
+	t.Setenv(runAsBaton, "1")
+	dir := t.TempDir()
+	out, in := io.Pipe()
+	signals, code := make(chan os.Signal, 1), make(chan int, 1)
+	p := &program{console: console{Stdout: in, Stderr: t.Output(), Env: func(string) (string, bool) { return "", false }}, Signals: signals}
+	go func() {
+		code <- p.Run(context.Background(), []string{"dev", "--json", "--dir", dir, "--cells", "2"})
+		_ = in.Close()
+	}()
+	var said devJSON
+	if err := json.NewDecoder(out).Decode(&said); err != nil || len(said.Nodes) != 6 {
+		t.Fatalf("%+v, %v", said, err)
+	}
+	a, err := admin.Dial(t.Context(), admin.Config{Addrs: []string{said.Nodes[5].MgmtAddr}, PKI: said.PKI})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer a.Close()
+	if cells, err := a.Cells(t.Context()); err != nil || cells.Cell(said.Nodes[5].Cell).Slots != 2048 {
+		t.Errorf("%+v, %v", cells, err)
+	}
+	signals <- os.Interrupt
+	if got := <-code; got != exitOK {
+		t.Errorf("exit code %d after Ctrl-C", got)
+	}
+	if _, err := newDevCluster(dir, 1, 0); err == nil {
+		t.Error("the directory of two cells was accepted for one")
+	}
+}
+
 // TestNodesEndWithDev: also if it is killed, and they restarted themselves before.
 func TestNodesEndWithDev(t *testing.T) {
 	cmd := exec.Command(os.Args[0], "dev", "--json", "--dir", t.TempDir())

@@ -17,7 +17,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/auth"
 )
@@ -173,12 +172,8 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 	case s.expect > 1 && len(s.join) == 0:
 		errs = append(errs, errors.New("--bootstrap-expect above 1 needs --join"))
 	}
-	if s.cell != "" && s.cell != wire.FirstCellName {
-		if err := wire.CheckCellName(s.cell); err != nil {
-			errs = append(errs, fmt.Errorf("--cell: %s", wire.AsError(err).Message))
-		} else if len(s.join) == 0 {
-			errs = append(errs, errors.New("--cell needs --join, because a further cell forms in a running cluster"))
-		}
+	if s.cell != "" && s.cell != "first" && len(s.join) == 0 {
+		errs = append(errs, errors.New("--cell needs --join, because a further cell forms in a running cluster"))
 	}
 	if !slices.Contains(s.roles, "worker") || slices.ContainsFunc(s.roles, func(r string) bool { return r != "worker" && r != "server" }) {
 		errs = append(errs, fmt.Errorf("--role %q: want server,worker or worker", strings.Join(s.roles, ",")))

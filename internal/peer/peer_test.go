@@ -67,6 +67,26 @@ func wantCode(t testing.TB, err error, want wire.Code) {
 	}
 }
 
+func TestCallsWithinACell(t *testing.T) {
+	in := func(cfg *Config, cell, log string) {
+		cfg.Cell = cell
+		if log != "" {
+			cfg.ClusterID, cfg.LogID = func() []byte { return []byte("cluster") }, func() []byte { return []byte(log) }
+		}
+	}
+	for _, c := range []struct {
+		cell, log string // of the caller
+		want      wire.Code
+	}{{"b", "one", wire.Code_OK}, {"b", "", wire.Code_OK}, {"b", "two", wire.Code_UNAVAILABLE}, {"c", "", wire.Code_UNAVAILABLE}, {"", "", wire.Code_UNAVAILABLE}} {
+		p := newPeerPair(t, func(server, client *Config) { in(server, "b", "one"); in(client, c.cell, c.log) })
+		RegisterRaw(p.services.WithinCell(), "own", func(context.Context, Caller, []byte) ([]byte, error) { return nil, nil })
+		_, err := p.client.Call(t.Context(), p.addr, "own", nil)
+		wantCode(t, err, c.want)
+		_, err = p.client.Call(t.Context(), p.addr, "echo", nil)
+		wantCode(t, err, wire.Code_OK)
+	}
+}
+
 func TestPeerCall(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	p := newPeerPair(t, nil)

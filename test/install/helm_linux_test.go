@@ -27,13 +27,15 @@ const (
 // service is the cluster as a client in the release's namespace reaches it.
 var service = demo.Target{MgmtAddrs: []string{"baton:7401"}, UserAddrs: []string{"baton:7400"}, PKI: "/run/pki", Timeout: 10 * time.Second}
 
-// TestHelm follows docs/kubernetes.md, under load.
-func TestHelm(t *testing.T) {
-	enterSandbox(t)
+const (
+	helmInstall = "install baton deploy/helm/baton -f test/install/testdata/values.yaml"
+	helmUpgrade = "upgrade baton deploy/helm/baton --reuse-values --set "
+)
+
+// prepareChart starts Kubernetes with the release's image and the Secret that the chart needs.
+func prepareChart(t *testing.T) {
 	startKubernetes(t)
 	importImage(t, "baton:release", "/run/release/baton", "/usr/local/bin/baton")
-	importImage(t, "own:next", dist+"/next", "/app/server")
-	release := decode[struct{ Version string }](t, shell(t, "baton version --json")).Version
 	t.Cleanup(func() {
 		out, _ := tryShell("kubectl get pods -o wide; kubectl get events --field-selector type=Warning; cp -r /var/log/pods /var/log/last-pods")
 		if t.Failed() {
@@ -45,26 +47,67 @@ func TestHelm(t *testing.T) {
 
 	shell(t, `baton pki init /run/pki; cd /run
 		kubectl create secret generic baton-pki --from-file=pki/ca.crt --from-file=pki/ca.key --from-file=pki/cluster.key`)
+}
+
+// TestHelm follows docs/kubernetes.md, under load.
+func TestHelm(t *testing.T) {
+	enterSandbox(t)
+	prepareChart(t)
+	importImage(t, "own:next", dist+"/next", "/app/server")
+	release := decode[struct{ Version string }](t, shell(t, "baton version --json")).Version
 	step := func(command string, pods int, version string) {
 		t.Helper()
 		shell(t, "helm "+command+" --wait --timeout 4m")
 		t.Logf("helm %s: %s", command, awaitBalanced(t, pods, version))
 	}
-	step("install baton deploy/helm/baton -f test/install/testdata/values.yaml", 3, release)
+	step(helmInstall, 3, release)
 	shell(t, "kubectl exec baton-0 -- baton status")
 	shell(t, "kubectl get --raw /api/v1/namespaces/default/services/baton-web:web/proxy/baton.js")
 	shell(t, "kubectl apply --dry-run=server -f deploy/kubernetes-restore.yaml")
 
 	stopLoad := startLoad(t, "/run/ledger")
-	const upgrade = "upgrade baton deploy/helm/baton --reuse-values --set "
-	step(upgrade+"replicas=6", 6, release)
-	step(upgrade+"replicas=3", 3, release)
-	step(upgrade+"replicas=6", 6, release) // on the volumes of the nodes that were forgotten
-	step(upgrade+"replicas=3", 3, release)
-	step(upgrade+"image.repository=localhost/own,image.tag=next", 3, "next")
+	step(helmUpgrade+"replicas=6", 6, release)
+	step(helmUpgrade+"replicas=3", 3, release)
+	step(helmUpgrade+"replicas=6", 6, release) // on the volumes of the nodes that were forgotten
+	step(helmUpgrade+"replicas=3", 3, release)
+	step(helmUpgrade+"image.repository=localhost/own,image.tag=next", 3, "next")
 	step("rollback baton", 3, release)
 	stopLoad()
 
+	t.Log(shell(t, "baton verify --addr baton:7401 --pki /run/pki --ledger /run/ledger"))
+}
+
+// TestHelmCells adds a cell and removes it again, under load. No pod of the first cell restarts.
+func TestHelmCells(t *testing.T) {
+	enterSandbox(t)
+	prepareChart(t)
+	step := func(command string, cells int) (firstPods string) {
+		t.Helper()
+		shell(t, "helm "+command+" --wait --timeout 4m")
+		await(t, func() error {
+			return service.CallAdmin(t.Context(), func(ctx context.Context, a *admin.Client) error {
+				st, err := a.Cells(ctx)
+				if err == nil && (!st.Settled || len(st.Cells) != cells || st.Cells[0].Slots != 4096/cells) {
+					err = fmt.Errorf("want %d balanced cells, have %+v", cells, st)
+				}
+				return err
+			})
+		})
+		t.Logf("helm %s:\n%s", command, shell(t, "kubectl exec baton-0 -- baton cells list"))
+		return shell(t, "kubectl get pods baton-0 baton-1 baton-2 -o jsonpath='{..containerStatuses..containerID}'")
+	}
+	before := step(helmInstall, 1)
+	stopLoad := startLoad(t, "/run/ledger")
+	step(helmUpgrade+"cells=2", 2)
+	awaitShell(t, `test "$(kubectl get pdb -o jsonpath='{..expectedPods}')" = "3 3"`)
+	if after := step(helmUpgrade+"cells=1", 1); after != before {
+		t.Errorf("the first cell's containers were %s, and are %s", before, after)
+	}
+	shell(t, "kubectl delete pvc -l app.kubernetes.io/instance=baton,baton-cell=c1 --timeout 2m")
+	stopLoad()
+	if claims := shell(t, "kubectl get pvc -o name"); len(strings.Fields(claims)) != 3 {
+		t.Errorf("the volumes that are left: %s", claims)
+	}
 	t.Log(shell(t, "baton verify --addr baton:7401 --pki /run/pki --ledger /run/ledger"))
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -45,6 +46,9 @@ type options struct {
 	think           time.Duration
 	victimRole      string
 	nice            int
+
+	// grow
+	cells []int
 }
 
 func (o *options) addFlags(f *pflag.FlagSet) {
@@ -58,11 +62,11 @@ func (o *options) addFlags(f *pflag.FlagSet) {
 	f.DurationVar(&o.remote.Timeout, "timeout", 10*time.Second, "timeout of an admin request")
 	f.StringVar(&o.remote.Identity, "identity", "", "pivot, drain: open the sessions as this user")
 	f.IntVar(&o.clients, "clients", 0, "pivot, herd: number of clients, each with a session (default: 1 for pivot, 10000 for herd)")
-	f.IntVar(&o.sessionCount, "sessions", 1000, "drain: number of sessions, all on one node; failover: on all nodes")
+	f.IntVar(&o.sessionCount, "sessions", 1000, "drain: number of sessions, all on one node; failover: on all nodes; grow: at rest, of 50 kB each (400)")
 	f.IntVar(&o.conns, "conns", 8, "pivot, drain, failover: number of connections that the sessions share")
-	f.IntVar(&o.valueBytes, "value-bytes", 64, "pivot, drain: size of values")
-	f.DurationVar(&o.duration, "duration", 10*time.Second, "pivot: how long to measure")
-	f.IntVar(&o.target, "target", 0, "calls per second of all clients together (default: unlimited for pivot, 500 for drain; for failover see --think)")
+	f.IntVar(&o.valueBytes, "value-bytes", 64, "pivot, drain, grow: size of values")
+	f.DurationVar(&o.duration, "duration", 10*time.Second, "pivot: how long to measure; grow: the length of each measurement")
+	f.IntVar(&o.target, "target", 0, "calls per second of all clients together (default: unlimited for pivot, 500 for drain; for failover see --think); grow: in each cell (50)")
 	f.Uint64Var(&o.seed, "seed", 0, "failover: seed of the choice of nodes (0: random)")
 	f.StringVar(&o.node, "node", "", "drain: the node to drain (default: a follower)")
 	f.DurationVar(&o.maxPause, "max-pause", 0, "drain: as in baton drain")
@@ -72,9 +76,10 @@ func (o *options) addFlags(f *pflag.FlagSet) {
 	f.IntVar(&o.machines, "machines", 4, "failover: number of further nodes to kill together with their supervisors, as if their machines were lost")
 	f.BoolVar(&o.standby, "standby", true, "failover: clients keep a connection to their session's successor; herd: only if given")
 	f.DurationVar(&o.think, "think", 500*time.Millisecond, "failover: mean pause between two calls of a session; after a kill, the node's sessions call at once")
-	f.StringVar(&o.profile, "profile", "lan", "failover, herd: the nodes' timing profile")
+	f.StringVar(&o.profile, "profile", "lan", "failover, herd, grow: the nodes' timing profile")
 	f.StringVar(&o.victimRole, "victim", "any", "herd: the node to kill: leader, follower or any")
 	f.IntVar(&o.nice, "nice", herdNice, "herd: niceness of the clients, which share the processors with the nodes")
+	f.IntSliceVar(&o.cells, "cells", []int{1, 2, 4, 8}, "grow: the numbers of cells, of three nodes each, at which to measure")
 }
 
 // parse reads the command line and the environment, and validates the result.
@@ -94,7 +99,7 @@ func (o *options) parse(args []string) error {
 		return err
 	}
 	if o.op = f.Arg(0); f.NArg() != 1 || scenarios[o.op] == nil {
-		return errors.New("want one scenario: pivot, drain, failover or herd")
+		return errors.New("want one scenario: pivot, drain, failover, herd or grow")
 	}
 	o.applyDefaults(f.Changed)
 	return o.validate()
@@ -118,6 +123,11 @@ func (o *options) applyDefaults(given func(flag string) bool) {
 	case "failover":
 		o.self, o.clients = true, o.sessionCount
 		o.think = o.thinkTime(o.sessionCount, o.think)
+	case "grow":
+		o.self, o.clients, o.target = true, 1, cmp.Or(o.target, growTarget)
+		if !given("sessions") {
+			o.sessionCount = 400
+		}
 	case "herd":
 		o.self, o.standby = true, o.standby && given("standby")
 		if !given("clients") {
@@ -148,6 +158,7 @@ func (o *options) validate() error {
 	require(o.think >= time.Millisecond, "--think must be at least 1ms")
 	require(slices.Contains([]string{"any", "leader", "follower"}, o.victimRole), "--victim must be leader, follower or any")
 	require(o.nice >= 0 && o.nice <= niceMax, "--nice must be 0 to %d", niceMax)
+	require(len(o.cells) > 0 && o.cells[0] >= 1 && slices.IsSorted(o.cells), "--cells must be rising numbers from 1")
 	return errors.Join(errs...)
 }
 

@@ -9,9 +9,11 @@ image:
   # The program in the image, such as [/app/server], if it is not the entry point.
   command: []
 
-# The number of pods, at least voters.
+# The number of cells: Raft groups, each with its own pods and an equal share of the sessions.
+cells: 1
+# The number of pods in each cell, at least voters.
 replicas: 3
-# The first pods vote, and no other pod ever does, so scaling in cannot cost the quorum.
+# The first pods of a cell vote, and no other pod ever does, so scaling in cannot cost the quorum.
 # Do not change it after the installation.
 voters: 3
 # How long after its end a pod that was scaled away is forgotten.
@@ -20,7 +22,7 @@ forgetAfter: 1m
 # The Secret with ca.crt, ca.key and cluster.key. Default: RELEASE-pki.
 pkiSecret: ""
 
-# The total size of all sessions. Each pod holds all of them, so keep it at half of the memory
+# The total size of a cell's sessions. Each of its pods holds all of them, so keep it at half of the memory
 # limit at most. Change it here: a pod that starts overrides `baton limits set`.
 byteBudget: 512MiB
 resources:
@@ -82,4 +84,4 @@ securityContext:
   capabilities: { drop: [ALL] }
 nodeSelector: {}
 tolerations: []
-affinity: {} # default: prefer a machine for each pod
+affinity: {} # default: prefer a machine for each pod of a cell

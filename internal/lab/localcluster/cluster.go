@@ -350,6 +350,33 @@ func (f *Cluster) WaitHealthy(ctx context.Context, limit time.Duration) error {
 	}
 }
 
+// Balance gives each cell its share of the sessions, and waits until they have moved.
+func (f *Cluster) Balance(ctx context.Context) error {
+	for begun := false; ; {
+		var cells admin.CellsStatus
+		call, cancel := context.WithTimeout(ctx, AdminTimeout)
+		err := f.WithAdmin(call, func(ctx context.Context, a *admin.Client) (err error) {
+			if !begun {
+				if err := a.BalanceCells(ctx); err != nil {
+					return err
+				}
+			}
+			begun = true
+			cells, err = a.Cells(ctx)
+			return err
+		})
+		cancel()
+		if cells.Settled || err != nil && !IsUnreachable(err) && !baton.CodeOf(err).Retryable() {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return errors.Join(fmt.Errorf("the cells are not balanced: %s: %w", cells.Obstacles(), ctx.Err()), err)
+		case <-time.After(healthPollEvery):
+		}
+	}
+}
+
 func countVoters(st admin.Status) int {
 	n := 0
 	for _, e := range st.Nodes {

@@ -7,11 +7,68 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{ .Values.pkiSecret | default (printf "%s-pki" .Release.Name) }}
 {{- end }}
 
-{{- define "baton.voterNames" -}}
-{{ range $i := until (int .Values.voters) }}{{ if $i }},{{ end }}{{ $.Release.Name }}-{{ $i }}{{ end }}
+{{/* A release that was installed by an older chart may lack the value. */}}
+{{- define "baton.cells" -}}
+{{ .Values.cells | default 1 | int }}
 {{- end }}
 
-{{/* The fields that both containers of a pod have. */}}
+{{/* The cells that have a StatefulSet although the value cells excludes them, as a JSON array. */}}
+{{- define "baton.surplusCells" -}}
+{{- $names := list }}
+{{- if .Release.IsUpgrade }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- $cell := dig "metadata" "labels" "baton-cell" "" . }}
+{{- if and (eq .metadata.name (printf "%s-%s" $.Release.Name $cell)) (ge (trimPrefix "c" $cell | int) (include "baton.cells" $ | int)) }}
+{{- $names = append $names $cell }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- toJson $names }}
+{{- end }}
+
+{{/* The next four templates need .cell, the number of a cell. The first cell, 0, has no suffix and no label. */}}
+{{- define "baton.setName" -}}
+{{ .Release.Name }}{{ if .cell }}-c{{ .cell }}{{ end }}
+{{- end }}
+
+{{- define "baton.cellLabels" -}}
+{{ include "baton.selector" . }}
+{{- if .cell }}
+baton-cell: c{{ .cell }}
+{{- end }}
+{{- end }}
+
+{{- define "baton.cellSelector" -}}
+matchLabels: {{- include "baton.cellLabels" . | nindent 2 }}
+{{- if not .cell }}
+matchExpressions: [{ key: baton-cell, operator: DoesNotExist }]
+{{- end }}
+{{- end }}
+
+{{- define "baton.voterNames" -}}
+{{ range $i := until (int .Values.voters) }}{{ if $i }},{{ end }}{{ include "baton.setName" $ }}-{{ $i }}{{ end }}
+{{- end }}
+
+{{/* The fields that the pods of nodes and of hooks have. */}}
+{{- define "baton.pod" -}}
+enableServiceLinks: false # their variables could be mistaken for flags
+{{- with .Values.serviceAccountName }}
+serviceAccountName: {{ . }}
+{{- else }}
+automountServiceAccountToken: false
+{{- end }}
+securityContext: {{ toJson .Values.podSecurityContext }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . }}
+  {{- end }}
+{{- end }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+{{- end }}
+
+{{/* The fields that all containers have. */}}
 {{- define "baton.container" -}}
 image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
@@ -33,6 +90,5 @@ envFrom:
   {{- range .Values.envFrom }}
   - {{ toJson . }}
   {{- end }}
-resources: {{ toJson .Values.resources }}
 securityContext: {{ toJson .Values.securityContext }}
 {{- end }}

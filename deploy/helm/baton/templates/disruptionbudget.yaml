@@ -1,9 +1,13 @@
+{{- range $cell := until (include "baton.cells" . | int) }}
+{{- with dict "Release" $.Release "cell" $cell }}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "baton.selector" . | nindent 4 }}
+  name: {{ include "baton.setName" . }}
+  labels: {{- include "baton.cellLabels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
-  selector:
-    matchLabels: {{- include "baton.selector" . | nindent 6 }}
+  selector: {{- include "baton.cellSelector" . | nindent 4 }}
+{{- end }}
+{{- end }}

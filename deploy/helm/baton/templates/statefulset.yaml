@@ -1,20 +1,24 @@
 {{- if lt (int .Values.replicas) (int .Values.voters) }}
 {{- fail "replicas must be at least voters" }}
 {{- end }}
+{{- /* Each cell has a StatefulSet of its own, which does not depend on the number of cells. */}}
+{{- range $cell := until (include "baton.cells" . | int) }}
+{{- with dict "Values" $.Values "Release" $.Release "Chart" $.Chart "cell" $cell }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "baton.selector" . | nindent 4 }}
+  name: {{ include "baton.setName" . }}
+  labels: {{- include "baton.cellLabels" . | nindent 4 }}
 spec:
   serviceName: {{ .Release.Name }}
   replicas: {{ .Values.replicas }}
   podManagementPolicy: Parallel # no pod is ready before a majority of the voters runs
   selector:
-    matchLabels: {{- include "baton.selector" . | nindent 6 }}
+    matchLabels: {{- include "baton.cellLabels" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "baton.selector" . | nindent 8 }}
+      labels: {{- include "baton.cellLabels" . | nindent 8 }}
       annotations:
         kubectl.kubernetes.io/default-container: baton
         {{- if .Values.metrics.annotations }}
@@ -24,21 +28,7 @@ spec:
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      enableServiceLinks: false # their variables could be mistaken for flags
-      {{- with .Values.serviceAccountName }}
-      serviceAccountName: {{ . }}
-      {{- else }}
-      automountServiceAccountToken: false
-      {{- end }}
-      securityContext: {{ toJson .Values.podSecurityContext }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ . }}
-        {{- end }}
-      {{- end }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
+      {{- include "baton.pod" . | nindent 6 }}
       {{- with .Values.affinity }}
       affinity: {{ toJson . }}
       {{- else }}
@@ -48,13 +38,13 @@ spec:
             - weight: 100
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels: {{- include "baton.selector" . | nindent 20 }}
+                labelSelector: {{- include "baton.cellSelector" . | nindent 18 }}
       {{- end }}
       initContainers:
         # Each start of a pod issues a new certificate. Only this container sees the CA's key.
         - name: certificate
           {{- include "baton.container" . | nindent 10 }}
+          resources: {{ toJson .Values.resources }}
           args: [pki, issue, /authority, --name=$(POD), "--host=$(POD).{{ .Release.Name }}.{{ .Release.Namespace }}.svc", --out=/pki]
           volumeMounts:
             - { name: authority, mountPath: /authority, readOnly: true }
@@ -62,9 +52,13 @@ spec:
       containers:
         - name: baton
           {{- include "baton.container" . | nindent 10 }}
+          resources: {{ toJson .Values.resources }}
           args:
             - start
             - --name=$(POD)
+            {{- if .cell }}
+            - --cell=c{{ .cell }}
+            {{- end }}
             - --advertise-host=$(POD_IP)
             - --join={{ .Release.Name }}:7401
             - --bootstrap-expect={{ .Values.voters }}
@@ -138,3 +132,5 @@ spec:
         storageClassName: {{ . }}
         {{- end }}
         resources: { requests: { storage: {{ .Values.storage.size }} } }
+{{- end }}
+{{- end }}
