@@ -1,6 +1,6 @@
 // Command scenario measures moves, drains and failovers under load, and the cost of a write as a cluster grows:
 //
-//	go run ./test/scenario pivot|drain|failover|herd|grow [flags]
+//	go run ./test/scenario pivot|drain|failover|herd|grow|handoff [flags]
 //
 // It starts nodes by running itself with the argument "start", or the program that --baton names.
 package main
@@ -28,15 +28,16 @@ const usage = `Usage: go run ./test/scenario SCENARIO [flags]
   failover   kills nodes one at a time, and reports when their sessions were served again
   herd       kills the node of --clients clients, each of which has its own connection
   grow       adds cells to a cluster, and reports the cost of a write and of idling at each size
+  handoff    compares the pauses of moves across cells with those of moves within a cell
 
-failover, herd and grow start their nodes on this machine. pivot and drain do so with --self, and otherwise
+The last four start their nodes on this machine. pivot and drain do so with --self, and otherwise
 use the cluster at --addr. Each flag can also be set in the environment, for example as BATON_ADDR.
 
 Flags:
 `
 
 var scenarios = map[string]func(context.Context, *options) error{
-	"pivot": benchPivot, "drain": benchDrain, "failover": benchFailover, "herd": benchHerd, "grow": benchGrow,
+	"pivot": benchPivot, "drain": benchDrain, "failover": benchFailover, "herd": benchHerd, "grow": benchGrow, "handoff": benchHandoff,
 }
 
 // The exit codes have the same meanings as in the baton command.

@@ -61,7 +61,7 @@ func (o *options) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.remote.PKI, "pki", "pki", "directory with the cluster's certificates")
 	f.DurationVar(&o.remote.Timeout, "timeout", 10*time.Second, "timeout of an admin request")
 	f.StringVar(&o.remote.Identity, "identity", "", "pivot, drain: open the sessions as this user")
-	f.IntVar(&o.clients, "clients", 0, "pivot, herd: number of clients, each with a session (default: 1 for pivot, 10000 for herd)")
+	f.IntVar(&o.clients, "clients", 0, "pivot, herd, handoff: number of clients, each with a session (default: 1 for pivot, 32 for handoff, 10000 for herd)")
 	f.IntVar(&o.sessionCount, "sessions", 1000, "drain: number of sessions, all on one node; failover: on all nodes; grow: at rest, of 50 kB each (400)")
 	f.IntVar(&o.conns, "conns", 8, "pivot, drain, failover: number of connections that the sessions share")
 	f.IntVar(&o.valueBytes, "value-bytes", 64, "pivot, drain, grow: size of values")
@@ -99,7 +99,7 @@ func (o *options) parse(args []string) error {
 		return err
 	}
 	if o.op = f.Arg(0); f.NArg() != 1 || scenarios[o.op] == nil {
-		return errors.New("want one scenario: pivot, drain, failover, herd or grow")
+		return errors.New("want one scenario: pivot, drain, failover, herd, grow or handoff")
 	}
 	o.applyDefaults(f.Changed)
 	return o.validate()
@@ -123,6 +123,8 @@ func (o *options) applyDefaults(given func(flag string) bool) {
 	case "failover":
 		o.self, o.clients = true, o.sessionCount
 		o.think = o.thinkTime(o.sessionCount, o.think)
+	case "handoff":
+		o.self, o.clients = true, cmp.Or(o.clients, handoffClients)
 	case "grow":
 		o.self, o.clients, o.target = true, 1, cmp.Or(o.target, growTarget)
 		if !given("sessions") {
