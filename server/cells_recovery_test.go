@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
 )
@@ -25,7 +26,8 @@ type recoveryTest struct {
 	sessions []*baton.Session
 }
 
-func startRecoveryTest(t *testing.T, edit func(int, *server.Config)) *recoveryTest {
+// startRecoveryTest opens sessions whose ids begin with prefix.
+func startRecoveryTest(t *testing.T, prefix string, edit func(int, *server.Config)) *recoveryTest {
 	if testing.Short() {
 		t.Skip("a recovered cell waits for the leases of its former log")
 	}
@@ -34,7 +36,7 @@ func startRecoveryTest(t *testing.T, edit func(int, *server.Config)) *recoveryTe
 	c.addCell("c1")
 	client := c.client()
 	for i := range 16 {
-		s, err := client.Open(c.ctx, baton.OpenOptions{ID: fmt.Sprint("s", i)})
+		s, err := client.Open(c.ctx, baton.OpenOptions{ID: fmt.Sprint(prefix, i)})
 		must(t, err)
 		c.sessions = append(c.sessions, s)
 	}
@@ -112,7 +114,7 @@ func (c *recoveryTest) checkSessions(node int, want func(owner string) int64) {
 
 // The first cell is restored from a backup in which it had all slots. Then c1 is recovered from one of its nodes.
 func TestOneCellIsRestoredAndRecovered(t *testing.T) {
-	c := startRecoveryTest(t, nil)
+	c := startRecoveryTest(t, "s", nil)
 	a := c.adminOf(3)
 	file := c.save(a.InCell("first"))
 	before, err := server.InspectSnapshot(bytes.NewReader(file))
@@ -160,10 +162,48 @@ func TestOneCellIsRestoredAndRecovered(t *testing.T) {
 	c.checkSessions(first, want)
 }
 
+// One session does not move, so the first handoff stays half done. First its target is restored, and then its source,
+// both from backups that are older than the handoff.
+func TestCellsAreRestoredDuringAHandoff(t *testing.T) {
+	prefix := "{0}"
+	for i := 0; wire.SlotOf(prefix) != wire.Slots-1; i++ {
+		prefix = fmt.Sprintf("{%d}", i)
+	}
+	c := startRecoveryTest(t, prefix, func(_ int, cfg *server.Config) {
+		cfg.ConfirmMove = func(_ context.Context, m server.MoveOffer) (accepted server.Confirmation) {
+			if m.Session == prefix+"0" {
+				return server.RejectMove("stays")
+			}
+			return accepted
+		}
+	})
+	a := c.adminOf(0)
+	archive := c.save(a)
+	saved, err := server.InspectSnapshot(bytes.NewReader(archive))
+	must(t, err)
+	awaitImports := func() {
+		eventually(t, "c1 has all sessions but one", func() bool {
+			_ = a.BalanceCells(c.ctx)
+			status, err := a.Cells(c.ctx)
+			return err == nil && status.Cells[1].Sessions == len(c.sessions)-1
+		})
+	}
+	awaitImports()
+	c.closeAll(3, 4, 5)
+	target, _ := c.restore(archive, "c1", saved.ClusterID)
+	must(t, c.openAll(c.reserveNode("c1"), c.reserveNode("c1"))) // a single voter leaves the jump of log time pending
+	awaitImports()
+
+	c.closeAll(0, 1, 2)
+	c.restore(archive, "first", saved.ClusterID)
+	c.balance(c.adminOf(target))
+	c.checkSessions(target, func(string) int64 { return 1 })
+}
+
 // All cells are restored from a scheduled backup, at new addresses, while the former cluster runs.
 func TestAllCellsAreRestored(t *testing.T) {
 	target, joinFrom := backup.Folder(t.TempDir()), 0
-	c := startRecoveryTest(t, func(_ int, cfg *server.Config) {
+	c := startRecoveryTest(t, "s", func(_ int, cfg *server.Config) {
 		if cfg.Join = cfg.Join[joinFrom:]; joinFrom == 0 {
 			cfg.Backups = &server.Backups{To: target, Every: time.Second, Keep: -1}
 		}
