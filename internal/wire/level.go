@@ -6,8 +6,8 @@ import "google.golang.org/protobuf/reflect/protoreflect"
 // FeatureLevel, and writes only the cluster's level, which an operator raises after an upgrade. Until
 // then the previous build can return.
 
-// newestLevel is the newest feature level of the product.
-const newestLevel = CellsLevel
+// FeatureLevel is the highest feature level that this build can read.
+const FeatureLevel = CellsLevel
 
 // CellsLevel is the feature level that added cells.
 const CellsLevel = 2
@@ -15,8 +15,6 @@ const CellsLevel = 2
 // fieldLevels holds the level of each field that was added to log.proto after release 0.1. A node
 // refuses to propose a command that has a field above the cluster's level.
 var fieldLevels = map[protoreflect.FullName]uint32{
-	"baton.wire.v1.Command.level_probe": newestLevel + 1,
-
 	"baton.wire.v1.Command.add_cell":                CellsLevel,
 	"baton.wire.v1.Command.set_cell_state":          CellsLevel,
 	"baton.wire.v1.Command.pause_handoffs":          CellsLevel,

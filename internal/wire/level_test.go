@@ -47,12 +47,12 @@ func TestFormatsOnlyGrow(t *testing.T) {
 }
 
 func TestCheckLevel(t *testing.T) {
-	probe := &Command{Kind: &Command_LevelProbe{LevelProbe: &LevelProbe{}}}
+	add := &Command{Kind: &Command_AddCell{AddCell: &AddCell{}}}
 	write := &Command{Kind: &Command_Write{Write: &Write{Changes: []*Change{{Key: "k"}}, Pushes: [][]byte{nil}}}}
-	if err := CheckLevel(probe, newestLevel); CodeOf(err) != Code_UPGRADE_NOT_FINAL {
+	if err := CheckLevel(add, CellsLevel-1); CodeOf(err) != Code_UPGRADE_NOT_FINAL {
 		t.Errorf("a command of the next level: %v", err)
 	}
-	if err := cmp.Or(CheckLevel(probe, newestLevel+1), CheckLevel(write, 1)); err != nil {
+	if err := cmp.Or(CheckLevel(add, CellsLevel), CheckLevel(write, 1)); err != nil {
 		t.Error(err)
 	}
 }

@@ -1,4 +1,4 @@
-// Package upgrade_test rolls a live cluster between the last release and a build of a higher feature level.
+// Package upgrade_test rolls a live cluster between the last release and this tree.
 package upgrade_test
 
 import (
@@ -47,8 +47,9 @@ func run(t *testing.T, dir string, args ...string) {
 	}
 }
 
-// buildBoth builds the commit in the file RELEASE, or in BATON_RELEASE, and this tree with the next feature level.
-func buildBoth(t *testing.T) (release, next string) {
+// buildBoth builds the commit in the file RELEASE, or in BATON_RELEASE, and this tree. src is the release's tree,
+// with the clients of testdata.
+func buildBoth(t *testing.T) (release, next, src string) {
 	commit := os.Getenv("BATON_RELEASE")
 	if commit == "" {
 		text, err := os.ReadFile(filepath.Join(root, "RELEASE"))
@@ -57,21 +58,26 @@ func buildBoth(t *testing.T) (release, next string) {
 		commit = words[len(words)-1]
 	}
 	dir := t.TempDir()
-	release, next = filepath.Join(dir, "release"), filepath.Join(dir, "next")
+	release, next, src = filepath.Join(dir, "release"), filepath.Join(dir, "next"), filepath.Join(dir, "src")
 	run(t, root, "git", "archive", "--prefix", "src/", "-o", filepath.Join(dir, "src.tar"), commit)
 	run(t, dir, "tar", "xf", "src.tar")
-	run(t, filepath.Join(dir, "src"), "go", "build", "-trimpath", "-o", release, "./cmd/node")
-	run(t, root, "go", "build", "-trimpath", "-tags", "baton_nextlevel", "-o", next, "./cmd/node")
-	return release, next
+	must(t, os.CopyFS(filepath.Join(src, "js"), os.DirFS("testdata")))
+	must(t, os.Rename(filepath.Join(src, "js", "client.go"), filepath.Join(src, "cmd", "client.go")))
+	run(t, src, "go", "build", "-trimpath", "-o", release, "./cmd/node")
+	run(t, src, "go", "build", "-trimpath", "-o", "client", "cmd/client.go")
+	run(t, root, "go", "build", "-trimpath", "-o", next, "./cmd/node")
+	return release, next, src
 }
 
-// cluster is three nodes whose program is a link, so that each start can use another build.
+// cluster is nodes whose program is a link, so that each start can use another build.
 type cluster struct {
 	*localcluster.Cluster
 	t     *testing.T
 	ctx   context.Context
 	link  string
 	acked atomic.Int64
+	old   []*oldClient
+	token string // of the HTTP API
 }
 
 func (c *cluster) use(build string) {
@@ -87,9 +93,54 @@ func (c *cluster) roll(build string, nodes ...*localcluster.Node) {
 		must(c.t, n.Process.Terminate(time.Minute))
 		must(c.t, c.StartNode(n))
 		must(c.t, c.WaitHealthy(c.ctx, time.Minute))
-		before := c.acked.Load()
-		c.await("calls", func() bool { return c.acked.Load() > before+10*sessions })
+		c.awaitCalls()
 	}
+}
+
+// awaitCalls waits until each client has made some more calls.
+func (c *cluster) awaitCalls() {
+	c.t.Helper()
+	before := c.acked.Load()
+	for _, o := range c.old {
+		before := o.rounds.Load()
+		c.await("calls of the release's clients", func() bool { return o.rounds.Load() > before+3 })
+	}
+	c.await("calls", func() bool { return c.acked.Load() > before+10*sessions })
+}
+
+// startRefused starts the nodes of a new cell with a build, and waits until each has logged that the upgrade is
+// not final. The nodes keep trying.
+func (c *cluster) startRefused(build string, nodes []*localcluster.Node) {
+	c.t.Helper()
+	c.use(build)
+	for _, n := range nodes {
+		if n.Process != nil {
+			n.Process.Kill()
+			must(c.t, os.Remove(n.Log))
+		}
+		must(c.t, c.StartNode(n))
+	}
+	for _, n := range nodes {
+		c.await("the refusal of "+n.Name, func() bool { return c.logged(n, "cannot have cells yet") })
+	}
+}
+
+// balance gives the cell b its share, and checks that sessions of each kind of client have moved there.
+func (c *cluster) balance(prefixes ...string) {
+	c.t.Helper()
+	run(c.t, ".", c.link, "cells", "balance", "--pki", c.PKI, "--addr", strings.Join(c.MgmtAddrs(), ","))
+	must(c.t, c.WithAdmin(c.ctx, func(ctx context.Context, a *admin.Client) error {
+		for _, prefix := range prefixes {
+			for i, cell := 0, ""; cell != "b"; i++ {
+				s, err := a.Session(ctx, fmt.Sprint(prefix, i))
+				if cell = s.Cell; err != nil {
+					return fmt.Errorf("no session %s* is in the new cell: %w", prefix, err)
+				}
+			}
+		}
+		return nil
+	}))
+	c.awaitCalls()
 }
 
 func (c *cluster) await(what string, ok func() bool) {
@@ -155,11 +206,11 @@ func digestFiles(t *testing.T, dir string) map[string][32]byte {
 	return files
 }
 
-func TestForwardBackAndFinalize(t *testing.T) {
+func TestUpgradeAndGrow(t *testing.T) {
 	if os.Getenv("BATON_UPGRADE") == "" {
 		t.Skip("builds two programs: make test-upgrade")
 	}
-	release, next := buildBoth(t)
+	release, next, src := buildBoth(t)
 	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 	defer cancel()
 	load, ctx := errgroup.WithContext(ctx)
@@ -169,6 +220,13 @@ func TestForwardBackAndFinalize(t *testing.T) {
 	c.Cluster, err = localcluster.New(c.link, "", 0)
 	must(t, err)
 	defer c.Close()
+	defer func() {
+		if t.Failed() {
+			c.KeepDir()
+			t.Logf("the load: %v; data and logs are in %s", context.Cause(ctx), c.Dir)
+		}
+	}()
+	c.EnableWeb()
 	must(t, c.Run(ctx))
 	st, err := c.Status(ctx)
 	must(t, err)
@@ -181,15 +239,32 @@ func TestForwardBackAndFinalize(t *testing.T) {
 		must(t, err)
 		load.Go(func() error { return c.count(s, stop) })
 	}
+	prefixes := []string{"keyed-", "go-"}
+	c.startOldClient(load, filepath.Join(src, "client"), append([]string{c.PKI}, c.UserAddrs(1)...)...)
+	if exec.Command("node", "--experimental-websocket", "-e", "WebSocket").Run() == nil {
+		c.startOldClient(load, "node", append([]string{"--experimental-websocket", filepath.Join(src, "js", "client.mjs")}, c.WebURLs()...)...)
+		prefixes = append(prefixes, "js-")
+	} else {
+		t.Log("without the JavaScript client: found no Node.js with WebSocket")
+	}
+	c.awaitCalls()
+	c.createToken()
+	c.incrWithKey(1, false)
+	added, err := c.AddCell("b")
+	must(t, err)
+	for _, n := range added {
+		n.Args = append(n.Args, "--web")
+	}
+	all := c.Nodes
+	c.Nodes = all[:localcluster.Size] // until the cell can form
+	raises, lacksCells := st.FeatureLevel < wire.FeatureLevel, st.FeatureLevel < wire.CellsLevel
 
 	c.roll(next, c.Nodes[:2]...)
-	if err := c.finalize(); wire.CodeOf(err) != wire.Code_WRONG_VERSION || !strings.Contains(err.Error(), "n3") {
+	if err := c.finalize(); raises && (wire.CodeOf(err) != wire.Code_WRONG_VERSION || !strings.Contains(err.Error(), "n3")) {
 		t.Fatalf("finalizing with an old node: %v", err)
 	}
 	c.roll(next, c.Nodes[2])
-	for _, n := range c.Nodes {
-		c.await("a refused probe", func() bool { return c.logged(n, "outcome=upgrade_not_final") })
-	}
+	c.incrWithKey(2, false)
 	c.verify(st.FeatureLevel)
 	backup := filepath.Join(t.TempDir(), "backup")
 	run(t, ".", next, "snapshot", "save", backup, "--pki", c.PKI, "--addr", c.Nodes[0].Mgmt)
@@ -197,19 +272,45 @@ func TestForwardBackAndFinalize(t *testing.T) {
 
 	c.roll(release, c.Nodes...)
 	c.verify(st.FeatureLevel)
+	if lacksCells {
+		c.startRefused(next, added)
+	}
 
 	c.roll(next, c.Nodes...)
-	must(t, c.finalize())
-	for _, n := range c.Nodes {
-		c.await("an applied probe", func() bool { return c.logged(n, "outcome=ok") })
+	if lacksCells {
+		c.startRefused(next, added)
 	}
-	c.verify(wire.FeatureLevel + 1)
+	c.verify(st.FeatureLevel)
+	must(t, c.finalize())
+	c.incrWithKey(3, false)
+	c.Nodes = all
+	must(t, c.Run(ctx))
+	c.balance(prefixes...)
+	for n := 1; n <= 4; n++ {
+		c.incrWithKey(n, n < 4)
+	}
+	c.verify(wire.FeatureLevel)
 
-	// The release refuses the directory now, and the newer build still runs on it.
-	n, data := c.Nodes[0], filepath.Join(c.Dir, "n1")
+	if raises {
+		c.checkRefusedData(release)
+	}
+	c.roll(next, added[0])
+	c.verify(wire.FeatureLevel)
+	close(stop)
+	for _, o := range c.old {
+		must(t, o.input.Close())
+		t.Logf("%d rounds of a client of the release", o.rounds.Load())
+	}
+	must(t, load.Wait())
+	t.Logf("%d calls, none lost or doubled", c.acked.Load())
+}
+
+// checkRefusedData checks that the release refuses the directory of n1, and that the newer build still runs on it.
+func (c *cluster) checkRefusedData(release string) {
+	t, n, data := c.t, c.Nodes[0], filepath.Join(c.Dir, "n1")
 	must(t, n.Process.Terminate(time.Minute))
 	before := digestFiles(t, data)
-	old := exec.CommandContext(ctx, release, n.Args...)
+	old := exec.CommandContext(c.ctx, release, n.Args...)
 	old.Env = []string{}
 	out, err := old.CombinedOutput()
 	if err == nil || bytes.Count(out, []byte("\n")) != 1 || !bytes.Contains(out, []byte("feature level")) {
@@ -219,9 +320,5 @@ func TestForwardBackAndFinalize(t *testing.T) {
 		t.Error("the release has changed a directory that it cannot read")
 	}
 	must(t, c.StartNode(n))
-	must(t, c.WaitHealthy(ctx, time.Minute))
-	c.verify(wire.FeatureLevel + 1)
-	close(stop)
-	must(t, load.Wait())
-	t.Logf("%d calls, none lost or doubled; the release said: %s", c.acked.Load(), out)
+	must(t, c.WaitHealthy(c.ctx, time.Minute))
 }
