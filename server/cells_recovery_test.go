@@ -114,7 +114,7 @@ func (c *recoveryTest) checkSessions(node int, want func(owner string) int64) {
 
 // The first cell is restored from a backup in which it had all slots. Then c1 is recovered from one of its nodes.
 func TestOneCellIsRestoredAndRecovered(t *testing.T) {
-	c := startRecoveryTest(t, "s", nil)
+	c := startRecoveryTest(t, "s", func(_ int, cfg *server.Config) { cfg.Web = &server.Web{} })
 	a := c.adminOf(3)
 	file := c.save(a.InCell("first"))
 	before, err := server.InspectSnapshot(bytes.NewReader(file))
@@ -125,7 +125,7 @@ func TestOneCellIsRestoredAndRecovered(t *testing.T) {
 	c.increment()
 	_, err = a.Disconnect(c.ctx, admin.DisconnectRequest{Identity: "eve"})
 	must(t, err)
-	_, _, err = a.CreateAPIToken(c.ctx, admin.APITokenRequest{Name: "late", Life: time.Hour})
+	token, _, err := a.CreateAPIToken(c.ctx, admin.APITokenRequest{Name: "late", Life: time.Hour})
 	must(t, err)
 	c.closeAll(0, 1, 2)
 	if _, err := a.SaveSnapshot(c.ctx, &bytes.Buffer{}); err == nil || !strings.Contains(err.Error(), "no backup of cell first") {
@@ -145,6 +145,11 @@ func TestOneCellIsRestoredAndRecovered(t *testing.T) {
 		}
 	}
 	c.checkSessions(3, want)
+	for _, node := range []int{first, 3} { // the HTTP API reads the other cell's sessions
+		for _, s := range c.sessions {
+			apiClient{t: t, addr: c.user[node]}.with("Authorization", "Bearer "+token).listen(s.ID() + "/pushes")
+		}
+	}
 	revocations, err := c.nodes[first].Access().Revocations(c.ctx, admin.RevocationKey{})
 	must(t, err)
 	tokens, err := c.adminOf(first).APITokens(c.ctx)

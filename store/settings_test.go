@@ -162,9 +162,8 @@ func TestRevocationsAreCopiedInRanges(t *testing.T) {
 	}
 	first.apply(wire.Code_OK, cmds...)
 	other.apply(wire.Code_OK, first.record())
-	other.apply(wire.Code_RETRY, &wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{
-		Handoff: &wire.Handoff{Generation: 1, Target: 1, Count: 1},
-	}}})
+	expect := &wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: &wire.Handoff{Generation: 1, Target: 1, Count: 1}}}}
+	other.apply(wire.Code_RETRY, expect)
 	if other.s.Cells().RevocationsDifferingFrom(make([]uint64, revocationBuckets), 0) != nil {
 		t.Error("an outdated cell offers its revocations")
 	}
@@ -172,7 +171,10 @@ func TestRevocationsAreCopiedInRanges(t *testing.T) {
 		t.Fatalf("%d commands have copied %d revocations", n, other.s.RevocationCount())
 	}
 
+	other.apply(wire.Code_OK, expect)
 	first.apply(wire.Code_OK, revokeCmd("", "eve", 5, 0))
+	other.apply(wire.Code_OK, first.record())
+	other.apply(wire.Code_RETRY, expect) // also in the middle of a handoff
 	if ranges := first.rangesFor(other, 0).GetCopyRoster().GetRevocations(); len(ranges) != 1 {
 		t.Errorf("one change takes %d ranges", len(ranges))
 	}

@@ -101,6 +101,8 @@ func (s *Store) applyExpectSlots(c *wire.ExpectSlots, res *wire.Result) {
 		res.Code = wire.Code_BAD_REQUEST
 	case s.wallClock.GetPendingUs() > 0: // the jump would make the times of imported sessions early (C6)
 		res.Code = wire.Code_CHANGE_MISMATCH
+	case isSameHandoff(own.GetIncoming(), h) && !s.Cells().HasRevocationsOfRoster(): // the source exports no more meanwhile (P7)
+		res.Code = wire.Code_RETRY
 	case isSameHandoff(own.GetIncoming(), h):
 		res.Duplicate = true
 	case h.GetGeneration() <= s.cells.links[h.GetSource()].GetExpected(), s.isAbandoned(h):

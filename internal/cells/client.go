@@ -175,11 +175,7 @@ func (c *Client) Call(ctx context.Context, cell uint32, method string, req, resp
 	if err != nil {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the request to %q cannot be encoded: %v", method, err)
 	}
-	envelope := &wire.CellCall{Cell: cell, Body: body}
-	c.read(func(cells store.Cells) {
-		envelope.RecoveredUs, envelope.From, envelope.FromRecoveredUs = cells.RecoveredUS(cell), cells.ID(), cells.RecoveredUS(cells.ID())
-	})
-	call, err := proto.Marshal(envelope)
+	call, err := proto.Marshal(c.newCall(cell, body))
 	if err != nil {
 		return err
 	}
@@ -199,6 +195,15 @@ func (c *Client) Call(ctx context.Context, cell uint32, method string, req, resp
 		c.recordContact(cell, addrs[(i+1)%len(addrs)], err)
 	}
 	return wire.Errorf(wire.Code_RETRY, "cell %s is unavailable (%s): retry", c.Name(cell), wire.AsError(err).Message)
+}
+
+// newCall wraps a request to a cell with the recovery numbers that checkCall compares.
+func (c *Client) newCall(cell uint32, body []byte) *wire.CellCall {
+	call := &wire.CellCall{Cell: cell, Body: body}
+	c.read(func(cells store.Cells) {
+		call.RecoveredUs, call.From, call.FromRecoveredUs = cells.RecoveredUS(cell), cells.ID(), cells.RecoveredUS(cells.ID())
+	})
+	return call
 }
 
 func (c *Client) callNode(ctx context.Context, addr, method string, call []byte) ([]byte, error) {

@@ -3,6 +3,7 @@ package cells
 import (
 	"context"
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -135,8 +136,11 @@ func (c *courier) carry(ctx context.Context, cell uint32, inboxes []string) {
 }
 
 func (c *courier) dispatch(ctx context.Context, cell uint32, inboxes []string) error {
-	cmd := &wire.DispatchMessages{Cell: cell, Inboxes: inboxes}
+	cmd := &wire.DispatchMessages{Cell: cell}
 	c.client.read(func(cells store.Cells) { cmd.Number = cells.Link(cell).GetSent() + 1 })
+	// The first inboxes may use all bytes of the batch, so each batch begins with another one (P9).
+	first := cmd.Number % uint64(len(inboxes))
+	cmd.Inboxes = slices.Concat(inboxes[first:], inboxes[:first])
 	_, err := c.client.commit(ctx, c.client.ID(), &wire.Command{Kind: &wire.Command_DispatchMessages{DispatchMessages: cmd}})
 	return err
 }

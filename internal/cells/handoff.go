@@ -29,6 +29,10 @@ const (
 	// forceAfter is how long a session may resist its move. Then the application is not asked, and clients that
 	// do not follow are disconnected.
 	forceAfter = 30 * time.Second
+	// overdueAfter is how long a handoff may go on after its first pass. A user could prolong it for ever by replacing
+	// sessions that resist. So from then on, one pass in every finalEvery is final: it holds Opens, and forces all moves.
+	overdueAfter = 2 * forceAfter
+	finalEvery   = 10 * time.Second
 	// importGrace is how long the target of a live move has for the import, before the session is imported without it.
 	importGrace = 2 * time.Second
 )
@@ -46,7 +50,9 @@ type handoff struct {
 	*mover
 	id          *wire.Handoff
 	passes      int
-	recoveredUS uint64 // of the target
+	finalAt     time.Duration // of the next final pass; 0 until a pass has run without a fault of the target's cell
+	overdue     bool          // a final pass has run, so other passes hold no Opens
+	recoveredUS uint64        // of the target
 
 	mu       sync.Mutex
 	imported map[string]bool     // the parcels that the target is known to have
@@ -58,6 +64,7 @@ type failure struct {
 	count int
 	since time.Duration
 	err   error
+	final bool // a final pass has not moved the session either
 }
 
 func newHandoff(m *mover, id *wire.Handoff) *handoff {
@@ -184,30 +191,56 @@ func (h *handoff) importMissing(ctx context.Context, sessions []string, grace ti
 // exportSessions tries once to move each session of the slots. left is their number.
 func (h *handoff) exportSessions(ctx context.Context, left int) error {
 	if err := h.checkTarget(ctx); err != nil {
+		h.finalAt, h.overdue = 0, false
 		return err
 	}
-	if h.passes++; h.passes > 1 && left <= holdAtMost && h.worstFailure(stuckFailures) == nil {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	clock := h.client.cfg.Clock
+	p := &pass{
+		handoff: h, ctx: ctx, stop: stop, slots: make(chan struct{}, movesMax), idle: map[string]*idleBatch{},
+		final: h.finalAt != 0 && clock.Now() >= h.finalAt, blocked: h.isBlocked(),
+	}
+	if h.passes++; !p.blocked && (p.final || h.passes > 1 && left <= holdAtMost && !h.overdue && h.worstFailure(stuckFailures) == nil) {
 		hold := &wire.OfferSlots{Handoff: h.id, HoldUs: uint64(holdFor.Microseconds())}
 		if _, err := h.client.commit(ctx, h.id.GetSource(), &wire.Command{Kind: &wire.Command_OfferSlots{OfferSlots: hold}}); err != nil {
 			return err
 		}
 	}
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	p := &pass{handoff: h, ctx: ctx, stop: stop, slots: make(chan struct{}, movesMax), idle: map[string]*idleBatch{}}
-	p.run()
+	switch p.run(); {
+	case ctx.Err() != nil || p.lacksTarget: // the sessions are not at fault
+		h.finalAt, h.overdue = 0, false
+	case p.final:
+		h.finalAt, h.overdue = clock.Now()+finalEvery, true
+	case h.finalAt == 0:
+		h.finalAt = clock.Now() + overdueAfter
+	}
 	return cmp.Or(context.Cause(ctx), h.worstFailure(1))
 }
 
-// recordFailure records that a session has not moved.
-func (h *handoff) recordFailure(session string, err error) {
+// isBlocked reports whether a session that a final pass has failed to move is still here.
+func (h *handoff) isBlocked() (blocked bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.failures[session] == nil {
-		h.failures[session] = &failure{since: h.client.cfg.Clock.Now()}
+	h.client.cfg.View(func(st *store.Store) {
+		for id, f := range h.failures {
+			if _, remains := st.Session(id); remains && f.final {
+				blocked = true
+			}
+		}
+	})
+	return blocked
+}
+
+// recordFailure records that a session has not moved.
+func (p *pass) recordFailure(session string, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.failures[session] == nil {
+		p.failures[session] = &failure{since: p.client.cfg.Clock.Now()}
 	}
-	f := h.failures[session]
-	f.count, f.err = f.count+1, err
+	f := p.failures[session]
+	f.count, f.err, f.final = f.count+1, err, f.final || p.final
 }
 
 // failureOf returns the failures of a session so far.

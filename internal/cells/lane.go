@@ -42,7 +42,7 @@ func (l *Lane) Try(ctx context.Context, cell uint32, method string, wait time.Du
 	}
 	attempt, cancel := context.WithTimeout(ctx, wait+attemptTimeout)
 	defer cancel()
-	if err = peer.Invoke(attempt, l.cfg.Peers, addrs[0], method, &wire.CellCall{Cell: cell, Body: body}, resp); !isNodeFailure(err) {
+	if err = peer.Invoke(attempt, l.cfg.Peers, addrs[0], method, l.newCall(cell, body), resp); !isNodeFailure(err) {
 		return err
 	}
 	// A concurrent request may have chosen another node already.

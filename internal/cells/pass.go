@@ -26,6 +26,12 @@ type pass struct {
 	slots chan struct{} // holds one element for each live move
 	moves sync.WaitGroup
 	idle  map[string]*idleBatch // by owner
+	// final is set if the pass forces all moves; see overdueAfter.
+	final bool
+	// blocked is set if the handoff cannot end because of some session. The pass then leaves new sessions here, because
+	// each parcel would keep its bytes, and block its id, for as long as that lasts.
+	blocked     bool
+	lacksTarget bool // the target's cell had no worker for some session
 }
 
 // idleBatch holds sessions of one owner that have no client.
@@ -55,11 +61,13 @@ func (p *pass) run() {
 			return
 		}
 		switch to := p.chooseTarget(&sum); {
+		case p.blocked && p.failureOf(sum.ID).count == 0:
 		case !sum.Valid:
 			p.recordFailure(sum.ID, wire.Errorf(wire.Code_NO_OWNER, "it waits for an owner"))
 		case to == nil:
+			p.lacksTarget = true
 			p.recordFailure(sum.ID, wire.Errorf(wire.Code_NO_TARGET, "cell %s has no active node that reads state version %d", p.client.Name(p.id.GetTarget()), sum.StateVersion))
-		case sum.Attached > 0 || p.failureOf(sum.ID).count > 0:
+		case sum.Attached > 0 || p.final || p.failureOf(sum.ID).count > 0:
 			p.startMove(sum.ID, to)
 		default:
 			p.addIdle(sum, to)
@@ -143,7 +151,9 @@ func (p *pass) startMove(session string, to *wire.Owner) {
 		return
 	}
 	req := migrate.Request{Session: session, Target: to.GetWorker(), Reason: wire.Reason_REASON_LOAD_BALANCING, Deadline: moveTimeout, By: p.requester()}
-	if f := p.failureOf(session); f.count >= stuckFailures && p.client.cfg.Clock.Now()-f.since >= forceAfter && isResistance(f.err) {
+	if f := p.failureOf(session); p.final {
+		req.Reason, req.Disconnect = wire.Reason_REASON_EMERGENCY, true
+	} else if f.count >= stuckFailures && p.client.cfg.Clock.Now()-f.since >= forceAfter && isResistance(f.err) {
 		req.Reason, req.Disconnect = wire.Reason_REASON_EMERGENCY, wire.CodeOf(f.err) == wire.Code_CLIENT_CANNOT_REACH
 	}
 	p.moves.Go(func() {

@@ -33,6 +33,8 @@ type world struct {
 	machines []*machine
 	clients  []*client
 	jobs     sync.WaitGroup
+	// confirmMove is the ConfirmMove of the nodes that start from now on.
+	confirmMove func(context.Context, server.MoveOffer) server.Confirmation
 	// install, if set, adds to the application of each node.
 	install   func(*world, *server.Mux)
 	committed atomic.Pointer[func(m *machine, command, session string)] // see onCommit
@@ -93,6 +95,7 @@ func (w *world) config(m *machine) server.Config {
 	cfg := server.Config{
 		Name: m.name, Cell: m.cell, Data: filepath.Join(w.dir, m.name), PKI: w.pki(), UserAddr: m.user(), MgmtAddr: m.mgmt(), RedisAddr: m.redis(),
 		Join: join, Expect: votersCount, TargetVoters: votersCount, ReplaceDeadAfter: replaceAfter, Mux: w.application(), Authorize: server.Anyone, Network: w.host(m.ip), Clock: m.clock, Disk: m.disk, HoldNotice: m.hold,
+		ConfirmMove: w.confirmMove,
 	}
 	if w.install != nil {
 		w.install(w, cfg.Mux)
