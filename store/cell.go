@@ -111,6 +111,14 @@ func (s *Store) raiseOpenClock(us uint64) {
 	}
 }
 
+// reduceOpenClockLead takes a jump of log time out of the open clock's lead. Other cells may have raised the open
+// clock by the outage already, which would then count twice and end the open tokens of all cells early.
+func (s *Store) reduceOpenClockLead(jumpUS uint64) {
+	if lead := s.cells.row.GetClockOffsetUs(); lead > 0 {
+		s.updateCellRow(func(row *wire.CellRow) { row.ClockOffsetUs = lead - min(lead, jumpUS) })
+	}
+}
+
 // skipToOwnFirstEpoch advances the counter until its next value is in this cell's residue class. So no two
 // cells give sessions the same first epoch, by which other tables refer to them (C5).
 func (s *Store) skipToOwnFirstEpoch() {

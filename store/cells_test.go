@@ -203,6 +203,53 @@ func TestImportConvertsTheTimeInAnAlarmsState(t *testing.T) {
 	}
 }
 
+func TestOutageCountsOnceOnTheOpenClock(t *testing.T) {
+	w := newTwoCells(t)
+	const outage = 600 * second
+	c, before := w.to, w.to.s.openClockUS()
+	w.mustApply(c, &wire.CopyRoster{ClockUs: before + outage})
+	offset := c.s.wallClock.GetOffsetUs()
+	w.mustApply(c, &wire.SyncTime{ReplacesUs: offset, OffsetUs: offset + int64(outage), Several: true})
+	if passed := c.s.openClockUS() - before; c.s.JumpedUS() < outage || passed < outage || passed > outage+outage/2 {
+		t.Errorf("log time jumped by %d µs and the open clock by %d, want %d", c.s.JumpedUS(), passed, uint64(outage))
+	}
+}
+
+func TestUnacknowledgedRepliesDoNotKeepASessionInItsCell(t *testing.T) {
+	w := newTwoCells(t)
+	s, owner := w.from.s, w.workerOf(w.from)
+	apply := func(cmd proto.Message) {
+		t.Helper()
+		if results, _ := s.Apply(s.Index()+1, &wire.Entry{Commands: []*wire.Command{commandOf(cmd)}}); results[0].Code != wire.Code_OK {
+			t.Fatalf("%T: %v", cmd, results[0].Code)
+		}
+	}
+	apply(&wire.OpenSession{Session: "s", Nonce: []byte("n"), SecretHash: []byte("hash"), TtlUs: ttl, Owner: owner, DeadlineUs: s.openClockUS() + second, Shared: true})
+	const replyBytes = wire.SharedReplyBytesMax - 1024
+	const clients = wire.ParcelBytesMax/replyBytes + 1
+	epoch := s.Row("s").Epoch
+	for i := range uint64(clients) {
+		client := fmt.Append(nil, "client", i)
+		apply(&wire.Attach{Session: "s", Epoch: epoch, Owner: owner, Client: client, Number: i + 1, Fresh: true})
+		apply(&wire.Write{Session: "s", Epoch: epoch, Owner: owner, Base: s.Row("s").Change, Client: client, Seq: 1, Reply: &wire.Reply{Payload: make([]byte, replyBytes)}})
+	}
+	to := ownerOf(w.workerOf(w.to))
+	if code := s.exportSession(s.row("s"), to, false, true); code != wire.Code_STATE_TOO_LARGE {
+		t.Fatalf("with a client that follows: %v", code)
+	}
+	if code := s.exportSession(s.row("s"), to, false, false); code != wire.Code_OK {
+		t.Fatalf("without clients: %v", code)
+	}
+	p, _ := s.Cells().Parcel("s")
+	r, err := loadRow(&s.h, p.GetRow())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := wire.DetachedReplyBytesMax / replyBytes; len(r.windows) != want {
+		t.Errorf("the parcel's row has %d windows, want %d", len(r.windows), want)
+	}
+}
+
 func TestExpectSlotsRefusals(t *testing.T) {
 	w := newWorld(t, 1)
 	c, h := w.addCell(), &wire.Handoff{Generation: 1, Target: 1, Count: 1}

@@ -224,7 +224,7 @@ func (s *Store) checkPivot(m *migration, r *row, c *wire.CommitPivot) wire.Code 
 func (s *Store) pivotToTarget(old *migration, r *row, c *wire.CommitPivot, res *wire.Result) {
 	m := *old
 	if s.isForeignTarget(m.target) {
-		if res.Code = s.exportSession(r, m.target, false); res.Code != wire.Code_OK {
+		if res.Code = s.exportSession(r, m.target, false, len(c.GetWarm()) > 0); res.Code != wire.Code_OK {
 			return
 		}
 	} else {

@@ -31,7 +31,7 @@ func (s *Store) applyMoveIdle(c *wire.MoveIdle, res *wire.Result) {
 		case r == nil || r.epoch != m.epoch || r.owner != source || r.hasAttachedClient() || r.migration != 0:
 		case s.isForeignTarget(to):
 			if s.checkForeignTarget(r, to) == wire.Code_OK {
-				s.exportSession(r, to, true)
+				s.exportSession(r, to, true, false)
 			}
 		case s.mayMoveIdle(r, source, to):
 			r, keys := s.beginRowEdit(r)

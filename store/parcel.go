@@ -34,18 +34,33 @@ func (s *Store) checkForeignTarget(r *row, to owner) wire.Code {
 }
 
 // exportSession replaces a row by its parcel (C3, C6). The caller has checked the target, and that the owner can
-// no longer act (C2). Unless it returns OK, nothing has changed.
-func (s *Store) exportSession(r *row, to owner, idle bool) wire.Code {
+// no longer act (C2). followed is set if any client moves with the session. Unless it returns OK, nothing has changed.
+func (s *Store) exportSession(r *row, to owner, idle, followed bool) wire.Code {
 	if slices.ContainsFunc(s.cells.outgoing.sentBy(r.id), s.cells.outgoing.isBound) {
 		return wire.Code_RETRY // C9
 	}
 	p := s.newParcel(r)
+	if !followed && proto.Size(p) > wire.ParcelBytesMax {
+		p = s.newParcel(s.withoutExcessReplies(r))
+	}
 	if p.Target, p.Idle = to.proto(), idle; proto.Size(p) > wire.ParcelBytesMax {
 		return wire.Code_STATE_TOO_LARGE
 	}
 	s.removeWithMessages(r)
 	s.addParcel(p)
 	return wire.Code_OK
+}
+
+// withoutExcessReplies returns a copy of r as a write would leave it once all clients are detached. So clients
+// that do not acknowledge their replies cannot keep a session in its cell (P9).
+func (s *Store) withoutExcessReplies(r *row) *row {
+	r = r.clone(s.gen)
+	s.detachAllClients(r, 0)
+	clients, _ := s.windowsToEvict(r)
+	for _, client := range clients {
+		r.dropWindow(client)
+	}
+	return r
 }
 
 // newParcel returns all of a session, without a target.

@@ -77,6 +77,7 @@ func (s *Store) applySyncTime(c *wire.SyncTime, res *wire.Result) {
 		next.Jumps = append(next.Jumps[max(0, len(next.Jumps)+1-jumpsKept):], &wire.TimeJump{SinceUs: since, FromUs: s.timeUS, ToUs: s.timeUS + uint64(gap)})
 		s.postponeDeadlines(uint64(gap))
 		s.timeUS += uint64(gap)
+		s.reduceOpenClockLead(uint64(gap))
 		res.TimeUs = s.timeUS
 		s.emitEvent(Event{Kind: EventTimeJumped})
 	}
