@@ -61,6 +61,7 @@ func newCellsBalanceCmd(con *console) *cobra.Command {
 			start:   func(ctx context.Context, a *admin.Client) error { return a.BalanceCells(ctx) },
 			isDone:  func(s admin.CellsStatus) bool { return s.Settled },
 			message: "each cell has its share",
+			single:  "the cluster has only one cell; --expect 2 waits for a second cell to form",
 			expect:  expect,
 		}
 	})
@@ -107,6 +108,7 @@ type cellChange struct {
 	start   func(context.Context, *admin.Client) error
 	isDone  func(admin.CellsStatus) bool
 	message string // printed once it is done
+	single  string // printed after message if the cluster has only one cell
 	expect  int    // the number of cells that must respond before start
 }
 
@@ -184,6 +186,9 @@ func (c cellChange) follow(ctx context.Context, con *console, a *admin.Client, t
 			con.print(s, func(w io.Writer) {
 				printCellsTable(w, s)
 				fmt.Fprintln(w, c.message)
+				if len(s.Cells) == 1 && c.single != "" {
+					fmt.Fprintln(w, c.single)
+				}
 			})
 			return nil
 		case ctx.Err() != nil:

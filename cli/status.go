@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 )
 
@@ -104,7 +105,7 @@ func waitHealthy(ctx context.Context, r *clusterFlags, limit time.Duration) (adm
 			return st, nil
 		case err == nil:
 			last = fmt.Errorf("not healthy within %s: %s", limit, st.WhyUnhealthy(0))
-		case !isTransient(err) && wait.Err() == nil:
+		case !isTransient(err) && baton.CodeOf(err).String() != "unknown_cell" && wait.Err() == nil: // a cell may be forming
 			return st, err
 		case last == nil || wait.Err() == nil: // otherwise err only reports the end of the wait
 			last = err

@@ -114,6 +114,8 @@ func printVerdict(con *console, w io.Writer, v verdictJSON) {
 	word := con.colorize(w, ansiGreen, "ok")
 	if !v.OK {
 		word = con.colorize(w, ansiRed, "VIOLATED")
+	} else if len(v.UnreachableCells) > 0 {
+		word = "incomplete"
 	}
 	fmt.Fprintf(w, "%s: %d serving intervals compared, double owned %d, overlaps %d", word, v.Checked, v.DoubleOwned, v.Overlaps)
 	if v.Index == 0 {

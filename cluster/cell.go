@@ -66,6 +66,23 @@ func (s *survey) add(cell string, answers []*wire.FindResp) {
 	}
 }
 
+// explainForCell adds the likely mistakes to err, the reason why a further cell has too few founders.
+func (s survey) explainForCell(cell string, expect int, err error) error {
+	if cell == "" || wire.CodeOf(err) != wire.Code_UNAVAILABLE {
+		return err
+	}
+	if expect == 0 {
+		return wire.Errorf(wire.Code_UNAVAILABLE, "the cluster has no cell %s: correct --cell, or start the nodes of a new cell with --bootstrap-expect 3", cell)
+	}
+	var others []string
+	for _, a := range s.others {
+		others = append(others, a.GetName()+" in "+cmp.Or(a.GetCell(), wire.FirstCellName))
+	}
+	slices.Sort(others)
+	return wire.Errorf(wire.Code_UNAVAILABLE, "cell %s: %s; nodes of other cells do not count: %s",
+		cell, wire.AsError(err).Message, strings.Join(slices.Compact(others), ", "))
+}
+
 // firstLeader returns the response of the first cell's leader, or nil.
 func (s survey) firstLeader() *wire.FindResp {
 	for _, a := range s.others {

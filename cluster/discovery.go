@@ -282,7 +282,7 @@ func (c *Cluster) formCluster(ctx context.Context, found survey) error {
 	}
 	servers, err := selectFounders(c.cfg, found.own, found.silent)
 	if err != nil {
-		return err
+		return found.explainForCell(c.cell.name, c.cfg.Expect, err)
 	}
 	if string(servers[0].ID) != c.cfg.ID {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "waiting for node %s at %s to form the cluster", servers[0].ID, servers[0].Address)

@@ -20,7 +20,7 @@ func requireCell[Req, Resp any](o *Operator, m admin.Method[Req, Resp]) handler[
 	return func(ctx context.Context, req Req) (resp Resp, err error) {
 		cells := o.cells.members()
 		if len(cells) > 1 {
-			return resp, wire.Errorf(wire.Code_BAD_REQUEST, "this request applies to one cell, and the cluster has %d: name it with --cell, or with admin.Client.InCell", len(cells))
+			return resp, wire.Errorf(wire.Code_BAD_REQUEST, "this request applies to one cell, and the cluster has %d: name it with --cell, or with /cells/NAME before the path", len(cells))
 		}
 		return callCell(ctx, o, cells[0].GetId(), m, req)
 	}
@@ -32,7 +32,7 @@ func mergeLists[Req, T any](ctx context.Context, o *Operator, m admin.Method[Req
 	all := []T{}
 	for _, r := range callAllCells(ctx, o, m, req) {
 		if wire.CodeOf(r.err).Retryable() {
-			return nil, wire.Errorf(wire.Code_RETRY, "the list lacks cell %s, so select another cell with --cell: %s", r.cell.GetName(), wire.AsError(r.err).Message)
+			return nil, wire.Errorf(wire.Code_RETRY, "%s; meanwhile, --cell lists a cell other than %s", wire.AsError(r.err).Message, r.cell.GetName())
 		}
 		if r.err != nil {
 			return nil, r.err

@@ -220,7 +220,7 @@ func (o *Operator) listMembers() []admin.Member {
 			Gossip: "unknown", State: stateName(w.GetState()), Endpoint: endpointOf(w.GetEndpoint()), Version: w.GetVersion(),
 		}
 		if g, ok := seen[w.GetId()]; ok {
-			m.Gossip, m.LastContactUS = g, contact[w.GetId()].Microseconds()
+			m.Gossip, m.LastContactUS = g, max(contact[w.GetId()].Microseconds(), 0)
 		}
 		out = append(out, m)
 	}
