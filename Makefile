@@ -178,6 +178,10 @@ sdk: ## build the TypeScript SDK, if Node.js 20 or later is installed
 jepsen: sdk ## processes, faults, recorded histories, checkers, for DURATION=60s; flags in JEPSEN="--seed 7 --report r.html --namespaces"
 	cd test/jepsen-lite && $(GO) run . -duration $(DURATION) $(JEPSEN)
 
+.PHONY: jepsen-cells
+jepsen-cells: sdk ## the same load while a cluster grows to three cells and shrinks back, with faults aimed at the handoffs
+	cd test/jepsen-lite && $(GO) run . -cells 3 $(JEPSEN)
+
 .PHONY: test-web
 test-web: build ## Chromium, Firefox and Node.js against three nodes, through moves, drains and kills, also behind nginx; the dashboard; installs what it needs
 	test/web/setup.sh
@@ -249,7 +253,7 @@ mutants: sdk ## the tests on the product with one rule taken out at a time: some
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 3h -run TestCaught -v ./test/mutants
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestLedgerMutants -v ./test/explore
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestDemoFindsMutants -v ./internal/demo
-	cd test/jepsen-lite && BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestMutants -v .
+	cd test/jepsen-lite && BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run 'Test(Cell)?Mutants' -v .
 
 .PHONY: fuzz-smoke
 fuzz-smoke: ## run every fuzz target for FUZZTIME=10s

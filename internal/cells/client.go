@@ -92,10 +92,18 @@ func (c *Client) proposeHere(ctx context.Context, cmds []*wire.Command) ([]*wire
 	results, err := c.cfg.Log.ProposeWait(ctx, cmds...)
 	for i, res := range results {
 		if res.GetCode() == wire.Code_OK && !res.GetDuplicate() && c.cfg.Logger.Enabled(ctx, slog.LevelDebug) {
-			c.cfg.Logger.Debug(CommittedMessage, "command", kindOf(cmds[i]), "session", cmp.Or(cmds[i].Session(), res.GetMigration().GetSession()))
+			c.cfg.Logger.Debug(CommittedMessage, "command", kindOf(cmds[i]), "session", sessionOf(cmds[i], res))
 		}
 	}
 	return results, asUnavailable(err)
+}
+
+// sessionOf returns the session of a command, or the first session of an import. It may return "".
+func sessionOf(cmd *wire.Command, res *wire.Result) string {
+	if parcels := cmd.GetImportSessions().GetParcels(); len(parcels) > 0 {
+		return parcels[0].GetRow().GetId()
+	}
+	return cmp.Or(cmd.Session(), res.GetMigration().GetSession())
 }
 
 // kindOf returns the name of a command's kind in log.proto.

@@ -33,8 +33,9 @@ type cluster struct {
 	control []*control.Client
 	pki     string
 	n       int
-	voters  int // how many of n vote; the others follow, as spares
-	started int // of n, so far
+	cells   int // that the n nodes form
+	voters  int // how many nodes of a cell vote; the others follow, as spares
+	started int // of n, so far, without the nodes of removed cells
 	clients int
 	admin   *admin.Client   // asks any node
 	each    []*admin.Client // asks one
@@ -63,10 +64,10 @@ var privateNet = [3]byte{10, 99, 0}
 
 var errNoSpaces = errors.New("network namespaces cannot be had")
 
-// newCluster makes certificates and proxies and starts every node.
-func newCluster(ctx context.Context, bin, dir string, nodes, clients int, seed uint64, spaces bool) (*cluster, error) {
+// newCluster makes certificates and proxies and starts every node of the first cell.
+func newCluster(ctx context.Context, bin, dir string, nodes, cells, clients int, seed uint64, spaces bool) (*cluster, error) {
 	c := &cluster{
-		bin: bin, dir: dir, pki: filepath.Join(dir, "pki"), n: nodes, voters: nodes - 1 + nodes%2, clients: clients,
+		bin: bin, dir: dir, pki: filepath.Join(dir, "pki"), n: nodes, cells: cells, voters: nodes/cells - 1 + nodes/cells%2, clients: clients,
 		spawner: proc.NewSpawner(), procs: make([]*proc.Process, nodes), expected: make([]bool, nodes),
 		names: map[string]string{}, intervals: map[intervalKey]check.OwnershipInterval{}, live: func() []string { return nil }, displace: func() {},
 		complain: func(string, string) {},
@@ -118,11 +119,12 @@ func (c *cluster) boot(ctx context.Context) error {
 		}
 		c.each = append(c.each, a)
 	}
+	mgmt = mgmt[:c.n/c.cells]
 	// A cluster is formed by as many as are expected; spares join it.
 	if err := c.startUpTo(ctx, c.voters, mgmt); err != nil {
 		return err
 	}
-	return c.startUpTo(ctx, c.n, mgmt)
+	return c.startUpTo(ctx, len(mgmt), mgmt)
 }
 
 // startUpTo has n nodes run, and waits until they are well.
@@ -181,14 +183,16 @@ func (c *cluster) logPath(i int) string { return filepath.Join(c.dir, mesh.Node(
 func (c *cluster) args(i int) []string {
 	var join []string
 	for j := range c.n {
-		join = append(join, c.mesh.PublicMgmt(j))
+		if k := c.cellOf(j); k == 0 || k == c.cellOf(i) {
+			join = append(join, c.mesh.PublicMgmt(j))
+		}
 	}
-	return []string{
+	return append(c.cellArgs(i),
 		"--name", mesh.Node(i), "--data", c.data(i), "--pki", c.pki, "--control", c.socket(i),
 		"--user-addr", c.mesh.RealUser(i), "--mgmt-addr", c.mesh.RealMgmt(i), "--redis-addr", c.mesh.RealRedis(i),
 		"--advertise-user-addr", c.mesh.PublicUser(i), "--advertise-mgmt-addr", c.mesh.PublicMgmt(i),
 		"--join", strings.Join(join, ","), "--bootstrap-expect", fmt.Sprint(c.voters),
-	}
+	)
 }
 
 // healthy is nil when every node is active, as many vote as are to, and there is a
@@ -217,8 +221,8 @@ func (c *cluster) healthy(ctx context.Context) error {
 			voters++
 		}
 	}
-	if voters != c.voters {
-		return fmt.Errorf("%d nodes vote, not %d", voters, c.voters)
+	if want := c.voters * (c.cellOf(c.started-1) + 1); voters != want {
+		return fmt.Errorf("%d nodes vote, not %d", voters, want)
 	}
 	return nil
 }
@@ -293,19 +297,22 @@ func (c *cluster) collectOnce(ctx context.Context) error {
 	errs := make([]error, len(c.each))
 	var wg sync.WaitGroup
 	for i, a := range c.each {
+		if p := c.proc(i); p == nil || p.Ended() {
+			continue
+		}
 		wg.Add(1)
 		go func() {
 			defer wg.Done()
 			var list []admin.OwnershipInterval
 			list, errs[i] = a.OwnershipIntervals(ctx)
-			c.note(list)
+			c.note(list, c.cellOf(i))
 		}()
 	}
 	wg.Wait()
 	return errors.Join(errs...)
 }
 
-func (c *cluster) note(list []admin.OwnershipInterval) {
+func (c *cluster) note(list []admin.OwnershipInterval, cell int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range list {
@@ -315,7 +322,7 @@ func (c *cluster) note(list []admin.OwnershipInterval) {
 		k := intervalKey{s.Session, s.Epoch, s.Worker, s.Incarnation}
 		v, had := c.intervals[k]
 		if !had {
-			v = check.OwnershipInterval{Session: s.Session, Epoch: s.Epoch, Node: s.Worker, Incarnation: s.Incarnation, First: s.First, Last: s.Last}
+			v = check.OwnershipInterval{Session: s.Session, Epoch: s.Epoch, Node: s.Worker, Incarnation: s.Incarnation, Cell: cell, First: s.First, Last: s.Last}
 		}
 		v.First, v.Last = min(v.First, s.First), max(v.Last, s.Last)
 		c.intervals[k] = v
@@ -354,7 +361,7 @@ func (c *cluster) died() []string {
 // recover undoes whatever may be left and waits until the cluster is whole.
 func (c *cluster) recover(ctx context.Context) error {
 	c.mesh.Heal()
-	for i := range c.n {
+	for i := range c.started {
 		if c.spaces != nil {
 			_ = c.LinkDown(i, false)
 		}
@@ -371,7 +378,7 @@ func (c *cluster) recover(ctx context.Context) error {
 	return proc.Poll(ctx, 200*time.Millisecond, func() error {
 		err := c.healthy(ctx)
 		if err != nil {
-			for i := range c.n { // a drain may have been left by one who was refused
+			for i := range c.started { // a drain may have been left by one who was refused
 				_ = c.Undrain(ctx, i)
 			}
 		}

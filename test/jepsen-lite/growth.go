@@ -56,7 +56,7 @@ func clientGoroutines() (n int) {
 
 // sizes asks all nodes, which must be up.
 func (c *cluster) sizes(ctx context.Context) (all []control.Process, largest size, err error) {
-	for _, ctl := range c.control {
+	for _, ctl := range c.control[:c.started] {
 		p, err := ctl.Process(ctx)
 		if err != nil {
 			return nil, size{}, err

@@ -124,6 +124,7 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	f.DurationVar(&o.duration, "duration", time.Minute, "how long load and faults last; healing and checking come on top")
 	f.Uint64Var(&o.seed, "seed", 0, "what draws faults and load (0: a new one, which is printed)")
 	f.IntVar(&o.nodes, "nodes", 3, "node processes; of an even number all but one vote")
+	f.IntVar(&o.cells, "cells", 1, "grow to so many cells of three nodes and shrink back, under a lighter load, however long that takes")
 	f.IntVar(&o.clients, "clients", 3, "client hosts")
 	f.IntVar(&o.slots, "slots", 12, "sessions under load at a time")
 	f.IntVar(&o.accounts, "accounts", 100, "sessions that exchange messages, and run tasks and recurring alarms")
@@ -138,6 +139,10 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	if err := f.Parse(args); err != nil {
 		return o, false, err
 	}
+	if o.cells > 1 { // other defaults
+		o.nodes, o.clients, o.slots, o.accounts, o.think = cellSize*o.cells, 2, len(cellSlotKinds), 12, 150*time.Millisecond
+		_ = f.Parse(args) // it has succeeded before
+	}
 	if !quiet {
 		o.progress = stderr
 	}
@@ -146,7 +151,7 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	}
 	f.Visit(func(g *flag.Flag) {
 		switch g.Name {
-		case "namespaces", "nodes", "clients", "slots", "accounts", "think", "faults":
+		case "namespaces", "nodes", "cells", "clients", "slots", "accounts", "think", "faults":
 			o.args = append(o.args, "--"+g.Name+"="+g.Value.String())
 		}
 	})
@@ -160,6 +165,8 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	case err != nil:
 	case f.NArg() > 0:
 		err = fmt.Errorf("%q is no flag", f.Arg(0))
+	case o.cells < 1 || o.cells > 1 && (o.nodes != cellSize*o.cells || kinds != "all" && kinds != "none"):
+		err = errors.New("want at least one cell; several cells have three nodes each, and all faults or none")
 	case o.duration < time.Second || o.nodes < 1 || o.nodes > mesh.NodesMax || o.clients < 1 || o.clients > mesh.ClientsMax || o.slots < 1 || o.accounts < 1 || o.think < 0:
 		err = errors.New("want a duration of at least 1s, 1 to 50 nodes and clients, and at least one slot")
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -103,6 +104,36 @@ func TestMutants(t *testing.T) {
 	t.Run(staleCache.Name, func(t *testing.T) { catchMutant(t, staleCache, "", good, "--sdk", mutateSDK(t, staleCache.Edits)) })
 }
 
+// TestCellMutants: a run with cells finds each mutant of their invariants. BATON_MUTANTS is 1, or lists names.
+func TestCellMutants(t *testing.T) {
+	names := os.Getenv("BATON_MUTANTS")
+	if names == "" || raceDetector {
+		t.Skip("builds and runs clusters for minutes: make mutants")
+	}
+	root, err := proc.Root()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range mutants.All {
+		if !m.Cells || names != "1" && !slices.Contains(strings.Split(names, ","), m.Name) {
+			continue
+		}
+		t.Run(m.Name, func(t *testing.T) {
+			dir := t.TempDir()
+			bin := filepath.Join(dir, "node")
+			overlay, err := m.Overlay(root, dir)
+			if err == nil {
+				err = buildNode(t.Context(), root, bin, overlay)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			m.Nemesis = "all"
+			catchMutant(t, m, "", bin, "--cells", "3")
+		})
+	}
+}
+
 // catchMutant fails unless a run with one of seedsMax seeds finds a violation.
 func catchMutant(t *testing.T, m mutants.Mutant, self, bin string, more ...string) {
 	t.Helper()
@@ -110,6 +141,7 @@ func catchMutant(t *testing.T, m mutants.Mutant, self, bin string, more ...strin
 		code, r := tryMutant(t, self, bin, m.Nemesis, strconv.Itoa(seed), "15s", more...)
 		if code == exitViolation {
 			t.Logf("%s: caught with seed %d, %d violations: %v", m.Fault, seed, len(r.Violations), r.Violations[0])
+			_ = os.RemoveAll(r.Dir)
 			return
 		}
 	}
@@ -161,7 +193,7 @@ func mutateSDK(t *testing.T, edits []mutants.Edit) string {
 
 func TestUsage(t *testing.T) {
 	for _, args := range [][]string{
-		{"--duration", "1ms"}, {"--nodes", "0"}, {"--clients", "51"}, {"--slots", "0"}, {"--faults", "nonsense"}, {"--no-such"}, {"word"},
+		{"--duration", "1ms"}, {"--nodes", "0"}, {"--clients", "51"}, {"--slots", "0"}, {"--cells", "0"}, {"--cells", "3", "--nodes", "4"}, {"--faults", "nonsense"}, {"--no-such"}, {"word"},
 	} {
 		var out, errs bytes.Buffer
 		if code := program(t.Context(), args, &out, &errs); code != exitUsage || errs.Len() == 0 || out.Len() > 0 {

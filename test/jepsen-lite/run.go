@@ -26,7 +26,8 @@ type options struct {
 	sdk      string // the built TypeScript SDK; empty: that of this repository
 	duration time.Duration
 	seed     uint64
-	nodes    int
+	nodes    int // of all cells
+	cells    int
 	clients  int
 	slots    int
 	accounts int
@@ -92,6 +93,7 @@ type torture struct {
 	keys    *keyLoad
 	http    *httpLoad // nil if no apps can run
 	bank    *bank.Bank
+	abort   func() // ends the load of a run with cells at its first violation
 
 	mu         sync.Mutex
 	violations []check.Violation
@@ -109,7 +111,21 @@ func (t *torture) complain(v ...check.Violation) {
 	t.violations = append(t.violations, v...)
 	for _, v := range v {
 		t.say("VIOLATION %s", v)
+		t.abort()
 	}
+}
+
+func (t *torture) recordFault(e nemesis.Event) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.faults = append(t.faults, e)
+	t.say("%s", e.What)
+}
+
+func (t *torture) recordSpan(s nemesis.Span) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.spans = append(t.spans, s)
 }
 
 func (t *torture) say(format string, args ...any) {
@@ -134,10 +150,10 @@ func run(ctx context.Context, o options) (report, error) {
 	if o.node, err = nodeProgram(ctx, o.node, dir); err != nil {
 		return report{}, err
 	}
-	t := &torture{options: o}
+	t := &torture{options: o, abort: func() {}}
 	boot, cancel := context.WithTimeout(ctx, bootLimit)
 	defer cancel()
-	if t.cluster, err = newCluster(boot, o.node, dir, o.nodes, o.clients, o.seed, o.spaces); err != nil {
+	if t.cluster, err = newCluster(boot, o.node, dir, o.nodes, o.cells, o.clients, o.seed, o.spaces); err != nil {
 		return report{}, err
 	}
 	defer t.cluster.close()
@@ -169,8 +185,13 @@ func run(ctx context.Context, o options) (report, error) {
 	} else {
 		defer t.http.close()
 	}
-	plan := nemesis.Plan(o.seed, o.duration, warm, o.nodes, t.kinds)
-	t.say("seed %d: %d nodes, %d clients, %d slots, %d faults in %v", o.seed, o.nodes, o.clients, o.slots, len(plan), o.duration)
+	var plan []nemesis.Fault
+	if o.cells == 1 {
+		plan = nemesis.Plan(o.seed, o.duration, warm, o.nodes, t.kinds)
+		t.say("seed %d: %d nodes, %d clients, %d slots, %d faults in %v", o.seed, o.nodes, o.clients, o.slots, len(plan), o.duration)
+	} else {
+		t.say("seed %d: %d cells, %d clients, %d slots", o.seed, o.cells, o.clients, o.slots)
+	}
 	t.torment(ctx, plan)
 	r := t.judge(ctx)
 	r.Plan = plan
@@ -249,7 +270,7 @@ const denseRun = 5 * time.Minute
 
 func (t *torture) dialAll(ctx context.Context) error {
 	t.load = &load{
-		rec: t.rec, seed: t.seed, think: t.think, skewed: slices.Contains(t.kinds, nemesis.Skew), live: map[string]bool{}, poke: make(chan struct{}),
+		rec: t.rec, seed: t.seed, think: t.think, skewed: t.cells == 1 && slices.Contains(t.kinds, nemesis.Skew), live: map[string]bool{}, poke: make(chan struct{}),
 		pace:    max(1, float64(t.duration)/float64(denseRun)),
 		cluster: t.cluster, tally: tally{Thefts: map[string]int{}},
 		complain: func(kind, session, detail string) {
@@ -268,18 +289,23 @@ func (t *torture) dialAll(ctx context.Context) error {
 	return nil
 }
 
-// torment runs load and faults for the run's duration, and returns when every
+// torment runs load and faults for the run's duration, or through the script of cells. It returns when every
 // operation has ended and every fault is undone.
 func (t *torture) torment(ctx context.Context, plan []nemesis.Fault) {
-	span, cancel := context.WithTimeout(ctx, t.duration)
+	span, cancel := context.WithCancel(ctx)
 	defer cancel()
+	if t.cells == 1 {
+		defer time.AfterFunc(t.duration, cancel).Stop()
+	} else {
+		t.abort = cancel
+	}
 	collecting, stop := context.WithCancel(ctx)
 	defer stop()
 	var wg, collector sync.WaitGroup
 	collector.Add(1)
 	go func() {
 		defer collector.Done()
-		t.cluster.collect(collecting, collectEvery)
+		t.cluster.collect(collecting, collectEvery*time.Duration(t.cells))
 	}()
 	wg.Go(func() { t.keys.run(span) })
 	var apps nemesis.Apps
@@ -287,25 +313,13 @@ func (t *torture) torment(ctx context.Context, plan []nemesis.Fault) {
 		apps = t.http.apps
 		wg.Go(func() { t.http.run(span) })
 	}
-	wg.Add(2)
-	go func() {
-		defer wg.Done()
-		t.load.run(span, t.slots)
-	}()
-	go func() {
-		defer wg.Done()
-		r := &nemesis.Runner{World: t.cluster, Apps: apps, Now: t.rec.Now, Log: func(e nemesis.Event) {
-			t.mu.Lock()
-			t.faults = append(t.faults, e)
-			t.mu.Unlock()
-			t.say("%s", e.What)
-		}, Did: func(s nemesis.Span) {
-			t.mu.Lock()
-			defer t.mu.Unlock()
-			t.spans = append(t.spans, s)
-		}}
-		r.Run(span, plan)
-	}()
+	wg.Go(func() { t.load.run(span, t.slots) })
+	if t.cells == 1 {
+		(&nemesis.Runner{World: t.cluster, Apps: apps, Now: t.rec.Now, Log: t.recordFault, Did: t.recordSpan}).Run(span, plan)
+	} else {
+		t.runCells(span)
+		cancel()
+	}
 	wg.Wait()
 	stop()
 	collector.Wait()

@@ -67,7 +67,7 @@ var (
 
 // falseProofs returns a violation for each incarnation whose process was proven to have
 // ended, and has written into its log afterwards. It may have done so before: a node whose
-// disk hangs ends its incarnation by itself. logs has the logs of all nodes.
+// disk hangs ends its incarnation by itself. logs has the logs of all nodes of a cell.
 func falseProofs(logs []byte) (proofs int, out []check.Violation) {
 	proven := map[string]string{} // when, at first
 	for _, m := range provenDead.FindAllSubmatch(logs, -1) {
@@ -87,17 +87,21 @@ func falseProofs(logs []byte) (proofs int, out []check.Violation) {
 	return len(proven), out
 }
 
-// proofs judges the logs of all nodes.
+// proofs judges the logs of all nodes. Incarnations are numbered within a cell.
 func (t *torture) proofs() (n int) {
-	var logs []byte
+	logs := make([][]byte, t.cells)
 	for i := range t.nodes {
 		text, err := os.ReadFile(t.cluster.logPath(i))
 		if err != nil {
 			t.complain(check.Violation{Check: "harness", Detail: err.Error()})
 		}
-		logs = append(logs, text...)
+		k := t.cluster.cellOf(i)
+		logs[k] = append(logs[k], text...)
 	}
-	n, bad := falseProofs(logs)
-	t.complain(bad...)
+	for _, text := range logs {
+		proofs, bad := falseProofs(text)
+		n += proofs
+		t.complain(bad...)
+	}
 	return n
 }

@@ -34,6 +34,9 @@ const (
 
 var slotKinds = []slotKind{counter, register, shared, streams, appends, pushes, churning, shared, theft, register, alarms, revoking}
 
+// cellSlotKinds replaces slotKinds in a run with cells.
+var cellSlotKinds = []slotKind{counter, register, shared, streams, appends, pushes, churning, alarms, revoking}
+
 const (
 	// opLimit is long, so that an operation outlives most faults and its outcome
 	// is known: each unknown one makes the check more costly.
@@ -106,6 +109,13 @@ func (l *load) run(ctx context.Context, slots int) {
 	wg.Wait()
 }
 
+// yield pauses a workload that otherwise runs without a break, if several cells share the machine.
+func (l *load) yield(ctx context.Context) {
+	if l.cluster.cells > 1 {
+		pause(ctx, 5*l.think)
+	}
+}
+
 // ids lists the sessions with load, for faults to pick from.
 func (l *load) ids() []string {
 	l.mu.Lock()
@@ -137,7 +147,12 @@ func (l *load) number() int {
 // slot lives one session.
 func (l *load) slot(ctx context.Context, k, g int, rng *rand.Rand) {
 	n := &lane{load: l, kind: slotKinds[k%len(slotKinds)], home: k % len(l.clients)}
-	n.id = fmt.Sprintf("jl-%d-%s-%d-%d", l.seed%1000000, n.kind, k, g)
+	if l.cluster.cells > 1 {
+		n.kind = cellSlotKinds[k%len(cellSlotKinds)]
+	}
+	if n.id = fmt.Sprintf("jl-%d-%s-%d-%d", l.seed%1000000, n.kind, k, g); l.cluster.cells > 1 {
+		n.id = movingID(n.id)
+	}
 	if !n.open(ctx) {
 		return
 	}
@@ -250,6 +265,7 @@ func (n *lane) work(ctx context.Context, rng *rand.Rand) {
 			pause(ctx, alarmPause)
 		case streams:
 			n.flow(s, rng)
+			n.load.yield(ctx)
 		case theft:
 			n.tempt(s, rng)
 			n.count(s, client, rng)

@@ -51,6 +51,7 @@ func (n *lane) churn(ctx context.Context, rng *rand.Rand, wg *sync.WaitGroup) {
 			defer wg.Done()
 			for i := 0; !n.spent(ctx); i++ {
 				n.life(fmt.Sprintf("%s-%d-%d", n.id, hand, i), rng)
+				n.load.yield(ctx)
 			}
 		}()
 	}

@@ -144,6 +144,9 @@ func (k *keyLoad) close() {
 func (k *keyLoad) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	for slot := range keySlots {
+		if k.cluster.cells > 1 && slot < keySlots-1 {
+			continue // keys stay in the first cell, so one suffices
+		}
 		var current atomic.Pointer[redisKey]
 		current.Store(k.newKey(slot))
 		wg.Go(func() { k.rotate(ctx, slot, &current) })

@@ -15,8 +15,8 @@ const (
 	// host, so that some read is always under way when its owner is stopped, and
 	// clients learn at different times that it has been replaced.
 	readersPerHost = 2
-	// readPause is short for the same reason.
-	readPause = 4 * time.Millisecond
+	// readPause is short for the same reason. It is in units of --think.
+	readPause = 0.2
 	// glancersPerHost read seldom. They do not notice that their owner is stopped,
 	// and may ask it just before it goes on, long after it has been replaced. Only
 	// what is the first that one asks then finds a lease that was looked at too soon.
@@ -83,5 +83,5 @@ func (n *lane) glance(s *baton.Session, client int, rng *rand.Rand) {
 
 func (n *lane) read(s *baton.Session, client int, rng *rand.Rand) {
 	n.get(s, client, "r")
-	pause(context.Background(), time.Duration(rng.Int64N(int64(2*n.load.pace*float64(readPause)))))
+	pause(context.Background(), time.Duration(rng.Int64N(1+int64(2*n.load.pace*readPause*float64(n.load.think)))))
 }

@@ -131,8 +131,9 @@ func (c *cluster) start(i int, mayEnd bool) error {
 		<-p.Done()
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if c.procs[i] == p && !c.expected[i] {
-			c.deaths = append(c.deaths, fmt.Sprintf("%s ended by itself: %s", mesh.Node(i), lastLine(c.logPath(i))))
+		// A node refuses to start once its cell has been removed.
+		if why := lastLine(c.logPath(i)); c.procs[i] == p && !c.expected[i] && !strings.Contains(why, "has been removed from its cluster") {
+			c.deaths = append(c.deaths, fmt.Sprintf("%s ended by itself: %s", mesh.Node(i), why))
 		}
 	}()
 	return nil

@@ -274,7 +274,7 @@ func TestOwners(t *testing.T) {
 		return o
 	}
 	good := []OwnershipInterval{
-		{"s", 5, "id1", 2, 100, 200}, {"s", 5, "id1", 2, 100, 250}, {"s", 8, "n2", 3, 300, 400},
+		{"s", 5, "id1", 2, 100, 200, 0}, {"s", 5, "id1", 2, 100, 250, 0}, {"s", 8, "n2", 3, 300, 400, 0},
 	}
 	names := map[string]string{"id1": "n1"}
 	ops := []history.Op{reply(5, "n1", 0, 1), reply(5, "n1", 1, 9), reply(8, "n2", 2, 3)}
@@ -286,14 +286,16 @@ func TestOwners(t *testing.T) {
 	}{
 		{"good", ops, good, ""},
 		{"two nodes by replies", append(ops, reply(8, "n3", 2, 3)), good, "two owners"},
-		{"two nodes by records", ops, append(good, OwnershipInterval{"s", 8, "n3", 4, 410, 420}), "two owners"},
+		{"two nodes by records", ops, append(good, OwnershipInterval{"s", 8, "n3", 4, 410, 420, 0}), "two owners"},
 		{"reply against record", []history.Op{reply(5, "n3", 0, 1)}, good, "two owners"},
-		{"two incarnations", ops, append(good, OwnershipInterval{"s", 8, "n2", 9, 410, 420}), "two owners"},
-		{"overlap", nil, []OwnershipInterval{{"s", 5, "n1", 2, 100, 300}, {"s", 8, "n2", 3, 300, 400}}, "overlap"},
-		{"overlap with one before last", nil, []OwnershipInterval{{"s", 5, "n1", 2, 100, 900}, {"s", 8, "n2", 3, 901, 902}, {"s", 9, "n3", 4, 850, 860}}, "overlap"},
-		{"epochs not in log order", nil, []OwnershipInterval{{"s", 8, "n1", 2, 100, 200}, {"s", 5, "n2", 3, 300, 400}}, "overlap"},
+		{"two incarnations", ops, append(good, OwnershipInterval{"s", 8, "n2", 9, 410, 420, 0}), "two owners"},
+		{"overlap", nil, []OwnershipInterval{{"s", 5, "n1", 2, 100, 300, 0}, {"s", 8, "n2", 3, 300, 400, 0}}, "overlap"},
+		{"overlap with one before last", nil, []OwnershipInterval{{"s", 5, "n1", 2, 100, 900, 0}, {"s", 8, "n2", 3, 901, 902, 0}, {"s", 9, "n3", 4, 850, 860, 0}}, "overlap"},
+		{"epochs not in log order", nil, []OwnershipInterval{{"s", 8, "n1", 2, 100, 200, 0}, {"s", 5, "n2", 3, 300, 400, 0}}, "overlap"},
 		{"old owner answers later", []history.Op{reply(8, "n2", 0, 1), reply(5, "n1", 2, 3)}, nil, "stale owner"},
-		{"another session", nil, []OwnershipInterval{{"s", 5, "n1", 2, 100, 300}, {"t", 8, "n2", 3, 300, 400}}, ""},
+		{"another cell", nil, []OwnershipInterval{{"s", 5, "n1", 2, 100, 300, 0}, {"s", 8, "n4", 3, 10, 20, 1}}, ""},
+		{"overlap after a return", nil, []OwnershipInterval{{"s", 5, "n1", 2, 100, 300, 0}, {"s", 8, "n4", 3, 10, 20, 1}, {"s", 9, "n2", 3, 300, 400, 0}}, "overlap"},
+		{"another session", nil, []OwnershipInterval{{"s", 5, "n1", 2, 100, 300, 0}, {"t", 8, "n2", 3, 300, 400, 0}}, ""},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			v := Owners(tc.ops, append([]OwnershipInterval(nil), tc.intervals...), names)
@@ -307,16 +309,16 @@ func TestOwners(t *testing.T) {
 func TestEpochs(t *testing.T) {
 	reply := op(history.Get, "", "", 0, 1, history.OK)
 	reply.Epoch, reply.Node = 8, "n2"
-	good := []Change{{5, "n1", 10, false}, {8, "n2", 20, false}}
+	good := []Change{{5, "n1", 10, false, 0}, {8, "n2", 20, false, 0}, {9, "n4", 3, false, 1}}
 	if v := Epochs("s", good, []history.Op{reply}); len(v) > 0 {
 		t.Error(v)
 	}
 	for _, bad := range [][]Change{
-		{{5, "n1", 10, false}, {8, "n3", 20, false}},                       // another owner than the reply says
-		{{5, "n1", 10, false}, {9, "n2", 20, false}},                       // the reply's epoch is missing
-		{{8, "n2", 10, false}, {8, "n2", 20, false}},                       // not rising
-		{{5, "n1", 10, false}, {8, "n2", 9, false}},                        // log order
-		{{5, "n1", 10, false}, {8, "n2", 20, false}, {7, "n1", 30, false}}, // falling
+		{{5, "n1", 10, false, 0}, {8, "n3", 20, false, 0}},                          // another owner than the reply says
+		{{5, "n1", 10, false, 0}, {9, "n2", 20, false, 0}},                          // the reply's epoch is missing
+		{{8, "n2", 10, false, 0}, {8, "n2", 20, false, 0}},                          // not rising
+		{{5, "n1", 10, false, 0}, {8, "n2", 9, false, 0}},                           // log order
+		{{5, "n1", 10, false, 0}, {8, "n2", 20, false, 0}, {7, "n1", 30, false, 0}}, // falling
 	} {
 		if v := Epochs("s", bad, []history.Op{reply}); len(v) == 0 {
 			t.Errorf("%v passes", bad)
@@ -325,7 +327,7 @@ func TestEpochs(t *testing.T) {
 }
 
 func TestLeases(t *testing.T) {
-	changes := []Change{{5, "n1", 10, false}, {8, "n2", 20, true}, {9, "n3", 30, false}}
+	changes := []Change{{5, "n1", 10, false, 0}, {8, "n2", 20, true, 0}, {9, "n3", 30, false, 0}}
 	answer := func(epoch uint64, call, back int64, taken int64) history.Op {
 		o := op(history.Get, "", "", call, back, history.OK)
 		o.Epoch, o.Leased, o.Taken = epoch, taken > 0, taken

@@ -15,6 +15,7 @@ type OwnershipInterval struct {
 	Node        string
 	Incarnation uint64
 	First, Last uint64
+	Cell        int // whose log the positions refer to
 }
 
 // Change is a change of a session's owner, as the log has it.
@@ -24,6 +25,7 @@ type Change struct {
 	Index uint64
 	// Fenced: the epoch began because the owner before was fenced.
 	Fenced bool
+	Cell   int // whose log Index refers to
 }
 
 // Owners checks P1 from three sides that know nothing of each other: what
@@ -31,7 +33,7 @@ type Change struct {
 // node's id to its name, where the sides differ.
 //
 //   - one (session, epoch) is served by one node, and by one incarnation of it;
-//   - in log order the intervals of a session's epochs follow each other;
+//   - in the order of each cell's log the intervals of a session's epochs follow each other;
 //   - in real time, an operation that began after another's answer is never
 //     answered under a lower epoch.
 func Owners(ops []history.Op, intervals []OwnershipInterval, names map[string]string) []Violation {
@@ -130,8 +132,12 @@ func apart(session string, intervals []OwnershipInterval) []Violation {
 	}
 	sort.Slice(list, func(i, j int) bool { return list[i].Epoch < list[j].Epoch })
 	var out []Violation
-	for i := 1; i < len(list); i++ {
-		a, b := list[i-1], list[i]
+	latest := map[int]*OwnershipInterval{} // by cell
+	for _, b := range list {
+		a := latest[b.Cell]
+		if latest[b.Cell] = b; a == nil {
+			continue
+		}
 		// Each interval against the next alone would miss a long one.
 		if a.Last >= b.First {
 			out = append(out, Violation{Check: "overlap", Session: session, Detail: fmt.Sprintf(
@@ -178,7 +184,7 @@ func Epochs(session string, changes []Change, ops []history.Op) []Violation {
 	owner := map[uint64]string{}
 	for i, c := range changes {
 		owner[c.Epoch] = c.Owner
-		if i > 0 && (c.Epoch <= changes[i-1].Epoch || c.Index < changes[i-1].Index) {
+		if i > 0 && (c.Epoch <= changes[i-1].Epoch || c.Cell == changes[i-1].Cell && c.Index < changes[i-1].Index) {
 			out = append(out, Violation{Check: "epochs", Session: session, Detail: fmt.Sprintf("epoch %d at index %d follows epoch %d at index %d",
 				c.Epoch, c.Index, changes[i-1].Epoch, changes[i-1].Index)})
 		}

@@ -75,7 +75,7 @@ func run(args []string, signals <-chan os.Signal, out io.Writer) error {
 }
 
 func parse(args []string, s *switches, out io.Writer) (cfg server.Config, socket string, err error) {
-	var join string
+	var join, events string
 	f := flag.NewFlagSet("node", flag.ContinueOnError)
 	f.SetOutput(out)
 	f.StringVar(&cfg.Name, "name", "", "the node's name")
@@ -88,6 +88,8 @@ func parse(args []string, s *switches, out io.Writer) (cfg server.Config, socket
 	f.StringVar(&cfg.AdvertiseMgmt, "advertise-mgmt-addr", "", "the address for nodes")
 	f.StringVar(&join, "join", "", "management addresses, with commas between")
 	f.IntVar(&cfg.Expect, "bootstrap-expect", 0, "how many empty nodes form a cluster")
+	f.StringVar(&cfg.Cell, "cell", "", "the node's cell")
+	f.StringVar(&events, "events", "", "socket to which it reports the commands of cells")
 	f.StringVar(&socket, "control", "", "socket to make, for switching faults on and off")
 	if err := f.Parse(args); err != nil {
 		return cfg, "", err
@@ -108,6 +110,9 @@ func parse(args []string, s *switches, out io.Writer) (cfg server.Config, socket
 	cfg.HoldNotice = func(n server.DeathNotice) { hold(n, control.Notices(socket)) }
 	cfg.ReplaceDeadAfter = replaceDeadAfter
 	cfg.Log = slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	if events != "" {
+		reportEvents(&cfg, events)
+	}
 	return cfg, socket, nil
 }
 
