@@ -75,7 +75,7 @@ check: build fmt-check vet $(LINT) generate-check test check-web test-sdk race #
 	$(MAKE) jepsen DURATION=40s JEPSEN='--nodes=4 --seed 1'
 
 # Each part also runs alone. A part that fails does not stop the others.
-SOAK = mutants test-long race-others explore sim fuzz-smoke jepsen-long
+SOAK = mutants test-long race-others explore sim fuzz-smoke jepsen-long jepsen-cells
 
 .PHONY: soak
 soak: ## what takes too long for every change: mutants, long tests, new seeds; prints how long each part took

@@ -216,24 +216,15 @@ func TestOutageCountsOnceOnTheOpenClock(t *testing.T) {
 }
 
 func TestUnacknowledgedRepliesDoNotKeepASessionInItsCell(t *testing.T) {
-	w := newTwoCells(t)
-	s, owner := w.from.s, w.workerOf(w.from)
-	apply := func(cmd proto.Message) {
-		t.Helper()
-		if results, _ := s.Apply(s.Index()+1, &wire.Entry{Commands: []*wire.Command{commandOf(cmd)}}); results[0].Code != wire.Code_OK {
-			t.Fatalf("%T: %v", cmd, results[0].Code)
-		}
+	h := newHarness(t)
+	h.openShared("s", "w1")
+	const replyBytes = wire.SharedReplyBytesMax
+	for i := range uint64(wire.ParcelBytesMax/replyBytes + 1) {
+		client := fmt.Sprint("c", i)
+		h.ok(h.attachCmd("s", client, i+1))
+		h.ok(with(h.writeCmd("s", client, 1, 0), largestReply))
 	}
-	apply(&wire.OpenSession{Session: "s", Nonce: []byte("n"), SecretHash: []byte("hash"), TtlUs: ttl, Owner: owner, DeadlineUs: s.openClockUS() + second, Shared: true})
-	const replyBytes = wire.SharedReplyBytesMax - 1024
-	const clients = wire.ParcelBytesMax/replyBytes + 1
-	epoch := s.Row("s").Epoch
-	for i := range uint64(clients) {
-		client := fmt.Append(nil, "client", i)
-		apply(&wire.Attach{Session: "s", Epoch: epoch, Owner: owner, Client: client, Number: i + 1, Fresh: true})
-		apply(&wire.Write{Session: "s", Epoch: epoch, Owner: owner, Base: s.Row("s").Change, Client: client, Seq: 1, Reply: &wire.Reply{Payload: make([]byte, replyBytes)}})
-	}
-	to := ownerOf(w.workerOf(w.to))
+	s, to := h.s, owner{"elsewhere", 1}
 	if code := s.exportSession(s.row("s"), to, false, true); code != wire.Code_STATE_TOO_LARGE {
 		t.Fatalf("with a client that follows: %v", code)
 	}
