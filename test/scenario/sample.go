@@ -15,6 +15,9 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
+// cellLabelPattern matches the label "cell" where it is a metric's only or first label.
+var cellLabelPattern = regexp.MustCompile(`\{cell="[^"]*"\}|(\{)cell="[^"]*",`)
+
 // The values of a nodeSample beside the node's metrics. They are 0 except on Linux.
 const (
 	counterCPU  = "cpu"          // milliseconds of processor time
@@ -58,8 +61,11 @@ func sampleNodes(ctx context.Context, probes []nodeProbe) (samples []nodeSample,
 		values := map[string]float64{counterCPU: float64(p.Process.CPU().Milliseconds()), counterSent: sent[pid]}
 		for line := range strings.Lines(string(text)) {
 			if fields := strings.Fields(line); len(fields) >= 2 {
-				values[fields[0]], _ = strconv.ParseFloat(fields[1], 64)
+				values[cellLabelPattern.ReplaceAllString(fields[0], "$1")], _ = strconv.ParseFloat(fields[1], 64)
 			}
+		}
+		if _, ok := values["baton_log_bytes_total"]; !ok {
+			return nil, fmt.Errorf("the metrics of node %s lack baton_log_bytes_total", p.Name)
 		}
 		samples = append(samples, nodeSample{time.Now(), values})
 	}
