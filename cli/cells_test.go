@@ -314,7 +314,7 @@ func (f *cellsFixture) testFirstCellDown(t *testing.T) {
 	f.run(t, "n4", exitNoCluster, "status", "not healthy: cell first: none of its nodes responds", `first +active +2048 +2048 +\? +unreachable`)
 	f.run(t, "n4", exitNoCluster, "verify --json", `"unreachable_cells":\["first"\]`)
 	f.run(t, "n4", exitRefused, "session show --json "+f.sessions["first"][0], `"retryable":true`, "cell first")
-	f.run(t, "n4", exitRefused, "session list", "lacks cell first")
+	f.run(t, "n4", exitRefused, "session list", "--cell lists a cell other than first")
 	f.run(t, "n4", exitRefused, "cells remove b", "cell first")
 
 	f.run(t, "n4", exitOK, "status --cell b")
