@@ -139,7 +139,7 @@ func (run *alarmRun) handleResults(b *batch, res []*wire.Result, err error) {
 	}
 	if err != nil {
 		if code := wire.CodeOf(err); code == wire.Code_SHUTTING_DOWN {
-			s.deactivate(code, "the node is shutting down: try another node")
+			s.deactivate(code, shutdownMessage)
 		} else {
 			run.handleRefusal(s, code, errorMessage(err))
 		}

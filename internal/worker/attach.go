@@ -45,7 +45,7 @@ func errorMessage(err error) string {
 func (w *Worker) refuseIfUnavailable(link Link) bool {
 	switch {
 	case w.closed.Load():
-		link.Bye(wire.Code_SHUTTING_DOWN, "the node is shutting down: try another node")
+		link.Bye(wire.Code_SHUTTING_DOWN, shutdownMessage)
 	case w.Stalled():
 		link.Bye(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: try another node")
 	case w.Incarnation() == 0:
@@ -241,7 +241,7 @@ func (w *Worker) awaitAttached(att *attachment, id string, attached <-chan bool)
 		case ok := <-attached:
 			return ok
 		case <-w.ctx.Done():
-			att.link.Bye(wire.Code_SHUTTING_DOWN, "the node is shutting down: try another node")
+			att.link.Bye(wire.Code_SHUTTING_DOWN, shutdownMessage)
 			return false
 		case <-late:
 			late = nil

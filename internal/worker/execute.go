@@ -311,7 +311,7 @@ func (s *session) sendResponse(q *queue, r *request, resp *wire.Response) {
 func (b *batch) failUnproposed(err error) {
 	s, code := b.s, wire.CodeOf(err)
 	if code == wire.Code_SHUTTING_DOWN {
-		s.deactivate(code, "the node is shutting down: try another node")
+		s.deactivate(code, shutdownMessage)
 		return
 	}
 	for _, r := range b.reqs {

@@ -147,7 +147,7 @@ func (d *delivery) handleResults(b *batch, res []*wire.Result, err error) {
 	if err != nil {
 		s.inbox.retryAt = s.w.cfg.Clock.Now() + overloadRetry
 		if code := wire.CodeOf(err); code == wire.Code_SHUTTING_DOWN && s.act == b.act {
-			s.deactivate(code, "the node is shutting down: try another node")
+			s.deactivate(code, shutdownMessage)
 		}
 		return
 	}

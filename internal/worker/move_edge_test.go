@@ -411,6 +411,20 @@ func TestCloseOfANodeMidMove(t *testing.T) {
 	}
 }
 
+// TestStopDuringAMoveReportsNoMove: the move notices the stop before Close has reached its session.
+func TestStopDuringAMoveReportsNoMove(t *testing.T) {
+	w := newWorld(t, "a", "b")
+	c := w.open("a", "s", false)
+	mv := w.begin("s", "a", "b")
+	mv.invite(c)
+	pivot := w.log.hold(func(c *wire.Command) bool { return isPivot(c) || isAbort(c) })
+	ch := mv.sendSession(c)
+	pivot.next(t)
+	w.workers["a"].cancel()
+	mv.wait(ch)
+	c.bye(wire.Code_SHUTTING_DOWN)
+}
+
 // TestObserveOthers: what is not this worker's costs nothing.
 func TestObserveOthers(t *testing.T) {
 	w := newWorld(t, "a")

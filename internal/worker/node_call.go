@@ -181,7 +181,7 @@ func (b *batch) handleNodeCallResults(res []*wire.Result, err error) {
 			l.end(err)
 		}
 		if code := wire.CodeOf(err); code == wire.Code_SHUTTING_DOWN && s.act == b.act {
-			s.deactivate(code, "the node is shutting down: try another node")
+			s.deactivate(code, shutdownMessage)
 		}
 		return
 	}

@@ -214,7 +214,7 @@ func (c *presenceChange) handleResults(b *batch, res []*wire.Result, err error) 
 	switch {
 	case s.act != b.act:
 	case code == wire.Code_SHUTTING_DOWN:
-		s.deactivate(code, "the node is shutting down: try another node")
+		s.deactivate(code, shutdownMessage)
 	case code == wire.Code_OK:
 		if p.refusal, p.room = nil, (roomWait{}); c.reply.GetCode() != wire.Code_OK {
 			s.w.counters.add(HookFailed)

@@ -325,7 +325,7 @@ func (src *Source) abortMove(s *session, f *freeze, m *wire.Migration, why strin
 			res, err = ask()
 		}
 		if err != nil {
-			s.finishMove()
+			s.abandonMove()
 			return nil
 		}
 		if res[1].GetCode() != wire.Code_OK {
@@ -358,6 +358,15 @@ func (s *session) finishMove() {
 	s.freeze = nil
 	s.w.streams.dropMovedStreams(s.id)
 	s.deactivate(wire.Code_MOVED, "the session has moved")
+	s.resumeWork()
+}
+
+// abandonMove drops the session at a source that stops before it knows the outcome.
+func (s *session) abandonMove() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.freeze = nil
+	s.deactivate(wire.Code_SHUTTING_DOWN, shutdownMessage)
 	s.resumeWork()
 }
 

@@ -83,7 +83,7 @@ func (u *upgrade) handleResults(b *batch, res []*wire.Result, err error) {
 	s := b.s
 	switch {
 	case wire.CodeOf(err) == wire.Code_SHUTTING_DOWN && s.act == b.act:
-		s.deactivate(wire.Code_SHUTTING_DOWN, "the node is shutting down: try another node")
+		s.deactivate(wire.Code_SHUTTING_DOWN, shutdownMessage)
 	case err != nil:
 		u.recordFailure(b, err)
 	case !b.applyResult(b.cmds[0], res[0]):

@@ -453,13 +453,16 @@ func (w *Worker) deactivateAll(code wire.Code, message string) {
 	}
 }
 
+// shutdownMessage accompanies SHUTTING_DOWN to a client.
+const shutdownMessage = "the node is shutting down: try another node"
+
 // Close stops serving. Results of commands that are in flight are dropped.
 func (w *Worker) Close() {
 	if w.closed.Swap(true) {
 		return
 	}
 	w.cancel()
-	w.deactivateAll(wire.Code_SHUTTING_DOWN, "the node is shutting down: try another node")
+	w.deactivateAll(wire.Code_SHUTTING_DOWN, shutdownMessage)
 	w.standbys.disconnectAll(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 }
 
