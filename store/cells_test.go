@@ -58,7 +58,7 @@ func checkCells(t fataler, s, fresh *Store) {
 	switch {
 	case bound != len(a.boundIDs):
 		t.Fatalf("batches hold %d messages, of which %d differ", bound, len(a.boundIDs))
-	case !maps.Equal(a.sizes, b.sizes) || !maps.Equal(a.boundIDs, b.boundIDs) || !maps.Equal(a.boundInboxes, b.boundInboxes) ||
+	case !maps.Equal(a.sizes, b.sizes) || a.bytes != b.bytes || !maps.Equal(a.slotBytes, b.slotBytes) || !maps.Equal(a.boundIDs, b.boundIDs) || !maps.Equal(a.boundInboxes, b.boundInboxes) ||
 		!slices.EqualFunc(a.byOrigin.Items(), b.byOrigin.Items(), sameID):
 		t.Fatalf("indexes of the outgoing messages %v, recomputed %v", a, b)
 	case c.sessionsIn != again.sessionsIn:
@@ -146,6 +146,34 @@ func TestOutgoingMessagesOfOneSenderAreBounded(t *testing.T) {
 	send := &wire.Write{Session: "s0", Epoch: r.Epoch, Owner: r.Owner, Base: r.Change, Sends: []*wire.Message{{To: "s1", Method: "m"}}}
 	if results, _ := w.from.s.Apply(w.from.s.Index()+1, &wire.Entry{Commands: []*wire.Command{commandOf(send)}}); results[0].Code != wire.Code_INBOX_FULL {
 		t.Errorf("one more message, for an empty inbox: %v", results[0].Code)
+	}
+}
+
+// TestMessagesOfEndedSendersAreBounded: a user opens a session, sends to a cell that is down, closes the
+// session, and repeats.
+func TestMessagesOfEndedSendersAreBounded(t *testing.T) {
+	w := newTwoCells(t, "s0", "s1")
+	w.move("s1")
+	s := w.from.s
+	w.mustApply(w.from, &wire.SetLimits{ByteBudget: 8 << 20})
+	send := func(to string) wire.Code {
+		r := s.Row("s0")
+		cmd := &wire.Write{Session: "s0", Epoch: r.Epoch, Owner: r.Owner, Base: r.Change, Sends: []*wire.Message{{To: to, Method: "m"}}}
+		results, _ := s.Apply(s.Index()+1, &wire.Entry{Commands: []*wire.Command{commandOf(cmd)}})
+		return results[0].Code
+	}
+	const ofHealthyCell = "s2"
+	s.cells.roster.claims[wire.SlotOf(ofHealthyCell)].cell = 2
+	for i := 0; s.cells.outgoing.bytes <= 1<<20; i++ {
+		s.enqueueOutgoing(message{inbox: "s1", to: "s1", from: fmt.Sprint("ended", i), method: "m"})
+	}
+	if code := send("s1"); code != wire.Code_INBOX_FULL {
+		t.Errorf("a message to the cell that is down: %v", code)
+	}
+	for _, to := range []string{"s0", ofHealthyCell} {
+		if code := send(to); code != wire.Code_OK {
+			t.Errorf("a message to %s: %v", to, code)
+		}
 	}
 }
 

@@ -2,6 +2,7 @@ package store
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/tidwall/btree"
 
@@ -13,6 +14,9 @@ type outgoingMessages struct {
 	// byInbox is ordered by slot first, so that a scan can skip the slots of a cell that is down.
 	byInbox, byOrigin *btree.BTreeG[*message]
 	sizes             queueSizes
+	// bytes is the charge of all messages, and slotBytes divides it by the slots of their inboxes.
+	bytes     uint64
+	slotBytes map[uint32]uint64
 	// boundIDs holds the messages of all pending batches, and boundInboxes counts them by inbox.
 	boundIDs     map[uint64]bool
 	boundInboxes map[string]int
@@ -22,7 +26,7 @@ func newOutgoingMessages() outgoingMessages {
 	opts := btree.Options{NoLocks: true}
 	return outgoingMessages{
 		byInbox: btree.NewBTreeGOptions(lessOutgoing, opts), byOrigin: btree.NewBTreeGOptions(lessOrigin, opts),
-		sizes: queueSizes{}, boundIDs: map[uint64]bool{}, boundInboxes: map[string]int{},
+		sizes: queueSizes{}, slotBytes: map[uint32]uint64{}, boundIDs: map[uint64]bool{}, boundInboxes: map[string]int{},
 	}
 }
 
@@ -64,6 +68,16 @@ func (t *outgoingMessages) sentBy(session string) (list []*message) {
 	return list
 }
 
+// resize counts m if sign is 1, and ceases to count it if sign is -1.
+func (t *outgoingMessages) resize(m *message, sign int) {
+	t.sizes.resize(m.outgoingQueueKeys(), m, sign)
+	charge := uint64(sign * messageCharge(m.payload))
+	t.bytes += charge
+	if t.slotBytes[m.slot] += charge; t.slotBytes[m.slot] == 0 {
+		delete(t.slotBytes, m.slot)
+	}
+}
+
 func (t *outgoingMessages) isBound(m *message) bool { return t.boundIDs[m.id] }
 
 func (t *outgoingMessages) bind(batch []*wire.MessageRef) {
@@ -82,6 +96,23 @@ func (t *outgoingMessages) unbind(batch []*wire.MessageRef) {
 	}
 }
 
+// sendsToBackloggedCell reports whether one of a Write's messages is for a cell that gets no more. Messages outlive
+// their senders, so no bound on a sender keeps the messages for a cell that is down from using up the byte budget (P9).
+// Once outgoing messages take an eighth of the budget, each cell is limited to an equal part of that eighth.
+func (s *Store) sendsToBackloggedCell(sends []*wire.Message) bool {
+	t, roster, limit := &s.cells.outgoing, &s.cells.roster, s.byteBudget/8
+	if len(sends) == 0 || t.bytes <= limit {
+		return false
+	}
+	backlog := map[uint32]uint64{}
+	for slot, bytes := range t.slotBytes {
+		backlog[roster.claimOn(slot).cell] += bytes
+	}
+	return slices.ContainsFunc(sends, func(m *wire.Message) bool {
+		return !s.hasRow(m.GetTo()) && backlog[roster.claimOn(wire.SlotOf(m.GetTo())).cell] > limit/uint64(len(roster.records)+1)
+	})
+}
+
 func (s *Store) enqueueOutgoing(m message) {
 	m.id = s.allocateEpoch()
 	s.addOutgoing(&m)
@@ -95,7 +126,7 @@ func (s *Store) addOutgoing(m *message) {
 	s.used += uint64(messageCharge(m.payload))
 	t.byInbox.Set(m)
 	t.byOrigin.Set(m)
-	t.sizes.resize(m.outgoingQueueKeys(), m, 1)
+	t.resize(m, 1)
 }
 
 func (s *Store) removeOutgoing(m *message) {
@@ -104,7 +135,7 @@ func (s *Store) removeOutgoing(m *message) {
 	s.used -= uint64(messageCharge(m.payload))
 	t.byInbox.Delete(m)
 	t.byOrigin.Delete(m)
-	t.sizes.resize(m.outgoingQueueKeys(), m, -1)
+	t.resize(m, -1)
 }
 
 func (h *hasher) hashOutgoing(m *message) uint64 {

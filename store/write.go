@@ -316,7 +316,7 @@ func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (writePlan, wir
 	if c.GetFollows() && r.change != s.position-1 || c.GetSeen() != 0 && c.GetSeen() != r.change {
 		return p, wire.Code_SEQ_MISMATCH
 	}
-	if !s.messages.hasRoom(r.id, c.GetSends(), s.cells.outgoing.sizes) {
+	if !s.messages.hasRoom(r.id, c.GetSends(), s.cells.outgoing.sizes) || s.sendsToBackloggedCell(c.GetSends()) {
 		return p, wire.Code_INBOX_FULL
 	}
 	state := r.stateGrowth(p.changes)
