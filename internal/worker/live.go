@@ -21,6 +21,8 @@ type holding struct {
 	// identity belongs to the client that opened the session.
 	identity string
 	lost     bool // the epoch began without the previous epoch's live state
+	// frozen is set while Application.Freeze has given the live state to a move.
+	frozen atomic.Bool
 	// turn holds one token while a hook of the session runs. A later holding of
 	// the session inherits it: the application sees one hook at a time.
 	turn chan struct{}
@@ -193,6 +195,7 @@ func (l *holdings) takeFromApplication(f *freeze, m *wire.Migration) error {
 		return refused
 	}
 	f.live, f.hasLive = live, true
+	h.frozen.Store(true)
 	if len(live) > wire.LiveBytesMax {
 		return wire.Errorf(wire.Code_SNAPSHOT_TOO_LARGE,
 			"live state has %d bytes, at most %d can move; the session stays where it is", len(live), wire.LiveBytesMax)
@@ -206,6 +209,7 @@ func (l *holdings) returnToApplication(f *freeze, m *wire.Migration) {
 	if !f.hasLive || h == nil {
 		return
 	}
+	h.frozen.Store(false)
 	if !l.runResumeHook(h, m.GetSession(), f.live, true) {
 		l.markLost(h)
 	}

@@ -109,5 +109,8 @@ func (l *holdings) findEndReason(session string, h *holding) (why EndReason) {
 			}
 		}
 	})
+	if why == EndMoved && l.w.app.Hooks().Freeze && !h.frozen.Load() {
+		return EndLost // the move was a later owner's
+	}
 	return why
 }

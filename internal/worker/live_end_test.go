@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
 )
 
 // TestOnEnd: the application is notified, once and with the reason, of each session
@@ -59,6 +60,33 @@ func TestOnEnd(t *testing.T) {
 		w.workers["b"].Close()
 		ended("s", EndStopped)
 	})
+}
+
+// TestOnEndAtANodeThatLags: the session was taken from the node, and has moved on as planned
+// before the node learns of either.
+func TestOnEndAtANodeThatLags(t *testing.T) {
+	w := newWorld(t, "a", "b", "c")
+	ends := make(chan EndReason, 3)
+	w.mux.OnFreeze(func(string, Fence) ([]byte, error) { return nil, nil })
+	w.mux.OnEnd(func(_ string, why EndReason) { ends <- why })
+	c := w.open("a", "s", false)
+	w.log.mu.Lock()
+	w.log.observers = w.log.observers[1:]
+	w.log.mu.Unlock()
+	w.fence("a")
+	c.attach("b", false)
+	c.attached()
+	mv := w.begin("s", "b", "c")
+	warm := mv.invite(c)
+	mv.moved(mv.sendSession(c))
+	warm.pivoted(mv.m.GetSourceEpoch())
+	if why := <-ends; why != EndMoved {
+		t.Fatalf("at the source of the move: %s", why)
+	}
+	w.workers["a"].Observe([]store.Event{{Kind: store.EventSession, Session: "s"}})
+	if why := <-ends; why != EndLost {
+		t.Fatalf("at the fenced node: %s", why)
+	}
 }
 
 // TestOnEndComesBeforeTheNextEpoch that the same node serves, so that the hook cannot
