@@ -84,6 +84,31 @@ func TestEntryRoundTrip(t *testing.T) {
 	}
 }
 
+// TestSchemaCoversAllFields: validate would refuse a field of fixed width or a packed list, but only once
+// it is set, and then on all nodes.
+func TestSchemaCoversAllFields(t *testing.T) {
+	seen := map[protoreflect.FullName]bool{}
+	var check func(protoreflect.MessageDescriptor)
+	check = func(d protoreflect.MessageDescriptor) {
+		seen[d.FullName()] = true
+		for i := range d.Fields().Len() {
+			f := d.Fields().Get(i)
+			switch f.Kind() {
+			case protoreflect.Fixed32Kind, protoreflect.Fixed64Kind, protoreflect.Sfixed32Kind, protoreflect.Sfixed64Kind, protoreflect.FloatKind, protoreflect.DoubleKind:
+				t.Errorf("%s has a fixed width: use a varint", f.FullName())
+			}
+			if f.IsPacked() {
+				t.Errorf("%s is packed: add [packed = false]", f.FullName())
+			}
+			if m := f.Message(); m != nil && !seen[m.FullName()] {
+				check(m)
+			}
+		}
+	}
+	check((&wire.Entry{}).ProtoReflect().Descriptor())
+	check((&wire.SnapshotRecord{}).ProtoReflect().Descriptor())
+}
+
 // testdata/entry-v1 was written by the first version that had format 1. It must
 // be readable as long as that format is.
 func TestEntryGolden(t *testing.T) {
