@@ -8,6 +8,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"strings"
 	"strconv"
 	"sync"
 	"time"
@@ -202,7 +203,12 @@ func (c *Client) Call(ctx context.Context, cell uint32, method string, req, resp
 		}
 		c.recordContact(cell, addrs[(i+1)%len(addrs)], err)
 	}
-	return wire.Errorf(wire.Code_RETRY, "cell %s is unavailable (%s): retry", c.Name(cell), wire.AsError(err).Message)
+	return c.errUnavailable(cell, err)
+}
+
+// errUnavailable returns the error of a call to a cell whose last node has failed with cause.
+func (c *Client) errUnavailable(cell uint32, cause error) error {
+	return wire.Errorf(wire.Code_RETRY, "cell %s is unavailable (%s): retry", c.Name(cell), strings.TrimSuffix(wire.AsError(cause).Message, ": retry"))
 }
 
 // newCall wraps a request to a cell with the recovery numbers that checkCall compares.

@@ -45,7 +45,11 @@ type exchangeState struct {
 	busy     bool
 	retryAt  time.Duration
 	err      error // of the last exchange
+	failures int   // of the last exchanges, in a row
 }
+
+// failuresToWarn lets the first exchange fail without a warning, as it does while a cell forms or elects a leader.
+const failuresToWarn = 2
 
 func newExchange(c *Client) *exchange {
 	e := &exchange{client: c, wake: newSignal()}
@@ -113,9 +117,10 @@ func (e *exchange) visit(ctx context.Context, cell uint32, state *exchangeState,
 		err = e.compare(ctx, cell)
 	}
 	e.mu.Lock()
-	was := state.err
-	state.busy, state.err = false, err
+	before := state.failures
+	state.busy, state.err, state.failures = false, err, 0
 	if err != nil {
+		state.failures = before + 1
 		state.retryAt = e.client.cfg.Clock.Now() + compareEvery
 	} else if behind {
 		state.accepted = own.GetVersion()
@@ -124,9 +129,9 @@ func (e *exchange) visit(ctx context.Context, cell uint32, state *exchangeState,
 	e.mu.Unlock()
 	switch log := e.client.cfg.Logger; {
 	case ctx.Err() != nil:
-	case err != nil && was == nil:
+	case err != nil && before+1 == failuresToWarn:
 		log.Warn("a cell does not respond", "cell", e.client.Name(cell), "err", err)
-	case err == nil && was != nil:
+	case err == nil && before >= failuresToWarn:
 		log.Info("a cell responds again", "cell", e.client.Name(cell))
 	}
 }

@@ -49,5 +49,5 @@ func (l *Lane) Try(ctx context.Context, cell uint32, method string, wait time.Du
 	if now := l.addrsOf(cell); ctx.Err() == nil && len(now) > 1 && now[0] == addrs[0] {
 		l.recordContact(cell, now[1], err)
 	}
-	return wire.Errorf(wire.Code_RETRY, "cell %s is unavailable (%s): retry", l.Name(cell), wire.AsError(err).Message)
+	return l.errUnavailable(cell, err)
 }
