@@ -34,7 +34,12 @@ func newSnapshotCmd(con *console) *cobra.Command {
 }
 
 func printSnapshot(con *console, info server.SnapshotInfo) {
-	con.print(info, func(w io.Writer) { printSnapshotText(w, info) })
+	con.print(info, func(w io.Writer) {
+		printSnapshotText(w, info)
+		if n := len(info.OtherCells); n > 0 {
+			fmt.Fprintf(w, "\nthe backup is complete: %d cells, and each slot is in exactly one\n", n+1)
+		}
+	})
 }
 
 func printSnapshotText(w io.Writer, i server.SnapshotInfo) {

@@ -41,7 +41,8 @@ func TestRestoreChoosesACell(t *testing.T) {
 	save(b, 2000, &wire.Command{Kind: &wire.Command_CopyRoster{CopyRoster: &wire.CopyRoster{Records: []*wire.CellRecord{first.Cells().Record(0)}}}})
 
 	d := &disaster{t: t}
-	if out := d.run(exitOK, "snapshot", "inspect", dir).stdout; !strings.Contains(out, "first\nslots        0-4095\n") || !strings.Contains(out, "b\nslots        none\n") {
+	if out := d.run(exitOK, "snapshot", "inspect", dir).stdout; !strings.Contains(out, "first\nslots        0-4095\n") || !strings.Contains(out, "b\nslots        none\n") ||
+		!strings.Contains(out, "is complete: 2 cells") {
 		t.Errorf("inspect prints:\n%s", out)
 	}
 	restore := func(flags ...string) result {

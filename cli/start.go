@@ -160,24 +160,7 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 	if s.redis.addr == "" && s.redis.users+s.redis.tlsCert+s.redis.tlsKey != "" {
 		errs = append(errs, errors.New("--redis-users, --redis-tls-cert and --redis-tls-key need --redis"))
 	}
-	switch {
-	case s.expect < 0:
-		errs = append(errs, errors.New("--bootstrap-expect must not be negative"))
-	case s.targetVoters < 0:
-		errs = append(errs, errors.New("--target-voters must not be negative"))
-	case s.init && (len(s.join) > 0 || s.expect > 0 || !slices.Contains(s.roles, "server")):
-		errs = append(errs, errors.New("--init creates a cluster, so it excludes --join, --bootstrap-expect and --role worker"))
-	case !s.init && s.expect == 0 && len(s.join) == 0:
-		errs = append(errs, errors.New("--join is required, or --init for the first node of a new cluster"))
-	case s.expect > 1 && len(s.join) == 0:
-		errs = append(errs, errors.New("--bootstrap-expect above 1 needs --join"))
-	}
-	if s.cell != "" && s.cell != "first" && len(s.join) == 0 {
-		errs = append(errs, errors.New("--cell needs --join, because a further cell forms in a running cluster"))
-	}
-	if !slices.Contains(s.roles, "worker") || slices.ContainsFunc(s.roles, func(r string) bool { return r != "worker" && r != "server" }) {
-		errs = append(errs, fmt.Errorf("--role %q: want server,worker or worker", strings.Join(s.roles, ",")))
-	}
+	errs = append(errs, s.checkMembership())
 	switch s.profile {
 	case "local", "lan", "wan":
 	default:
@@ -204,6 +187,30 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 		return nil, 0, usageError{err, "baton start"}
 	}
 	return mux, level, nil
+}
+
+// checkMembership validates the flags that say which cluster the node is in, and with which role.
+func (s *startFlags) checkMembership() error {
+	var errs []error
+	switch {
+	case s.expect < 0:
+		errs = append(errs, errors.New("--bootstrap-expect must not be negative"))
+	case s.targetVoters < 0:
+		errs = append(errs, errors.New("--target-voters must not be negative"))
+	case s.init && (len(s.join) > 0 || s.expect > 0 || !slices.Contains(s.roles, "server")):
+		errs = append(errs, errors.New("--init creates a cluster, so it excludes --join, --bootstrap-expect and --role worker"))
+	case !s.init && s.expect == 0 && len(s.join) == 0:
+		errs = append(errs, errors.New("--join is required, or --init for the first node of a new cluster"))
+	case s.expect > 1 && len(s.join) == 0:
+		errs = append(errs, errors.New("--bootstrap-expect above 1 needs --join"))
+	}
+	if s.cell != "" && s.cell != "first" && len(s.join) == 0 {
+		errs = append(errs, errors.New("--cell needs --join, because a further cell forms in a running cluster"))
+	}
+	if !slices.Contains(s.roles, "worker") || slices.ContainsFunc(s.roles, func(r string) bool { return r != "worker" && r != "server" }) {
+		errs = append(errs, fmt.Errorf("--role %q: want server,worker or worker", strings.Join(s.roles, ",")))
+	}
+	return errors.Join(errs...)
 }
 
 // webConfig returns the configuration for browser clients, or nil without --web.
