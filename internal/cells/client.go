@@ -8,8 +8,8 @@ import (
 	"context"
 	"log/slog"
 	"slices"
-	"strings"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
