@@ -300,6 +300,7 @@ func TestInstanceIDsProveNothing(t *testing.T) {
 	must(t, room.Close(ctx))
 	_, err = ada.Open(ctx, options)
 	must(t, err)
+	c.verify(ctx) // a node that still has the former room would respond with RETRY
 	for _, f := range []*wire.AttachReq{{Pass: pass}, {Epoch: listening.GetAttached().GetEpoch()}} {
 		f.Listen = true
 		if _, got := attach("eve", f); got.GetBye().GetCode() != wire.Code_SESSION_EXPIRED {
