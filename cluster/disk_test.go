@@ -35,11 +35,20 @@ type faultDisk struct {
 	gate chan struct{} // not nil: appends wait until it is closed
 	err  error         // not nil: appends fail
 	held atomic.Int32  // appends that had to wait
+
+	closer io.Closer
+	closed atomic.Bool
 }
 
 func (d *faultDisk) Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
 	logs, stable, snaps, closer, err := raftlog.WALDisk{}.Open(dir)
-	return &faultLog{logs, d}, stable, snaps, closer, err
+	d.closer = closer
+	return &faultLog{logs, d}, stable, snaps, d, err
+}
+
+func (d *faultDisk) Close() error {
+	defer d.closed.Store(true)
+	return d.closer.Close()
 }
 
 func (d *faultDisk) set(gate chan struct{}, err error) {
@@ -118,6 +127,31 @@ func TestStalledDiskFailsTheNode(t *testing.T) {
 		t.Error("the failed node still leads")
 	}
 	release() // so that the test can wait for what hangs
+}
+
+// TestCloseEndsWhenAHungDiskResponds, although a leadership transfer was queued behind the write.
+func TestCloseEndsWhenAHungDiskResponds(t *testing.T) {
+	t.Parallel()
+	nodes, disks := newFaultyCluster(t, func(c *Config) { c.Timings.Stall = 2 * time.Second })
+	leader, others := leaderOf(t, nodes)
+	ill, gate := others[0], make(chan struct{})
+	release := sync.OnceFunc(func() { close(gate) })
+	t.Cleanup(release)
+	disks[ill].set(gate, nil)
+	if _, err := leader.c.ProposeWait(testCtx(t), tick()); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "a write that hangs", func() bool { return disks[ill].held.Load() > 0 })
+	transfer := ill.c.group.Raft().LeadershipTransfer()
+	ill.c.group.GoUnlessClosing(func() { _ = transfer.Error() })
+	if err := ill.c.Close(); wire.CodeOf(err) != wire.Code_INTERNAL {
+		t.Errorf("Close: %v", err)
+	}
+	ill.stopNetwork()
+	_ = ill.lock.Close()
+	ill.c = nil
+	release()
+	eventually(t, "a closed log", disks[ill].closed.Load)
 }
 
 func TestFailedAppendFailsTheNode(t *testing.T) {

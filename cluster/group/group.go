@@ -317,10 +317,10 @@ func (g *Group) close() error {
 	}
 	// The disk hangs. Cut the connections, so that the other servers can elect a
 	// leader. Goroutines that wait for the disk end when it responds, or with the
-	// process.
+	// process. Raft is left to closeAll: after a Shutdown it would never answer a
+	// queued leadership transfer (hashicorp/raft 1.8.0), for which closeAll waits.
 	g.cancel()
 	_ = g.trans.Close()
-	g.raft.Shutdown()
 	return wire.Errorf(wire.Code_INTERNAL, "the disk hangs: this node was stopped, but not closed cleanly")
 }
 

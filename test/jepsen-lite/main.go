@@ -216,8 +216,8 @@ func print(w io.Writer, r report) {
 	fmt.Fprintf(w, "%d alarms, late by p50 %.1f ms, p99 %.1f ms, longest %.1f ms\n",
 		r.Alarms, float64(r.LateUS.P50)/1e3, float64(r.LateUS.P99)/1e3, float64(r.LateUS.Max)/1e3)
 	fmt.Fprintf(w, "%d nodes were fenced because their processes had ended\n", r.Proofs)
-	fmt.Fprintf(w, "lost %d, duplicated %d; %d serving intervals compared; state hashes of %d nodes at index %d\n",
-		c.Lost, c.Duplicated, r.OwnershipIntervals, len(r.Verify.Hashes), r.Verify.Index)
+	fmt.Fprintf(w, "lost %d, duplicated %d; %d serving intervals compared; state hashes of %d nodes compared\n",
+		c.Lost, c.Duplicated, r.OwnershipIntervals, len(r.Verify.Hashes))
 	for i, v := range r.Violations {
 		if i == 50 {
 			fmt.Fprintf(w, "… and %d more\n", len(r.Violations)-i)
