@@ -59,7 +59,7 @@ type appProcess struct {
 func (p *appProcess) awaitReady(ctx context.Context) error {
 	return proc.Poll(ctx, 20*time.Millisecond, func() error {
 		if text, _ := os.ReadFile(p.log); !strings.Contains(string(text), appReady) && !p.Ended() {
-			return fmt.Errorf("no node has accepted the app: %s", lastLine(p.log))
+			return fmt.Errorf("no node has accepted the app: %s", causeOfEnd(p.log))
 		}
 		return nil
 	})

@@ -176,10 +176,12 @@ func (p *cellProbes) checkFenced(ctx context.Context, node int, id string) {
 	defer cancel()
 	c := p.cluster
 	explained, _ := c.each[node].Explain(ctx, id) // no verdict after an error
+	slices.Reverse(explained.Changes)
 	status, _ := c.each[node].InCell(cellName(c.cellOf(node))).Status(ctx)
 	for _, n := range status.Nodes {
+		// At 0 the session has not left yet: the node has ended its own incarnation.
 		at := slices.IndexFunc(explained.Changes, func(o admin.OwnerChange) bool { return o.Owner == n.Name || o.Owner == n.ID })
-		if i, _ := c.index(n.Name); i == node && at >= 0 && n.State == "active" && n.Incarnation == explained.Changes[at].Incarnation {
+		if i, _ := c.index(n.Name); i == node && at > 0 && n.State == "active" && n.Incarnation == explained.Changes[at].Incarnation {
 			p.complain("no freeze", id, "it has left "+n.Name+", which was neither frozen nor fenced")
 		}
 	}

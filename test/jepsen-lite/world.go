@@ -132,15 +132,20 @@ func (c *cluster) start(i int, mayEnd bool) error {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		// A node refuses to start once its cell has been removed.
-		if why := lastLine(c.logPath(i)); c.procs[i] == p && !c.expected[i] && !strings.Contains(why, "has been removed from its cluster") {
+		if why := causeOfEnd(c.logPath(i)); c.procs[i] == p && !c.expected[i] && !strings.Contains(why, "has been removed from its cluster") {
 			c.deaths = append(c.deaths, fmt.Sprintf("%s ended by itself: %s", mesh.Node(i), why))
 		}
 	}()
 	return nil
 }
 
-func lastLine(path string) string {
-	lines := strings.Split(strings.TrimSpace(proc.Tail(path, 2000)), "\n")
+// causeOfEnd returns the panic at the end of a process's log with its stack, or else the last line.
+func causeOfEnd(path string) string {
+	tail := strings.TrimSpace(proc.Tail(path, 8000))
+	if i := strings.LastIndex(tail, "\npanic: "); i >= 0 {
+		return tail[i+1:]
+	}
+	lines := strings.Split(tail, "\n")
 	return lines[len(lines)-1]
 }
 

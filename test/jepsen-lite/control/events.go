@@ -14,7 +14,7 @@ type Event struct {
 	Session string // may be empty
 }
 
-// Unfrozen is the Kind of an Event for a session that has moved away from the node without OnFreeze.
+// Unfrozen is the Kind of an Event for a session that the node has ceased to own without OnFreeze.
 const Unfrozen = "unfrozen"
 
 // Send reports the event at a socket, and returns when the receiver has handled it.

@@ -23,7 +23,7 @@ func reportEvents(cfg *server.Config, socket string) {
 	})
 	cfg.Mux.OnResume(func(session string, _ uint64, _ []byte, _ bool) { frozen.Delete(session) })
 	cfg.Mux.OnEnd(func(session string, why server.EndReason) {
-		if _, ok := frozen.LoadAndDelete(session); !ok && why == server.EndMoved {
+		if _, ok := frozen.LoadAndDelete(session); !ok && (why == server.EndMoved || why == server.EndLost) {
 			send(control.Unfrozen, session)
 		}
 	})
