@@ -214,7 +214,7 @@ test-redis: build ## Express, Django, PHP, scs, ioredis and go-redis against thr
 	cd test/redis && PATH=$$PWD/.redis/bin:$$PATH $(GO) test -count=1 -v -timeout 15m .
 
 .PHONY: test-upgrade
-test-upgrade: ## a live cluster from the commit in RELEASE to this tree, back, forward, finalized, and to two cells
+test-upgrade: ## a live cluster from the commit in RELEASE, or HEAD, to a higher feature level, back, forward, finalized, and to two cells
 	BATON_UPGRADE=1 $(GO) test -count=1 -v -timeout 20m ./test/upgrade
 
 .PHONY: test-traces

@@ -33,7 +33,7 @@ func TestRestoreChoosesACell(t *testing.T) {
 		}
 	}
 	begin := func(cell *wire.NewCell) *wire.Command {
-		return &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: id, FeatureLevel: wire.CellsLevel, Cell: cell}}}
+		return &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: id, FeatureLevel: wire.FeatureLevel, Cell: cell}}}
 	}
 	first, b := store.New(), store.New()
 	save(first, 1000, begin(nil), &wire.Command{Kind: &wire.Command_AddCell{AddCell: &wire.AddCell{Name: "b", LogId: id}}})

@@ -187,18 +187,7 @@ func (f *cellFinder) checkForm(s survey) error {
 	}
 	first := s.firstLeader()
 	if first == nil {
-		first = &wire.FindResp{}
-		for _, a := range s.others { // a leader of release 0.1 does not identify itself
-			if a.GetCell() == "" && a.GetLeaderAddr() != "" && a.GetLevel() < wire.CellsLevel {
-				first = a
-			}
-		}
-	}
-	switch {
-	case first.GetNode() == "":
 		return wire.Errorf(wire.Code_UNAVAILABLE, "cell %s can form only in a running cluster, and the leader of its first cell was not found: %s", f.name, describeMissing(s.silent))
-	case first.GetLevel() < wire.CellsLevel:
-		return wire.Errorf(wire.Code_UPGRADE_NOT_FINAL, "the cluster of %s cannot have cells yet: upgrade all of its nodes, and run `baton upgrade finalize`", first.GetAddr())
 	}
 	founders := append([]*wire.FindResp{{Name: f.c.cfg.Name}}, s.own...)
 	for _, founder := range founders {

@@ -9,7 +9,7 @@ import (
 
 func TestWhenACellMayForm(t *testing.T) {
 	first := func(edit func(*wire.FindResp)) *wire.FindResp {
-		a := &wire.FindResp{Node: "1", Name: "n1", Addr: "a:1", LeaderAddr: "a:1", Leads: true, Level: wire.CellsLevel}
+		a := &wire.FindResp{Node: "1", Name: "n1", Addr: "a:1", LeaderAddr: "a:1", Leads: true, Level: wire.FeatureLevel}
 		edit(a)
 		return a
 	}
@@ -22,8 +22,6 @@ func TestWhenACellMayForm(t *testing.T) {
 		{"no cluster", "b", &wire.FindResp{Node: "1", Empty: true}, "only in a running cluster"},
 		{"only a follower", "b", first(func(a *wire.FindResp) { a.Leads = false }), "only in a running cluster"},
 		{"only another cell", "b", first(func(a *wire.FindResp) { a.Cell = "c" }), "only in a running cluster"},
-		{"an upgrade that is not final", "b", first(func(a *wire.FindResp) { a.Level = 1 }), "baton upgrade finalize"},
-		{"a cluster of release 0.1", "b", first(func(a *wire.FindResp) { a.Level, a.Leads = 1, false }), "baton upgrade finalize"},
 		{"a listed name", "b", first(func(a *wire.FindResp) { a.CellListed = true }), "has a cell named b"},
 		{"a node's name in use", "b", first(func(a *wire.FindResp) { a.NodeNames = []string{"me"} }), "node of another cell"},
 		{"the first cell beside an empty cell", "", &wire.FindResp{Node: "1", Cell: "b", Empty: true}, ""},

@@ -104,6 +104,9 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	c.registerPeerCalls(config.Services)
 	peer.RegisterFunc(cfg.Services, methodWallClock, c.timeKeeper.serveWallClock)
 	peer.RegisterFunc(cfg.Services, methodLevel, c.Levels.serveLevel)
+	if probeLevel != nil {
+		c.group.Go(func() { probeLevel(c) })
+	}
 	cfg.Mgmt.Handle(rpcnet.ALPNRaft, c.group.Transport().Handle)
 	c.group.Go(func() {
 		c.findCluster(c.ctx)

@@ -18,9 +18,8 @@ import (
 const (
 	lockFile = "lock"
 	nodeFile = "node.json"
-	// dirFormat is the format version of the data directory. Builds before
-	// release 0.1 wrote no version.
-	dirFormat = 1
+	// dirFormat is the format version of the data directory. Lower versions were never released.
+	dirFormat = 2
 )
 
 // Identity names the node that owns a data directory. The id is generated when
@@ -77,7 +76,7 @@ func checkFormat(dir string) error {
 	case err != nil || !found || !idPattern.MatchString(id.ID): // Identity reports damage
 		return nil
 	case id.Format < dirFormat:
-		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s is from before release 0.1, whose formats differ, and was left unchanged: "+
+		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s is from before release 0.2, whose formats differ, and was left unchanged: "+
 			"run it with the build that wrote it, or start a new cluster in an empty directory", dir)
 	case id.Format > dirFormat:
 		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s has format %d, this build reads %d: use the version that wrote it, or a later one", dir, id.Format, dirFormat)

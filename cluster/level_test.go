@@ -27,13 +27,6 @@ func TestLevels(t *testing.T) {
 		t.Errorf("an older build joins: %v", err)
 	}
 
-	leader.c.Levels.applied.Store(wire.CellsLevel - 1)
-	_, err = leader.c.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_PauseHandoffs{PauseHandoffs: &wire.PauseHandoffs{}}})
-	if wire.CodeOf(err) != wire.Code_UPGRADE_NOT_FINAL {
-		t.Errorf("a command above the cluster's level: %v", err)
-	}
-	must(t, leader.c.Levels.recordApplied())
-
 	dead := others[0]
 	dead.close()
 	eventually(t, "no other change of the servers", func() bool {

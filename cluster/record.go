@@ -124,9 +124,8 @@ func (r *Record) SetCell(name string) error {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the data directory %s belongs to cell %s, not %s: leave out --cell, or use an empty directory", r.dir, recorded, name)
 	}
 	return r.updateAndSync(func(d *recordData) {
-		d.Cell, d.Level = name, wire.CellsLevel // an older build would take the node for one of the first cell
-		if name == wire.FirstCellName {
-			d.Cell, d.Level = "", 0
+		if d.Cell = name; name == wire.FirstCellName {
+			d.Cell = ""
 		}
 	})
 }

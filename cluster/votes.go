@@ -51,9 +51,6 @@ func (c *Cluster) requestVotes(ctx context.Context) (*wire.VotesResp, error) {
 	}
 	resp := &wire.VotesResp{}
 	err := peer.Invoke(ctx, c.cfg.Peers, addr, methodVotes, &wire.VotesReq{}, resp)
-	if wire.CodeOf(err) == wire.Code_UNKNOWN_METHOD {
-		return resp, nil // the leader is of an earlier version
-	}
 	return resp, err
 }
 

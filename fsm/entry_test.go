@@ -25,7 +25,9 @@ func everyCommand() []*wire.Command {
 		if l := c.GetRaiseLevel(); l != nil {
 			l.Level = wire.FeatureLevel // an entry behind a higher one is not readable here
 		}
-		cmds = append(cmds, c)
+		if c.GetLevelProbe() == nil {
+			cmds = append(cmds, c)
+		}
 	}
 	return cmds
 }

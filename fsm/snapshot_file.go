@@ -17,7 +17,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The snapshot file, version 3. Numbers are big-endian.
+// The snapshot file, version 4. Numbers are big-endian.
 //
 //	magic    8 bytes "BATONSNP"
 //	version  u32
@@ -33,7 +33,7 @@ import (
 // from another file.
 const (
 	fileMagic   = "BATONSNP"
-	fileVersion = 3 // 1 and 2 were never released
+	fileVersion = 4 // 1 to 3 were never released
 
 	blockHeaderBytes = 4 + 4 + 8
 	// blockBytes is the size at which a block is flushed: large enough to compress
@@ -260,7 +260,7 @@ func (b *blockReader) readHeader() error {
 	case version > fileVersion:
 		return errNewerFile(fmt.Errorf("format %d, this build reads %d", version, fileVersion))
 	case version < fileVersion:
-		return errBadFile("format %d is from before release 0.1, and only the build that wrote it can read it", version)
+		return errBadFile("format %d is from before release 0.2, and only the build that wrote it can read it", version)
 	}
 	return nil
 }

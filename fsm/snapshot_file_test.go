@@ -41,10 +41,10 @@ func TestFileRoundTrip(t *testing.T) {
 	}
 }
 
-// testdata/snapshot-vN was written by the first version that had format N. It
+// testdata/snapshot-vN was written by the first release that had format N. It
 // must be readable, with the hash that it had then, as long as that format is.
 func TestFileGolden(t *testing.T) {
-	for version := 3; version <= fileVersion; version++ {
+	for version := 4; version <= fileVersion; version++ {
 		name := fmt.Sprintf("testdata/snapshot-v%d", version)
 		if os.Getenv("WRITE_GOLDEN") != "" && version == fileVersion {
 			if err := os.WriteFile(name, snapshotFile(t, populated(t, 20, 50)), 0o644); err != nil {
@@ -52,7 +52,9 @@ func TestFileGolden(t *testing.T) {
 			}
 		}
 		file, err := os.ReadFile(name)
-		if err != nil {
+		if os.IsNotExist(err) && version == 4 {
+			t.Skip("formats may change until the first release")
+		} else if err != nil {
 			t.Fatal(err)
 		}
 		if got := binary.BigEndian.Uint32(file[len(fileMagic):]); got != uint32(version) {

@@ -20,7 +20,7 @@ import (
 	"github.com/baton-cluster/baton/pki"
 )
 
-// envWriteData names an archive, such as node-2: then TestOpensFormerData first writes the
+// envWriteData names an archive, such as node-1: then TestOpensFormerData first writes the
 // data directory of today's format under testdata, where there is none of that name.
 // A directory that is there is never written again: it is what a release wrote.
 const envWriteData = "BATON_WRITE_DATA"
@@ -43,11 +43,13 @@ var formerSecret = bytes.Repeat([]byte{7}, 32)
 // all of it.
 func TestOpensFormerData(t *testing.T) {
 	if name := os.Getenv(envWriteData); name != "" {
-		writeData(t, name)
+		writeData(t, "testdata/"+name+".tar.gz")
 	}
 	archives, err := filepath.Glob(formerData)
-	if err != nil || len(archives) == 0 {
-		t.Fatalf("no archives: %v", err)
+	fatal(t, err)
+	if len(archives) == 0 { // before the first release
+		archives = []string{filepath.Join(t.TempDir(), "today.tar.gz")}
+		writeData(t, archives[0])
 	}
 	for _, archive := range archives {
 		t.Run(filepath.Base(archive), func(t *testing.T) {
@@ -93,11 +95,11 @@ func TestOpensFormerData(t *testing.T) {
 	}
 }
 
-// A directory from before the reset of the formats is refused, and no file changes.
+// A directory from before the first release is refused, and no file changes.
 func TestRefusesUnreleasedData(t *testing.T) {
 	t.Parallel()
 	dir, packed := t.TempDir(), t.TempDir()
-	fatal(t, unpack("testdata/before-reset.tar.gz", dir))
+	fatal(t, unpack("testdata/unreleased.tar.gz", dir))
 	content := func() []byte {
 		fatal(t, pack(dir, filepath.Join(packed, "now")))
 		b, err := os.ReadFile(filepath.Join(packed, "now"))
@@ -142,7 +144,7 @@ func openFormer(t *testing.T, ctx context.Context, dir string) (*Node, *baton.Cl
 
 // writeData writes an archive. What it does to the node must cover what a data
 // directory can hold.
-func writeData(t *testing.T, name string) {
+func writeData(t *testing.T, archive string) {
 	dir := t.TempDir()
 	fatal(t, pki.Init(filepath.Join(dir, "pki")))
 	fatal(t, pki.Issue(filepath.Join(dir, "pki"), "n1", []string{"127.0.0.1"}))
@@ -174,12 +176,11 @@ func writeData(t *testing.T, name string) {
 	fatal(t, err)
 	_, err = reader.Push(ctx, []byte("unread")) // no OnPush: it stays
 	fatal(t, err)
-	_, err = os.Stat("testdata/" + name + ".tar.gz")
+	_, err = os.Stat(archive)
 	if !errors.Is(err, os.ErrNotExist) {
 		t.Fatalf("there is one already: %v", err)
 	}
-	fatal(t, os.MkdirAll("testdata", 0o755))
-	fatal(t, pack(dir, "testdata/"+name+".tar.gz")) // while it runs, as a crash leaves it
+	fatal(t, pack(dir, archive)) // while it runs, as a crash leaves it
 }
 
 func pack(dir, path string) error {

@@ -1,15 +1,18 @@
 package server_test
 
 import (
-	"os"
+	"bytes"
 	"path/filepath"
 	"testing"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/raftlog"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/store"
 )
 
 // TestSurvivorsCanBeCompared: a server that was cut off while it led may have the longest log,
@@ -20,10 +23,7 @@ func TestSurvivorsCanBeCompared(t *testing.T) {
 	c := server.NewCluster{Data: t.TempDir(), PKI: filepath.Join(t.TempDir(), "pki"), Name: "n1", MgmtAddr: "127.0.0.1:7401"}
 	must(t, pki.Init(c.PKI))
 	must(t, pki.Issue(c.PKI, c.Name, []string{"127.0.0.1"}))
-	backup, err := os.Open("../fsm/testdata/snapshot-v3")
-	must(t, err)
-	defer func() { _ = backup.Close() }()
-	was, err := server.Restore(c, backup)
+	was, err := server.Restore(c, emptyBackup(t))
 	must(t, err)
 	log, _, _, closer, err := raftlog.WALDisk{}.Open(c.Data)
 	must(t, err)
@@ -34,4 +34,13 @@ func TestSurvivorsCanBeCompared(t *testing.T) {
 	if want := (server.LogEnd{Term: 3, Index: was.Index + 1}); found.Log != want {
 		t.Errorf("the log ends at %+v, want %+v", found.Log, want)
 	}
+}
+
+// emptyBackup returns the backup of a cluster without sessions.
+func emptyBackup(t *testing.T) *bytes.Buffer {
+	s, file := store.New(), &bytes.Buffer{}
+	init := &wire.InitCluster{ClusterId: make([]byte, wire.IDBytes), FeatureLevel: wire.FeatureLevel}
+	s.Apply(1, &wire.Entry{Commands: []*wire.Command{{Kind: &wire.Command_InitCluster{InitCluster: init}}}})
+	must(t, fsm.WriteSnapshot(file, s.Snapshot()))
+	return file
 }

@@ -20,7 +20,7 @@ type trio struct {
 func newTrio(t *testing.T) *trio {
 	c := &trio{t: t}
 	for id, name := range []string{"", "b", "c"} {
-		init := &wire.InitCluster{ClusterId: []byte("cluster"), FeatureLevel: wire.CellsLevel}
+		init := &wire.InitCluster{ClusterId: []byte("cluster"), FeatureLevel: wire.FeatureLevel}
 		if id > 0 {
 			added := c.must(0, &wire.AddCell{Name: name, LogId: []byte(name)})
 			c.must(0, &wire.SetCellState{Cell: added.Cell, State: wire.CellState_CELL_STATE_ACTIVE})

@@ -63,7 +63,7 @@ type actors struct {
 
 func (a *actors) run(steps int) {
 	for step := range steps {
-		if step == 200 || step == 300 { // the records of level 1 exist by now
+		if step == 200 || step == 300 {
 			a.setState(a.addCell(), wire.CellState_CELL_STATE_ACTIVE)
 		}
 		a.step()
@@ -342,9 +342,7 @@ func (a *actors) beginHandoff(c *testCell) {
 	switch h := other.GetIncoming(); {
 	case other == nil:
 	case h != nil && h.Source == c.id:
-		to, page := a.cell(h.Target), newImport(c, h)
-		page.Records, _ = cells.ScanRecords(nil, 0)
-		a.send(to, page, func(*wire.Result) { a.send(c, &wire.OfferSlots{Handoff: h}, nil) })
+		a.send(c, &wire.OfferSlots{Handoff: h}, nil)
 	case c.id == wire.FirstCell && other.Retired:
 		a.send(c, &wire.RemoveCell{Cell: other.Id}, func(res *wire.Result) { a.seen["removed cell"] += asInt(!res.Duplicate) })
 	case leaving && !own.Retired && (len(own.Slots) == 0 || a.oneIn(8)):
@@ -356,7 +354,7 @@ func (a *actors) beginHandoff(c *testCell) {
 			skipped := a.rnd.Uint32N(blocks)
 			h.First, h.Count = run.First+skipped*slotsInBlock, (1+a.rnd.Uint32N(blocks-skipped))*slotsInBlock
 		}
-		a.send(a.cell(other.Id), &wire.ExpectSlots{Handoff: h, FeatureLevel: wire.CellsLevel}, func(*wire.Result) { a.copyRoster(a.cell(other.Id), c) })
+		a.send(a.cell(other.Id), &wire.ExpectSlots{Handoff: h, FeatureLevel: wire.FeatureLevel}, func(*wire.Result) { a.copyRoster(a.cell(other.Id), c) })
 	}
 }
 

@@ -279,7 +279,7 @@ func TestExpectSlotsRefusals(t *testing.T) {
 		}
 	}
 	refuse(wire.Code_BAD_REQUEST, &wire.ExpectSlots{Handoff: &wire.Handoff{Generation: 1, Target: 1, First: 1, Count: wire.Slots}})
-	refuse(wire.Code_UPGRADE_NOT_FINAL, &wire.ExpectSlots{Handoff: h, FeatureLevel: wire.CellsLevel + 1})
+	refuse(wire.Code_UPGRADE_NOT_FINAL, &wire.ExpectSlots{Handoff: h, FeatureLevel: wire.FeatureLevel + 1})
 	refuse(wire.Code_BUDGET_EXCEEDED, &wire.ExpectSlots{Handoff: h, Bytes: wire.ByteBudgetDefault + 1})
 	w.mustApply(c, &wire.ExpectSlots{Handoff: h})
 	offset := c.s.wallClock.GetOffsetUs()

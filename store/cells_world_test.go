@@ -46,7 +46,7 @@ type world struct {
 	seen map[string]int
 }
 
-// newWorld returns a cluster of one cell at feature level 1.
+// newWorld returns a cluster of one cell.
 func newWorld(t *testing.T, seed uint64) *world {
 	w := &world{t: t, rnd: rand.New(rand.NewPCG(seed, 0)), ledger: newLedger(), seen: map[string]int{}}
 	w.startCell(&wire.InitCluster{FeatureLevel: 1})
@@ -67,9 +67,8 @@ func (w *world) startCell(init *wire.InitCluster) *testCell {
 // addCell adds a cell, and raises the feature level if necessary.
 func (w *world) addCell() *testCell {
 	first, name := w.cells[0], fmt.Sprint("cell", w.next())
-	w.mustApply(first, &wire.RaiseLevel{Level: wire.CellsLevel})
 	res := w.mustApply(first, &wire.AddCell{Name: name, LogId: []byte(name)})
-	return w.startCell(&wire.InitCluster{FeatureLevel: wire.CellsLevel, Cell: &wire.NewCell{Id: res.Cell, Name: name, LogId: []byte(name), Epochs: res.Epoch}})
+	return w.startCell(&wire.InitCluster{FeatureLevel: wire.FeatureLevel, Cell: &wire.NewCell{Id: res.Cell, Name: name, LogId: []byte(name), Epochs: res.Epoch}})
 }
 
 func (w *world) cell(id uint32) *testCell {

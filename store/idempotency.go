@@ -42,7 +42,7 @@ type record struct {
 	key               recordKey
 	position, untilUS uint64
 	share, digest     uint64
-	sessionHash       uint64 // wire.SessionHash, or 0 in a record of feature level 1
+	sessionHash       uint64 // see wire.SessionHash
 	previous          uint64 // position of the record before it with the same sessionHash; derived
 	code              wire.Code
 	messageBytes      uint32
@@ -90,9 +90,7 @@ func (h *hasher) hashRecord(v *record) uint64 {
 		h.addUint64(n)
 	}
 	h.addBytes(v.reply)
-	if v.sessionHash != 0 {
-		h.addUint64(v.sessionHash)
-	}
+	h.addUint64(v.sessionHash)
 	return h.sum()
 }
 
@@ -171,17 +169,13 @@ func (t *recordTable) ofSession(sessionHash uint64) iter.Seq[*record] {
 // recordReply records the reply of a Write under its idempotency key.
 func (s *Store) recordReply(r *row, c *wire.Write) {
 	v := newRecord(r.firstEpoch, s.records.nextPosition(s.position), s.EntryTimeUS()+recordLifeUS, c.GetRecord(), c.GetReply())
-	if s.featureLevel >= wire.CellsLevel {
-		v.sessionHash = wire.SessionHash(r.id)
-	}
+	v.sessionHash = wire.SessionHash(r.id)
 	s.addRecord(v)
 }
 
 func (s *Store) addRecord(v *record) {
 	t, n := &s.records, v.chargedBytes()
-	if v.sessionHash != 0 {
-		v.previous, t.newest[v.sessionHash] = t.newest[v.sessionHash], v.position
-	}
+	v.previous, t.newest[v.sessionHash] = t.newest[v.sessionHash], v.position
 	t.byPosition.Load(v.position, v)
 	t.positions[v.key.indexKey(v.share)] = v.position
 	t.shareBytes[shareKey{v.key.firstEpoch, v.share}] += n
@@ -237,9 +231,8 @@ func (l *loader) loadIdempotencyRecord(p *wire.IdempotencyRecord) error {
 		return err
 	}
 	v := recordOf(p)
-	imported := l.s.featureLevel >= wire.CellsLevel // its position and its epoch may then be ahead
-	if _, twice := l.s.records.positions[v.key.indexKey(v.share)]; twice || !imported && (v.position > l.s.position || v.key.firstEpoch > l.s.epochs) {
-		return errContentf("idempotency record %d: its key is repeated, or it is newer than the snapshot", v.position)
+	if _, twice := l.s.records.positions[v.key.indexKey(v.share)]; twice {
+		return errContentf("idempotency record %d: its key is repeated", v.position)
 	}
 	if p.GetReply().GetSeq() != 0 || p.GetReply().GetReplayed() {
 		return errContentf("idempotency record %d: its reply has fields that are never stored", v.position)

@@ -15,7 +15,7 @@ func checkRecordsAndHistory(t fataler, s, fresh *Store) {
 	s.records.byPosition.Scan(func(_ uint64, v *record) bool {
 		again := *v
 		fresh.addRecord(&again)
-		if _, kept := s.records.byPosition.Get(v.previous); kept && again.previous != v.previous || !kept && again.previous != 0 && v.sessionHash != 0 {
+		if _, kept := s.records.byPosition.Get(v.previous); kept && again.previous != v.previous || !kept && again.previous != 0 {
 			t.Fatalf("record %d follows %d, recomputed %d", v.position, v.previous, again.previous)
 		}
 		return true

@@ -73,11 +73,11 @@ func (c Cells) ScanSessions(h *wire.Handoff, after string) (found []Summary, las
 
 // ScanRecords continues a scan for idempotency records after the position after, and returns the last position
 // that it has examined, or 0 at the end. It finds the records in the slots of h that outlast their sessions and
-// were not sent with a parcel. If h is nil, it finds the records of feature level 1, whose slot is unknown.
+// were not sent with a parcel.
 func (c Cells) ScanRecords(h *wire.Handoff, after uint64) (found []*wire.IdempotencyRecord, last uint64) {
 	n := 0
 	c.s.records.byPosition.Ascend(after+1, func(position uint64, v *record) bool {
-		if h == nil && v.sessionHash == 0 || v.sessionHash != 0 && h.Contains(uint32(v.sessionHash%wire.Slots)) && wire.IsShareOfBackend(v.share) {
+		if h.Contains(uint32(v.sessionHash%wire.Slots)) && wire.IsShareOfBackend(v.share) {
 			found = append(found, c.recordToSend(v))
 		}
 		if n++; n == scanMax {

@@ -19,11 +19,11 @@ func TestAppliersComplete(t *testing.T) {
 		c := &wire.Command{}
 		m := c.ProtoReflect()
 		m.Set(kinds.Get(i), protoreflect.ValueOfMessage(m.NewField(kinds.Get(i)).Message()))
-		if !CanApply(c) {
+		if CanApply(c) != (wire.CheckLevel(c, wire.FeatureLevel) == nil) {
 			t.Errorf("no applier for %s", kinds.Get(i).Name())
 		}
 	}
-	if kinds.Len() != len(appliers) {
+	if kinds.Len()-1 != len(appliers) { // LevelProbe has none
 		t.Errorf("%d appliers for %d kinds", len(appliers), kinds.Len())
 	}
 	if CanApply(&wire.Command{}) {

@@ -22,11 +22,11 @@ type settingsCell struct {
 // newSettingsCells returns a first cell that has run for 1,000 s, and a new cell that has its record.
 func newSettingsCells(t *testing.T) (first, other *settingsCell) {
 	first = &settingsCell{t: t, s: New(), timeUS: 1000 * second, born: 1 << 50}
-	first.apply(wire.Code_OK, &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: wire.CellsLevel}}},
+	first.apply(wire.Code_OK, &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel}}},
 		rotateCmd(1, "1", 0), &wire.Command{Kind: &wire.Command_AddCell{AddCell: &wire.AddCell{Name: "b", LogId: []byte("b")}}})
 	other = &settingsCell{t: t, s: New(), born: first.born + int64(first.timeUS)}
 	other.apply(wire.Code_OK, &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
-		ClusterId: []byte("c"), FeatureLevel: wire.CellsLevel, Cell: &wire.NewCell{Id: 1, Name: "b", LogId: []byte("b")},
+		ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel, Cell: &wire.NewCell{Id: 1, Name: "b", LogId: []byte("b")},
 	}}}, first.record())
 	return first, other
 }

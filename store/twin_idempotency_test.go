@@ -29,12 +29,9 @@ func (w *twin) remember(r *wire.SessionRow, c *wire.Write) {
 	now := w.cluster.TimeUs - w.jumped()
 	if c.Record != nil {
 		w.records = append(w.records, &wire.IdempotencyRecord{
-			Position: w.cluster.Position, FirstEpoch: r.FirstEpoch, UntilUs: now + 600*second, Call: c.Record,
+			Position: w.cluster.Position, FirstEpoch: r.FirstEpoch, UntilUs: now + 600*second, Call: c.Record, SessionHash: wire.SessionHash(r.Id),
 			Reply: &wire.Reply{Code: c.Reply.Code, Message: c.Reply.Message, Payload: c.Reply.Payload},
 		})
-		if w.cluster.FeatureLevel >= 2 {
-			w.records[len(w.records)-1].SessionHash = wire.SessionHash(r.Id)
-		}
 	}
 	if c.Renew && r.ExpiresUs != 0 {
 		r.ExpiresUs = max(r.ExpiresUs, w.cluster.TimeUs+r.TtlUs)

@@ -104,12 +104,12 @@ func (m *mover) sendParcels(ctx context.Context, h *wire.Handoff, sessions []str
 	return pages.flush()
 }
 
-// sendRecords sends the target of h the idempotency records that store.Cells.ScanRecords finds for slots.
-func (m *mover) sendRecords(ctx context.Context, h, slots *wire.Handoff) error {
+// sendRecords sends the target of h the idempotency records that store.Cells.ScanRecords finds.
+func (m *mover) sendRecords(ctx context.Context, h *wire.Handoff) error {
 	pages := m.newImportPages(ctx, h)
 	for after := uint64(0); pages.err == nil; {
 		var found []*wire.IdempotencyRecord
-		m.client.read(func(cells store.Cells) { found, after = cells.ScanRecords(slots, after) })
+		m.client.read(func(cells store.Cells) { found, after = cells.ScanRecords(h, after) })
 		if pages.addRecords(found); after == 0 {
 			break
 		}
@@ -131,7 +131,7 @@ func (m *mover) sendRecordsWithoutRow(ctx context.Context, h *wire.Handoff) erro
 	if err := pages.flush(); err != nil {
 		return err
 	}
-	return m.sendRecords(ctx, h, h)
+	return m.sendRecords(ctx, h)
 }
 
 // findMissing returns the sessions that the target of h has not imported, as far as its leader has applied.

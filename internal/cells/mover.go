@@ -161,11 +161,8 @@ func (m *mover) explainRefusal(h *wire.Handoff, err error) error {
 	return err
 }
 
-// offer makes the slots of h leave. First the target gets the idempotency records whose slot is unknown.
+// offer makes the slots of h leave.
 func (m *mover) offer(ctx context.Context, h *wire.Handoff) error {
-	if err := m.sendRecords(ctx, h, nil); err != nil {
-		return err
-	}
 	_, err := m.client.commit(ctx, h.GetSource(), &wire.Command{Kind: &wire.Command_OfferSlots{OfferSlots: &wire.OfferSlots{Handoff: h}}})
 	if err == nil {
 		m.client.cfg.Logger.Info("slots begin to move to another cell", "cell", m.client.Name(h.GetTarget()), "first", h.GetFirst(), "count", h.GetCount())

@@ -6,41 +6,13 @@ import "google.golang.org/protobuf/reflect/protoreflect"
 // FeatureLevel, and writes only the cluster's level, which an operator raises after an upgrade. Until
 // then the previous build can return.
 
-// FeatureLevel is the highest feature level that this build can read.
-const FeatureLevel = CellsLevel
+// newestLevel is the newest feature level of the product.
+const newestLevel = 1
 
-// CellsLevel is the feature level that added cells.
-const CellsLevel = 2
-
-// fieldLevels holds the level of each field that was added to log.proto after release 0.1. A node
+// fieldLevels holds the level of each field that was added to log.proto after the first release. A node
 // refuses to propose a command that has a field above the cluster's level.
 var fieldLevels = map[protoreflect.FullName]uint32{
-	"baton.wire.v1.Command.add_cell":                CellsLevel,
-	"baton.wire.v1.Command.set_cell_state":          CellsLevel,
-	"baton.wire.v1.Command.pause_handoffs":          CellsLevel,
-	"baton.wire.v1.Command.retire_cell":             CellsLevel,
-	"baton.wire.v1.Command.remove_cell":             CellsLevel,
-	"baton.wire.v1.Command.copy_roster":             CellsLevel,
-	"baton.wire.v1.Command.expect_slots":            CellsLevel,
-	"baton.wire.v1.Command.offer_slots":             CellsLevel,
-	"baton.wire.v1.Command.import_sessions":         CellsLevel,
-	"baton.wire.v1.Command.cede_slots":              CellsLevel,
-	"baton.wire.v1.Command.own_slots":               CellsLevel,
-	"baton.wire.v1.Command.forget_slots":            CellsLevel,
-	"baton.wire.v1.Command.dispatch_messages":       CellsLevel,
-	"baton.wire.v1.Command.deliver_messages":        CellsLevel,
-	"baton.wire.v1.Command.settle_messages":         CellsLevel,
-	"baton.wire.v1.Command.fence_cell":              CellsLevel,
-	"baton.wire.v1.Command.reconcile_cell":          CellsLevel,
-	"baton.wire.v1.Command.purge_sessions":          CellsLevel,
-	"baton.wire.v1.InitCluster.cell":                CellsLevel,
-	"baton.wire.v1.IdempotencyRecord.session_hash":  CellsLevel,
-	"baton.wire.v1.SnapshotRecord.cell":             CellsLevel,
-	"baton.wire.v1.SnapshotRecord.roster_record":    CellsLevel,
-	"baton.wire.v1.SnapshotRecord.link":             CellsLevel,
-	"baton.wire.v1.SnapshotRecord.exported":         CellsLevel,
-	"baton.wire.v1.SnapshotRecord.imported":         CellsLevel,
-	"baton.wire.v1.SnapshotRecord.outgoing_message": CellsLevel,
+	"baton.wire.v1.Command.level_probe": newestLevel + 1,
 }
 
 // CheckLevel returns UPGRADE_NOT_FINAL if a command has a field that a cluster of the given level must

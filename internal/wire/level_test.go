@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// releasedFields lists the fields of log and snapshots in release 0.1. It never changes.
+// releasedFields lists the fields of log and snapshots in the first release. It never changes.
 const releasedFields = "testdata/level-1.txt"
 
 // collectUnleveledFields adds the fields below a message that need no higher feature level than 1.
@@ -32,7 +32,9 @@ func TestFormatsOnlyGrow(t *testing.T) {
 	collectUnleveledFields((&Entry{}).ProtoReflect().Descriptor(), fields)
 	collectUnleveledFields((&SnapshotRecord{}).ProtoReflect().Descriptor(), fields)
 	released, err := os.ReadFile(releasedFields)
-	if err != nil {
+	if os.IsNotExist(err) {
+		t.Skip("formats may change until the first release")
+	} else if err != nil {
 		t.Fatal(err)
 	}
 	for line := range strings.Lines(string(released)) {
@@ -47,12 +49,12 @@ func TestFormatsOnlyGrow(t *testing.T) {
 }
 
 func TestCheckLevel(t *testing.T) {
-	add := &Command{Kind: &Command_AddCell{AddCell: &AddCell{}}}
+	probe := &Command{Kind: &Command_LevelProbe{LevelProbe: &LevelProbe{}}}
 	write := &Command{Kind: &Command_Write{Write: &Write{Changes: []*Change{{Key: "k"}}, Pushes: [][]byte{nil}}}}
-	if err := CheckLevel(add, CellsLevel-1); CodeOf(err) != Code_UPGRADE_NOT_FINAL {
+	if err := CheckLevel(probe, newestLevel); CodeOf(err) != Code_UPGRADE_NOT_FINAL {
 		t.Errorf("a command of the next level: %v", err)
 	}
-	if err := cmp.Or(CheckLevel(add, CellsLevel), CheckLevel(write, 1)); err != nil {
+	if err := cmp.Or(CheckLevel(probe, newestLevel+1), CheckLevel(write, 1)); err != nil {
 		t.Error(err)
 	}
 }

@@ -787,6 +787,7 @@ type Command struct {
 	//	*Command_SyncTime
 	//	*Command_CreateApiToken
 	//	*Command_RevokeApiToken
+	//	*Command_LevelProbe
 	//	*Command_AddCell
 	//	*Command_SetCellState
 	//	*Command_PauseHandoffs
@@ -1227,6 +1228,15 @@ func (x *Command) GetRevokeApiToken() *RevokeAPIToken {
 	return nil
 }
 
+func (x *Command) GetLevelProbe() *LevelProbe {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_LevelProbe); ok {
+			return x.LevelProbe
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetAddCell() *AddCell {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_AddCell); ok {
@@ -1561,6 +1571,10 @@ type Command_RevokeApiToken struct {
 	RevokeApiToken *RevokeAPIToken `protobuf:"bytes,231,opt,name=revoke_api_token,json=revokeApiToken,proto3,oneof"`
 }
 
+type Command_LevelProbe struct {
+	LevelProbe *LevelProbe `protobuf:"bytes,300,opt,name=level_probe,json=levelProbe,proto3,oneof"`
+}
+
 type Command_AddCell struct {
 	AddCell *AddCell `protobuf:"bytes,500,opt,name=add_cell,json=addCell,proto3,oneof"`
 }
@@ -1716,6 +1730,8 @@ func (*Command_SyncTime) isCommand_Kind() {}
 func (*Command_CreateApiToken) isCommand_Kind() {}
 
 func (*Command_RevokeApiToken) isCommand_Kind() {}
+
+func (*Command_LevelProbe) isCommand_Kind() {}
 
 func (*Command_AddCell) isCommand_Kind() {}
 
@@ -3240,7 +3256,7 @@ type IdempotencyRecord struct {
 	UntilUs       uint64                 `protobuf:"varint,3,opt,name=until_us,json=untilUs,proto3" json:"until_us,omitempty"`          // log time without jumps, up to which the record is kept
 	Call          *KeyedCall             `protobuf:"bytes,4,opt,name=call,proto3" json:"call,omitempty"`
 	Reply         *Reply                 `protobuf:"bytes,5,opt,name=reply,proto3" json:"reply,omitempty"`
-	SessionHash   uint64                 `protobuf:"varint,500,opt,name=session_hash,json=sessionHash,proto3" json:"session_hash,omitempty"` // see SessionHash; 0 in a record of feature level 1
+	SessionHash   uint64                 `protobuf:"varint,500,opt,name=session_hash,json=sessionHash,proto3" json:"session_hash,omitempty"` // see SessionHash
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9826,6 +9842,39 @@ func (x *SnapshotEnd) GetStateHash() uint64 {
 	return 0
 }
 
+// LevelProbe stands for the commands of a future release in tests of upgrades. Only builds with the tag
+// baton_nextlevel apply it.
+type LevelProbe struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LevelProbe) Reset() {
+	*x = LevelProbe{}
+	mi := &file_wire_log_proto_msgTypes[99]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LevelProbe) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LevelProbe) ProtoMessage() {}
+
+func (x *LevelProbe) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[99]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
 // SlotRange is a run of slots that a cell got in one handoff.
 type SlotRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -9838,7 +9887,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9850,7 +9899,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9896,7 +9945,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9908,7 +9957,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9966,7 +10015,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9978,7 +10027,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10029,7 +10078,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10041,7 +10090,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10100,7 +10149,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10112,7 +10161,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10252,7 +10301,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10264,7 +10313,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10343,7 +10392,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10355,7 +10404,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10404,7 +10453,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10416,7 +10465,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10495,7 +10544,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10507,7 +10556,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10555,7 +10604,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10567,7 +10616,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10638,7 +10687,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10650,7 +10699,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10688,7 +10737,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10700,7 +10749,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10744,7 +10793,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10756,7 +10805,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10840,7 +10889,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10852,7 +10901,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10890,7 +10939,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10902,7 +10951,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10953,7 +11002,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10965,7 +11014,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11002,7 +11051,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11014,7 +11063,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11049,7 +11098,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11061,7 +11110,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11089,7 +11138,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11101,7 +11150,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11123,7 +11172,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11135,7 +11184,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11168,7 +11217,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11180,7 +11229,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11234,7 +11283,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11246,7 +11295,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11290,7 +11339,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11302,7 +11351,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11349,7 +11398,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11361,7 +11410,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11445,7 +11494,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11457,7 +11506,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11489,7 +11538,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11501,7 +11550,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11551,7 +11600,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11563,7 +11612,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11594,7 +11643,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11606,7 +11655,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11651,7 +11700,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11663,7 +11712,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11708,7 +11757,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11720,7 +11769,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11765,7 +11814,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11777,7 +11826,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11818,7 +11867,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11830,7 +11879,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11903,7 +11952,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11915,7 +11964,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11950,7 +11999,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11962,7 +12011,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11983,7 +12032,7 @@ type Presence_Member struct {
 
 func (x *Presence_Member) Reset() {
 	*x = Presence_Member{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11995,7 +12044,7 @@ func (x *Presence_Member) String() string {
 func (*Presence_Member) ProtoMessage() {}
 
 func (x *Presence_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12028,7 +12077,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xf4\x1c\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xab\x1d\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
@@ -12078,7 +12127,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmove_idle\x18\xc8\x01 \x01(\v2\x17.baton.wire.v1.MoveIdleH\x00R\bmoveIdle\x127\n" +
 	"\tsync_time\x18\xc9\x01 \x01(\v2\x17.baton.wire.v1.SyncTimeH\x00R\bsyncTime\x12J\n" +
 	"\x10create_api_token\x18\xe6\x01 \x01(\v2\x1d.baton.wire.v1.CreateAPITokenH\x00R\x0ecreateApiToken\x12J\n" +
-	"\x10revoke_api_token\x18\xe7\x01 \x01(\v2\x1d.baton.wire.v1.RevokeAPITokenH\x00R\x0erevokeApiToken\x124\n" +
+	"\x10revoke_api_token\x18\xe7\x01 \x01(\v2\x1d.baton.wire.v1.RevokeAPITokenH\x00R\x0erevokeApiToken\x12=\n" +
+	"\vlevel_probe\x18\xac\x02 \x01(\v2\x19.baton.wire.v1.LevelProbeH\x00R\n" +
+	"levelProbe\x124\n" +
 	"\badd_cell\x18\xf4\x03 \x01(\v2\x16.baton.wire.v1.AddCellH\x00R\aaddCell\x12D\n" +
 	"\x0eset_cell_state\x18\xf5\x03 \x01(\v2\x1b.baton.wire.v1.SetCellStateH\x00R\fsetCellState\x12F\n" +
 	"\x0epause_handoffs\x18\xf6\x03 \x01(\v2\x1c.baton.wire.v1.PauseHandoffsH\x00R\rpauseHandoffs\x12=\n" +
@@ -12103,7 +12154,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"fence_cell\x18\xba\x04 \x01(\v2\x18.baton.wire.v1.FenceCellH\x00R\tfenceCell\x12F\n" +
 	"\x0ereconcile_cell\x18\xbb\x04 \x01(\v2\x1c.baton.wire.v1.ReconcileCellH\x00R\rreconcileCell\x12F\n" +
 	"\x0epurge_sessions\x18\xbc\x04 \x01(\v2\x1c.baton.wire.v1.PurgeSessionsH\x00R\rpurgeSessionsB\x06\n" +
-	"\x04kindJ\x06\b\xac\x02\x10\xad\x02\"\xdf\x04\n" +
+	"\x04kind\"\xdf\x04\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x16\n" +
@@ -12877,7 +12928,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vSnapshotEnd\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x1d\n" +
 	"\n" +
-	"state_hash\x18\x02 \x01(\x04R\tstateHash\"W\n" +
+	"state_hash\x18\x02 \x01(\x04R\tstateHash\"\f\n" +
+	"\n" +
+	"LevelProbe\"W\n" +
 	"\tSlotRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x1e\n" +
@@ -13159,7 +13212,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 134)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(Reason)(0),               // 1: baton.wire.v1.Reason
@@ -13271,43 +13324,44 @@ var file_wire_log_proto_goTypes = []any{
 	(*Revocation)(nil),        // 107: baton.wire.v1.Revocation
 	(*SnapshotRecord)(nil),    // 108: baton.wire.v1.SnapshotRecord
 	(*SnapshotEnd)(nil),       // 109: baton.wire.v1.SnapshotEnd
-	(*SlotRange)(nil),         // 110: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 111: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 112: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 113: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 114: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 115: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 116: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 117: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 118: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 119: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 120: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 121: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 122: baton.wire.v1.Parcel
-	(*CellVersion)(nil),       // 123: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 124: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 125: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 126: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 127: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 128: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 129: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 130: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 131: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 132: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 133: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 134: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 135: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 136: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 137: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 138: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 139: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 140: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 141: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 142: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 143: baton.wire.v1.PurgeSessions
-	(*Presence_Member)(nil),   // 144: baton.wire.v1.Presence.Member
-	(Code)(0),                 // 145: baton.wire.v1.Code
-	(Permission)(0),           // 146: baton.wire.v1.Permission
+	(*LevelProbe)(nil),        // 110: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),         // 111: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 112: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 113: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 114: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 115: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 116: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 117: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 118: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 119: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 120: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 121: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 122: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 123: baton.wire.v1.Parcel
+	(*CellVersion)(nil),       // 124: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 125: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 126: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 127: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 128: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 129: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 130: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 131: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 132: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 133: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 134: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 135: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 136: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 137: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 138: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 139: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 140: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 141: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 142: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 143: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 144: baton.wire.v1.PurgeSessions
+	(*Presence_Member)(nil),   // 145: baton.wire.v1.Presence.Member
+	(Code)(0),                 // 146: baton.wire.v1.Code
+	(Permission)(0),           // 147: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	12,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -13353,212 +13407,213 @@ var file_wire_log_proto_depIdxs = []int32{
 	57,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
 	82,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
 	83,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	125, // 43: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	126, // 44: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	127, // 45: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	128, // 46: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	129, // 47: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	130, // 48: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	131, // 49: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	132, // 50: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	133, // 51: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	134, // 52: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	135, // 53: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	136, // 54: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	137, // 55: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	138, // 56: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	139, // 57: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	140, // 58: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	142, // 59: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	143, // 60: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	145, // 61: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	29,  // 62: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	102, // 63: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	103, // 64: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	14,  // 65: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	104, // 66: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	70,  // 67: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	121, // 68: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	15,  // 69: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	16,  // 70: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	145, // 71: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	124, // 72: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	16,  // 73: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	20,  // 74: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 75: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	15,  // 76: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	15,  // 77: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	15,  // 78: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	15,  // 79: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	145, // 80: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	30,  // 81: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
-	29,  // 82: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
-	100, // 83: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
-	15,  // 84: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	28,  // 85: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	29,  // 86: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	30,  // 87: baton.wire.v1.Write.record:type_name -> baton.wire.v1.KeyedCall
-	41,  // 88: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
-	42,  // 89: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
-	15,  // 90: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
-	34,  // 91: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	36,  // 92: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	38,  // 93: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
-	145, // 94: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	144, // 95: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
-	145, // 96: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	15,  // 97: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	29,  // 98: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
-	29,  // 99: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
-	38,  // 100: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	29,  // 101: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	37,  // 102: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
-	37,  // 103: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
-	15,  // 104: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	15,  // 105: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	15,  // 106: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	15,  // 107: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	15,  // 108: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	15,  // 109: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	1,   // 110: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	49,  // 111: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	15,  // 112: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	59,  // 113: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	15,  // 114: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	15,  // 115: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	2,   // 116: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	3,   // 117: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	59,  // 118: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	15,  // 119: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	58,  // 120: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 121: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	4,   // 122: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	58,  // 123: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	4,   // 124: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	145, // 125: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	68,  // 126: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	7,   // 127: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	145, // 128: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	69,  // 129: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	69,  // 130: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	73,  // 131: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	75,  // 132: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	70,  // 133: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	77,  // 134: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	77,  // 135: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	78,  // 136: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	8,   // 137: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	146, // 138: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	81,  // 139: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	15,  // 140: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	95,  // 141: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	94,  // 142: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	92,  // 143: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	91,  // 144: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	77,  // 145: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	77,  // 146: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	78,  // 147: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	89,  // 148: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	81,  // 149: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
-	90,  // 150: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	93,  // 151: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	16,  // 152: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 153: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	20,  // 154: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	29,  // 155: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	98,  // 156: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	15,  // 157: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	15,  // 158: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	97,  // 159: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	28,  // 160: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	99,  // 161: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	100, // 162: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	101, // 163: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	42,  // 164: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	15,  // 165: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	15,  // 166: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	9,   // 167: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 168: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	49,  // 169: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	3,   // 170: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	4,   // 171: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	58,  // 172: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	5,   // 173: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	145, // 174: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	105, // 175: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	59,  // 176: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	15,  // 177: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	145, // 178: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	88,  // 179: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	96,  // 180: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	102, // 181: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	103, // 182: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	106, // 183: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	109, // 184: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	104, // 185: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	107, // 186: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	34,  // 187: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
-	31,  // 188: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
-	32,  // 189: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
-	74,  // 190: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	71,  // 191: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	72,  // 192: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	117, // 193: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
-	114, // 194: baton.wire.v1.SnapshotRecord.roster_record:type_name -> baton.wire.v1.CellRecord
-	119, // 195: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
-	122, // 196: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
-	34,  // 197: baton.wire.v1.SnapshotRecord.outgoing_message:type_name -> baton.wire.v1.Message
-	10,  // 198: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	112, // 199: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	110, // 200: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	111, // 201: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	111, // 202: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	113, // 203: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	96,  // 204: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	115, // 205: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	95,  // 206: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	81,  // 207: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	77,  // 208: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	77,  // 209: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	78,  // 210: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	107, // 211: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	114, // 212: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	135, // 213: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	118, // 214: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	120, // 215: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	121, // 216: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	145, // 217: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	102, // 218: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
-	34,  // 219: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	34,  // 220: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	107, // 221: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	15,  // 222: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	100, // 223: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
-	10,  // 224: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	114, // 225: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	116, // 226: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	111, // 227: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	111, // 228: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	111, // 229: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	123, // 230: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	122, // 231: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	31,  // 232: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
-	106, // 233: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
-	107, // 234: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	111, // 235: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	111, // 236: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	111, // 237: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	34,  // 238: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	121, // 239: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	114, // 240: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	119, // 241: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	141, // 242: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	114, // 243: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	244, // [244:244] is the sub-list for method output_type
-	244, // [244:244] is the sub-list for method input_type
-	244, // [244:244] is the sub-list for extension type_name
-	244, // [244:244] is the sub-list for extension extendee
-	0,   // [0:244] is the sub-list for field type_name
+	110, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	126, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	127, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	128, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	129, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	130, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	131, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	132, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	133, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	134, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	135, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	136, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	137, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	138, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	139, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	140, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	141, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	143, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	144, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	146, // 62: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	29,  // 63: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	102, // 64: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	103, // 65: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	14,  // 66: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	104, // 67: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	70,  // 68: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	122, // 69: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	15,  // 70: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	16,  // 71: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	146, // 72: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	125, // 73: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	16,  // 74: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	20,  // 75: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 76: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	15,  // 77: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	15,  // 78: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	15,  // 79: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	15,  // 80: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	146, // 81: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	30,  // 82: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
+	29,  // 83: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
+	100, // 84: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
+	15,  // 85: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	28,  // 86: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	29,  // 87: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	30,  // 88: baton.wire.v1.Write.record:type_name -> baton.wire.v1.KeyedCall
+	41,  // 89: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
+	42,  // 90: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
+	15,  // 91: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
+	34,  // 92: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	36,  // 93: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	38,  // 94: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
+	146, // 95: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	145, // 96: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
+	146, // 97: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	15,  // 98: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	29,  // 99: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
+	29,  // 100: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
+	38,  // 101: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	29,  // 102: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	37,  // 103: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
+	37,  // 104: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
+	15,  // 105: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	15,  // 106: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	15,  // 107: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	15,  // 108: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	15,  // 109: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	15,  // 110: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	1,   // 111: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	49,  // 112: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	15,  // 113: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	59,  // 114: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	15,  // 115: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	15,  // 116: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	2,   // 117: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	3,   // 118: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	59,  // 119: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	15,  // 120: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	58,  // 121: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 122: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	4,   // 123: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	58,  // 124: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	4,   // 125: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	146, // 126: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	68,  // 127: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	7,   // 128: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	146, // 129: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	69,  // 130: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	69,  // 131: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	73,  // 132: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	75,  // 133: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	70,  // 134: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	77,  // 135: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	77,  // 136: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	78,  // 137: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	8,   // 138: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	147, // 139: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	81,  // 140: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	15,  // 141: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	95,  // 142: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	94,  // 143: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	92,  // 144: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	91,  // 145: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	77,  // 146: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	77,  // 147: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	78,  // 148: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	89,  // 149: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	81,  // 150: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
+	90,  // 151: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	93,  // 152: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	16,  // 153: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 154: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	20,  // 155: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	29,  // 156: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	98,  // 157: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	15,  // 158: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	15,  // 159: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	97,  // 160: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	28,  // 161: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	99,  // 162: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	100, // 163: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	101, // 164: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	42,  // 165: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	15,  // 166: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	15,  // 167: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	9,   // 168: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 169: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	49,  // 170: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	3,   // 171: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	4,   // 172: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	58,  // 173: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	5,   // 174: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	146, // 175: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	105, // 176: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	59,  // 177: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	15,  // 178: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	146, // 179: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	88,  // 180: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	96,  // 181: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	102, // 182: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	103, // 183: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	106, // 184: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	109, // 185: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	104, // 186: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	107, // 187: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	34,  // 188: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
+	31,  // 189: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
+	32,  // 190: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
+	74,  // 191: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	71,  // 192: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	72,  // 193: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	118, // 194: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
+	115, // 195: baton.wire.v1.SnapshotRecord.roster_record:type_name -> baton.wire.v1.CellRecord
+	120, // 196: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
+	123, // 197: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
+	34,  // 198: baton.wire.v1.SnapshotRecord.outgoing_message:type_name -> baton.wire.v1.Message
+	10,  // 199: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	113, // 200: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	111, // 201: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	112, // 202: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	112, // 203: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	114, // 204: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	96,  // 205: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	116, // 206: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	95,  // 207: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	81,  // 208: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	77,  // 209: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	77,  // 210: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	78,  // 211: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	107, // 212: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	115, // 213: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	136, // 214: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	119, // 215: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	121, // 216: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	122, // 217: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	146, // 218: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	102, // 219: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
+	34,  // 220: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	34,  // 221: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	107, // 222: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	15,  // 223: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	100, // 224: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
+	10,  // 225: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	115, // 226: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	117, // 227: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	112, // 228: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 229: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 230: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	124, // 231: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	123, // 232: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	31,  // 233: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
+	106, // 234: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
+	107, // 235: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	112, // 236: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 237: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	112, // 238: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	34,  // 239: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	122, // 240: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	115, // 241: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	120, // 242: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	142, // 243: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	115, // 244: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	245, // [245:245] is the sub-list for method output_type
+	245, // [245:245] is the sub-list for method input_type
+	245, // [245:245] is the sub-list for extension type_name
+	245, // [245:245] is the sub-list for extension extendee
+	0,   // [0:245] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -13611,6 +13666,7 @@ func file_wire_log_proto_init() {
 		(*Command_SyncTime)(nil),
 		(*Command_CreateApiToken)(nil),
 		(*Command_RevokeApiToken)(nil),
+		(*Command_LevelProbe)(nil),
 		(*Command_AddCell)(nil),
 		(*Command_SetCellState)(nil),
 		(*Command_PauseHandoffs)(nil),
@@ -13658,7 +13714,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   134,
+			NumMessages:   135,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -3940,8 +3940,7 @@ func (x *KeyQueryResp) GetAnswers() []*KeyAnswer {
 	return nil
 }
 
-// LevelReq requests the feature level of a node's build. A node that does not know the
-// method has level 1.
+// LevelReq requests the feature level of a node's build.
 type LevelReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Prepare       uint32                 `protobuf:"varint,1,opt,name=prepare,proto3" json:"prepare,omitempty"` // if not 0, the server records that its log may get entries of this level

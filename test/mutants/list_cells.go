@@ -116,10 +116,6 @@ var cellRules = []Mutant{
 		Edits: []Edit{{"store/parcel_read.go", "\treturn p, records\n", "\treturn p, records[:0]\n"}},
 	},
 	{
-		Name: "c6-old-records-stay-behind", Fault: "the idempotency records of level 1 stay in the source", Package: "store", Tests: randomCells,
-		Edits: []Edit{{"store/parcel_read.go", "h == nil && v.sessionHash == 0 || ", ""}},
-	},
-	{
 		Name: "c6-pushes-stay-behind", Fault: "a parcel lacks the push history", Package: "store", Tests: randomCells,
 		Edits: []Edit{{"store/parcel.go", "s.replacePushHistory(r, p.GetPushes())", "s.replacePushHistory(r, nil)"}},
 	},

@@ -1,8 +1,9 @@
-// Package upgrade_test rolls a live cluster between the last release and this tree.
+// Package upgrade_test rolls a live cluster between the last release and a build of a higher feature level.
 package upgrade_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -47,25 +48,32 @@ func run(t *testing.T, dir string, args ...string) {
 	}
 }
 
-// buildBoth builds the commit in the file RELEASE, or in BATON_RELEASE, and this tree. src is the release's tree,
-// with the clients of testdata.
-func buildBoth(t *testing.T) (release, next, src string) {
-	commit := os.Getenv("BATON_RELEASE")
-	if commit == "" {
-		text, err := os.ReadFile(filepath.Join(root, "RELEASE"))
-		must(t, err)
-		words := strings.Fields(string(text))
-		commit = words[len(words)-1]
+// lastRelease returns the commit in BATON_RELEASE, or the last one in the file RELEASE. Before the first release
+// it returns HEAD.
+func lastRelease(t *testing.T) string {
+	text, err := os.ReadFile(filepath.Join(root, "RELEASE"))
+	must(t, err)
+	commit := "HEAD"
+	for line := range strings.Lines(string(text)) {
+		if words := strings.Fields(line); len(words) == 2 && words[0] != "#" {
+			commit = words[1]
+		}
 	}
+	return cmp.Or(os.Getenv("BATON_RELEASE"), commit)
+}
+
+// buildBoth builds the last release, and this tree with the next feature level. src is the release's tree, with
+// the clients of testdata.
+func buildBoth(t *testing.T) (release, next, src string) {
 	dir := t.TempDir()
 	release, next, src = filepath.Join(dir, "release"), filepath.Join(dir, "next"), filepath.Join(dir, "src")
-	run(t, root, "git", "archive", "--prefix", "src/", "-o", filepath.Join(dir, "src.tar"), commit)
+	run(t, root, "git", "archive", "--prefix", "src/", "-o", filepath.Join(dir, "src.tar"), lastRelease(t))
 	run(t, dir, "tar", "xf", "src.tar")
 	must(t, os.CopyFS(filepath.Join(src, "js"), os.DirFS("testdata")))
 	must(t, os.Rename(filepath.Join(src, "js", "client.go"), filepath.Join(src, "cmd", "client.go")))
 	run(t, src, "go", "build", "-trimpath", "-o", release, "./cmd/node")
 	run(t, src, "go", "build", "-trimpath", "-o", "client", "cmd/client.go")
-	run(t, root, "go", "build", "-trimpath", "-o", next, "./cmd/node")
+	run(t, root, "go", "build", "-trimpath", "-tags", "baton_nextlevel", "-o", next, "./cmd/node")
 	return release, next, src
 }
 
@@ -108,20 +116,11 @@ func (c *cluster) awaitCalls() {
 	c.await("calls", func() bool { return c.acked.Load() > before+10*sessions })
 }
 
-// startRefused starts the nodes of a new cell with a build, and waits until each has logged that the upgrade is
-// not final. The nodes keep trying.
-func (c *cluster) startRefused(build string, nodes []*localcluster.Node) {
+// awaitProbes waits until each node has logged an outcome of the command that only the next level has.
+func (c *cluster) awaitProbes(outcome string) {
 	c.t.Helper()
-	c.use(build)
-	for _, n := range nodes {
-		if n.Process != nil {
-			n.Process.Kill()
-			must(c.t, os.Remove(n.Log))
-		}
-		must(c.t, c.StartNode(n))
-	}
-	for _, n := range nodes {
-		c.await("the refusal of "+n.Name, func() bool { return c.logged(n, "cannot have cells yet") })
+	for _, n := range c.Nodes {
+		c.await("the probe of "+n.Name, func() bool { return c.logged(n, "outcome="+outcome) })
 	}
 }
 
@@ -256,14 +255,14 @@ func TestUpgradeAndGrow(t *testing.T) {
 		n.Args = append(n.Args, "--web")
 	}
 	all := c.Nodes
-	c.Nodes = all[:localcluster.Size] // until the cell can form
-	raises, lacksCells := st.FeatureLevel < wire.FeatureLevel, st.FeatureLevel < wire.CellsLevel
+	c.Nodes = all[:localcluster.Size] // the second cell starts after the upgrade
 
 	c.roll(next, c.Nodes[:2]...)
-	if err := c.finalize(); raises && (wire.CodeOf(err) != wire.Code_WRONG_VERSION || !strings.Contains(err.Error(), "n3")) {
+	if err := c.finalize(); wire.CodeOf(err) != wire.Code_WRONG_VERSION || !strings.Contains(err.Error(), "n3") {
 		t.Fatalf("finalizing with an old node: %v", err)
 	}
 	c.roll(next, c.Nodes[2])
+	c.awaitProbes("upgrade_not_final")
 	c.incrWithKey(2, false)
 	c.verify(st.FeatureLevel)
 	backup := filepath.Join(t.TempDir(), "backup")
@@ -272,16 +271,11 @@ func TestUpgradeAndGrow(t *testing.T) {
 
 	c.roll(release, c.Nodes...)
 	c.verify(st.FeatureLevel)
-	if lacksCells {
-		c.startRefused(next, added)
-	}
 
 	c.roll(next, c.Nodes...)
-	if lacksCells {
-		c.startRefused(next, added)
-	}
 	c.verify(st.FeatureLevel)
 	must(t, c.finalize())
+	c.awaitProbes("ok")
 	c.incrWithKey(3, false)
 	c.Nodes = all
 	must(t, c.Run(ctx))
@@ -289,13 +283,11 @@ func TestUpgradeAndGrow(t *testing.T) {
 	for n := 1; n <= 4; n++ {
 		c.incrWithKey(n, n < 4)
 	}
-	c.verify(wire.FeatureLevel)
+	c.verify(wire.FeatureLevel + 1)
 
-	if raises {
-		c.checkRefusedData(release)
-	}
+	c.checkRefusedData(release)
 	c.roll(next, added[0])
-	c.verify(wire.FeatureLevel)
+	c.verify(wire.FeatureLevel + 1)
 	close(stop)
 	for _, o := range c.old {
 		must(t, o.input.Close())

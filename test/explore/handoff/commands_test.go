@@ -161,7 +161,7 @@ func (p *proposer) proposeHandoff(own *wire.CellRecord) {
 	if h == nil {
 		if next := uint8(own.GetGeneration() + 1); p.isHome && next <= p.scope.handoffs {
 			h = &wire.Handoff{Generation: uint64(next), Source: uint32(p.self), Target: uint32(p.other), First: wire.SlotOf(moving), Count: 1}
-			p.send(expectSlots, p.other, next, &wire.ExpectSlots{Handoff: h, FeatureLevel: wire.CellsLevel})
+			p.send(expectSlots, p.other, next, &wire.ExpectSlots{Handoff: h, FeatureLevel: wire.FeatureLevel})
 			p.send(offerSlots, p.self, next, &wire.OfferSlots{Handoff: h})
 		}
 		return

@@ -46,11 +46,11 @@ func (w world) Init() state {
 		return res
 	}
 	first, other := store.New(), store.New()
-	applyEntry(first, firstStartUS, commandOf(&wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: wire.CellsLevel}))
+	applyEntry(first, firstStartUS, commandOf(&wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel}))
 	added := do(first, &wire.AddCell{Name: "second", LogId: []byte("2")})
 	do(first, &wire.AddCell{Name: "third", LogId: []byte("3")})
 	applyEntry(other, secondStartUS, commandOf(&wire.InitCluster{
-		ClusterId: []byte("c"), FeatureLevel: wire.CellsLevel, Cell: &wire.NewCell{Id: added.Cell, Name: "second", LogId: []byte("2"), Epochs: added.Epoch},
+		ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel, Cell: &wire.NewCell{Id: added.Cell, Name: "second", LogId: []byte("2"), Epochs: added.Epoch},
 	}))
 	owner := &wire.Owner{Worker: "a"}
 	owner.Incarnation = do(first, registrationOf(owner)).Epoch
