@@ -88,6 +88,8 @@ func (c *decodedWrite) setNumber(num protowire.Number, v uint64) bool {
 		w.PushAck = v
 	case 12:
 		w.Digest = v
+	case 138:
+		w.Seen = v
 	case 135:
 		w.Follows = v != 0
 	default:

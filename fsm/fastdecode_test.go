@@ -12,7 +12,7 @@ import (
 func plainWrite() *wire.Command {
 	return &wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{
 		Session: "s", Epoch: 1, Owner: &wire.Owner{Worker: "w", Incarnation: 2}, Client: []byte("c"),
-		Seq: 5, Prev: 4, Ack: 3, PushAck: 6, Digest: 7, Follows: true, Reply: &wire.Reply{Seq: 5, Payload: []byte("p")},
+		Seq: 5, Prev: 4, Ack: 3, PushAck: 6, Digest: 7, Follows: true, Seen: 8, Reply: &wire.Reply{Seq: 5, Payload: []byte("p")},
 		Changes: []*wire.Change{{Key: "a", Value: []byte("v")}, {Key: "b", Delete: true}},
 	}}}
 }

@@ -285,7 +285,7 @@ class Session {
   [Symbol.toStringTag] = 'Session'
   onstate = null
   #state = { is: 'away' }
-  #opt; #id; #secret; #nonce; #instance = random(16)
+  #opt; #id; #secret; #nonce; #openCopies = 0; #instance = random(16)
   #credentials; #renewed; #pass; #permission
   #given; #nodes; #suspects = new Map(); #turn = 0
   // Nodes that answer for another cluster, and since when
@@ -473,6 +473,14 @@ class Session {
     }
   }
 
+  // Another copy of a write that was sent several times may still take effect. So its caller waits for the cancel.
+  #refuse(c, error) {
+    if (!c.write || c.attempt === 1) return this.#giveUp(c, error)
+    c.cancel = true
+    c.refusal = error
+    this.#send(c)
+  }
+
   #answered(f) {
     if (f[3] < this.#epoch) return
     this.#epoch = f[3]
@@ -483,12 +491,12 @@ class Session {
     const error = new BatonError(code, text(f[5]))
     if (!code || f[7] || code === 41) {
       // This does nothing after resolve.
-      c.reject(error)
+      c.reject(code === 43 && c.refusal || error) // cancelled
       return this.#settle(c)
     }
     if (endsSession(code)) return this.#end(error)
     c.refusals++
-    if (!c.cancel && (!retryable.includes(code) || full.includes(code) && c.refusals > 3)) return this.#giveUp(c, error)
+    if (!c.cancel && (!retryable.includes(code) || full.includes(code) && c.refusals > 3)) return this.#refuse(c, error)
     if (code === 40 && c.refusals > 64) return this.#end(error)
     if (elsewhere.includes(code) && this.#serving) return this.#gone(this.#serving)
     this.#retry ??= sleep(backoff(c.refusals, 5, 500)).then(() => {
@@ -715,6 +723,7 @@ class Session {
         this.#nonce = got.nonce
         await this.#prepare().catch(e => this.#end(e))
       }
+      if (got.opening && [66, 340].includes(got.code)) this.#openCopies-- // budget_exceeded, quota_exceeded
       crowded ||= got.code === 67 // too_many
       if (got.silent || got.code === 163) this.#suspect(url, got.silent)
       if (got.to && hops++ < 4) {
@@ -785,7 +794,7 @@ class Session {
     return new Promise(done => {
       const opening = this.#nonce && !this.#attached && !relayTo, relay = this.#far || !!relayTo
       const r = new Route(url, this.#opt, opening
-        ? { [OPEN]: { 1: 1, 3: this.#id, 4: this.#secret, 5: this.#nonce, 6: this.#instance, 7: Math.min(Math.ceil((this.#opt.ttl ?? 0) * 1e6), 1e15), 8: this.#opt.shared, 60: this.#credentials } }
+        ? { [OPEN]: { 1: 1, 3: this.#id, 4: this.#secret, 5: this.#nonce, 6: this.#instance, 7: Math.min(Math.ceil((this.#opt.ttl ?? 0) * 1e6), 1e15), 8: this.#opt.shared, 9: this.#openCopies++ > 0, 60: this.#credentials } }
         : this.#attach({ 11: relay, 12: relayTo, 15: stand && !relay }), this.#on)
       r.relay = relay
       r.done = got => {

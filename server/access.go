@@ -223,7 +223,15 @@ func (a *Access) serveRevocations(ctx context.Context, after *wire.Revocation) (
 // LiftRevocation removes a revocation, so that the credentials which it covered are accepted
 // again. It reports whether the revocation existed.
 func (a *Access) LiftRevocation(ctx context.Context, key admin.RevocationKey) (bool, error) {
-	res, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_LiftRevocation{LiftRevocation: &wire.LiftRevocation{Session: key.Session, Identity: key.Identity}}})
+	lift := func(issuedUS uint64) (*wire.Result, error) {
+		return a.apply(ctx, &wire.Command{Kind: &wire.Command_LiftRevocation{LiftRevocation: &wire.LiftRevocation{
+			Session: key.Session, Identity: key.Identity, IssuedUs: int64(issuedUS),
+		}}})
+	}
+	res, err := lift(0) // its refusal names the revocation that is in force
+	if res.GetCode() == wire.Code_CHANGE_MISMATCH {
+		res, err = lift(res.GetCurrent())
+	}
 	if err != nil || res.GetDuplicate() {
 		return false, err
 	}
@@ -252,7 +260,7 @@ func (a *Access) apply(ctx context.Context, cmd *wire.Command) (*wire.Result, er
 	case wire.Code_TOO_MANY:
 		return nil, wire.Errorf(code, "the cluster has %d revocations, which is the most: lift some", wire.RevocationsMax)
 	default:
-		return nil, wire.Errorf(code, "the session has ended or changed in the meantime")
+		return res[0], wire.Errorf(code, "the session or its revocation has ended or changed in the meantime")
 	}
 }
 

@@ -169,7 +169,7 @@ func (a *actors) open(id string) {
 	case a.oneIn(8):
 		a.send(c, &wire.Revoke{Session: id, Identity: revokedIdentity, IssuedUs: 1, LifeUs: uint64(a.rnd.IntN(2)) * 100_000 * second}, nil)
 	case a.oneIn(8):
-		a.send(c, &wire.LiftRevocation{Session: id, Identity: revokedIdentity}, nil)
+		a.send(c, &wire.LiftRevocation{Session: id, Identity: revokedIdentity, IssuedUs: 1}, nil)
 	case a.oneIn(2) && len(a.opens) > 0:
 		o := proto.CloneOf(a.opens[len(a.opens)-1-a.rnd.IntN(min(len(a.opens), 12))])
 		c = a.likelyCellOf(o.Session)

@@ -17,7 +17,7 @@ const (
 	closedSweepMax = 2 * wire.EntryCommandsMax
 )
 
-// closed records that a session was closed or has expired, and why. It is immutable.
+// closed records that a session was closed or has expired, or that its Open was refused, and why. It is immutable.
 type closed struct {
 	session string
 	nonce   string
@@ -54,14 +54,19 @@ func (s *Store) endSession(r *row, why wire.Code, note string) {
 	s.removeRow(r)
 	s.liftRevocation(r.id, "")
 	s.returnInbox(r, why)
-	openUntilUS := timeLeft(r.openDeadlineUS, s.cells.row.GetClockOffsetUs()) // the offset only rises
 	s.addClosed(&closed{
 		session: r.id,
 		nonce:   string(r.nonce),
-		untilUS: max(openUntilUS, saturatingAdd(s.timeUS, closedMemoryUS)) - s.JumpedUS(),
+		untilUS: s.closedUntilUS(r.openDeadlineUS),
 		why:     why,
 	})
 	s.emitEvent(Event{Kind: EventSession, Session: r.id, Worker: r.owner.worker})
+}
+
+// closedUntilUS returns the end of a record that must outlast an Open with the given deadline.
+func (s *Store) closedUntilUS(openDeadlineUS uint64) uint64 {
+	openUntilUS := timeLeft(openDeadlineUS, s.cells.row.GetClockOffsetUs()) // the offset only rises
+	return max(openUntilUS, saturatingAdd(s.timeUS, closedMemoryUS)) - s.JumpedUS()
 }
 
 func (s *Store) addClosed(c *closed) {
@@ -71,6 +76,7 @@ func (s *Store) addClosed(c *closed) {
 	c.hash = s.h.hashClosed(c)
 	s.sum ^= c.hash
 	s.used += c.chargedBytes()
+	s.refusedOpens += asInt(c.isRefusal())
 	s.closed.Set(c)
 	s.closedExpiry.Set(c)
 }
@@ -78,6 +84,7 @@ func (s *Store) addClosed(c *closed) {
 func (s *Store) removeClosed(c *closed) {
 	s.sum ^= c.hash
 	s.used -= c.chargedBytes()
+	s.refusedOpens -= asInt(c.isRefusal())
 	s.closed.Delete(c)
 	s.closedExpiry.Delete(c)
 }
@@ -104,10 +111,10 @@ func (s *Store) missingSessionCode(id string) wire.Code {
 	code := wire.Code_UNKNOWN_SESSION
 	pivot := &closed{session: id + "\x00"} // search key that sorts just after all records of this session
 	s.closed.Descend(pivot, func(c *closed) bool {
-		if c.session == id {
+		if c.session == id && !c.isRefusal() {
 			code = c.why
 		}
-		return c.session > id
+		return c.session > id || c.session == id && c.isRefusal()
 	})
 	return code
 }

@@ -188,7 +188,7 @@ func (g *generator) command() *wire.Command {
 		return &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
 			Session: g.pick("session", "a", "b", "c"), Nonce: []byte(g.pick("nonce", "n1", "n2", "n3")), SecretHash: []byte("h"),
 			TtlUs: ttl, Shared: rapid.Bool().Draw(g.t, "shared"), Owner: g.owner(worker),
-			DeadlineUs: g.time + rapid.SampledFrom([]uint64{10 * second, 200 * second}).Draw(g.t, "deadline"), By: "by",
+			DeadlineUs: g.time + rapid.SampledFrom([]uint64{10 * second, 200 * second}).Draw(g.t, "deadline"), By: "by", Again: g.rarely("again"),
 			Identity: g.pick("identity", "", "", "ada", "bob"), Address: []byte(g.pick("address", "", "1", "2")), IssuedUs: int64(g.number("issued", 3)),
 		}}}
 	case "register":
@@ -268,7 +268,7 @@ func (g *generator) command() *wire.Command {
 		}
 		return createAPITokenCmd(g.pick("name", "a", "b", ""), hash, g.pick("prefix", "", "s"), g.number("life", 2)*second)
 	case "lift":
-		return &wire.Command{Kind: &wire.Command_LiftRevocation{LiftRevocation: &wire.LiftRevocation{Session: g.pick("of", id, ""), Identity: g.pick("identity", "", "ada")}}}
+		return &wire.Command{Kind: &wire.Command_LiftRevocation{LiftRevocation: &wire.LiftRevocation{Session: g.pick("of", id, ""), Identity: g.pick("identity", "", "ada"), IssuedUs: int64(g.number("issued", 2))}}}
 	case "secret":
 		return &wire.Command{Kind: &wire.Command_ReplaceSecret{ReplaceSecret: &wire.ReplaceSecret{
 			Session: id, FirstEpoch: g.s.Location(id).FirstEpoch + g.number("reopened", 3)/3, Version: g.secretVersion(r), SecretHash: []byte(g.pick("hash", "h", "i")),
@@ -449,7 +449,7 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 	for range g.number("pushes", 3) / 2 {
 		w.Pushes = append(w.Pushes, []byte("push"))
 	}
-	w.Alarms, w.Sends, w.Follows = g.alarms(), g.sends(), g.rarely("follows")
+	w.Alarms, w.Sends, w.Follows, w.Refused = g.alarms(), g.sends(), g.rarely("follows"), g.rarely("refused")
 	if g.rarely("seen") {
 		w.Seen = r.Change + g.number("other state", 1)
 	}

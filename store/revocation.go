@@ -144,6 +144,10 @@ func (s *Store) applyLiftRevocation(c *wire.LiftRevocation, res *wire.Result) {
 		res.Code = wire.Code_OTHER_CELL
 		return
 	}
+	if v, ok := s.revocations.Get(&revocation{session: c.GetSession(), identity: c.GetIdentity()}); ok && v.issuedUS != c.GetIssuedUs() {
+		res.Code, res.Current = wire.Code_CHANGE_MISMATCH, uint64(v.issuedUS)
+		return
+	}
 	res.Duplicate = !s.liftRevocation(c.GetSession(), c.GetIdentity())
 }
 

@@ -70,10 +70,12 @@ func (s *Store) applyOpen(c *wire.OpenSession, res *wire.Result) {
 		if res.Code == wire.Code_OPEN_TOO_LATE {
 			res.TimeUs = s.openClockUS()
 		}
+		res.Code = s.rememberRefusedOpen(c, res.Code)
 		return
 	}
 	replaced, code := s.planOpen(c)
-	if res.Code = code; code != wire.Code_OK {
+	if code != wire.Code_OK {
+		res.Code = s.rememberRefusedOpen(c, code)
 		return
 	}
 	for _, old := range replaced {
@@ -105,6 +107,9 @@ func (s *Store) checkOpen(c *wire.OpenSession) wire.Code {
 		return code
 	}
 	if old, ok := s.closed.Get(&closed{session: id, nonce: string(c.GetNonce())}); ok {
+		return old.why
+	}
+	if old, ok := s.closed.Get(refusalOf(c)); ok {
 		return old.why
 	}
 	switch {

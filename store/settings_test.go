@@ -84,7 +84,7 @@ func (c *settingsCell) copyFrom(first *settingsCell) (n int) {
 }
 
 func liftIdentityCmd(identity string) *wire.Command {
-	return &wire.Command{Kind: &wire.Command_LiftRevocation{LiftRevocation: &wire.LiftRevocation{Identity: identity}}}
+	return &wire.Command{Kind: &wire.Command_LiftRevocation{LiftRevocation: &wire.LiftRevocation{Identity: identity, IssuedUs: 5}}}
 }
 
 func TestSettingsChangeOnlyInTheFirstCell(t *testing.T) {

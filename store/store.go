@@ -70,6 +70,8 @@ type Store struct {
 	migrations *btree.BTreeG[*migration]
 	closed     *btree.BTreeG[*closed]
 	jobs       *btree.BTreeG[*job]
+	// refusedOpens counts the records in closed that are refusals.
+	refusedOpens int
 	// revocations are not charged to the byte budget: a full cluster must be able to revoke.
 	revocations         *btree.BTreeG[*revocation]
 	identityRevocations identityRevocations

@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"cmp"
+	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
@@ -146,7 +147,7 @@ func (w *twin) epoch() uint64 {
 func (w *twin) gone(id string) wire.Code {
 	why, nonce := wire.Code_UNKNOWN_SESSION, ""
 	for _, c := range w.closed {
-		if c.Session == id && string(c.Nonce) >= nonce {
+		if c.Session == id && string(c.Nonce) >= nonce && c.Why.EndsSession() {
 			why, nonce = c.Why, string(c.Nonce)
 		}
 	}
@@ -249,6 +250,9 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 		key := k.LiftRevocation.Session + "\x00" + k.LiftRevocation.Identity
 		if key == "\x00" {
 			return code(wire.Code_BAD_REQUEST)
+		}
+		if v := w.revocations[key]; v != nil && v.IssuedUs != k.LiftRevocation.IssuedUs {
+			return &wire.Result{Code: wire.Code_CHANGE_MISMATCH, Current: uint64(v.IssuedUs)}
 		}
 		defer delete(w.revocations, key)
 		return &wire.Result{Duplicate: w.revocations[key] == nil}
@@ -454,19 +458,32 @@ func (w *twin) open(c *wire.OpenSession) *wire.Result {
 	if old := w.closed[c.Session+"\x00"+string(c.Nonce)]; old != nil {
 		return code(old.Why)
 	}
+	sum := sha256.Sum256(slices.Concat(c.Nonce, c.SecretHash))
+	refusal := c.Session + "\x00" + string(sum[:16])
+	if old := w.closed[refusal]; old != nil {
+		return code(old.Why)
+	}
+	refuse := func(why wire.Code) *wire.Result {
+		if c.Again {
+			until := max(c.DeadlineUs, w.cluster.TimeUs+60*second) - w.jumped()
+			w.closed[refusal] = &wire.Closed{Session: c.Session, Nonce: sum[:16], UntilUs: until, Why: why}
+			w.account()
+		}
+		return code(why)
+	}
 	switch {
 	case w.cluster.TimeUs > c.DeadlineUs:
 		return &wire.Result{Code: wire.Code_OPEN_TOO_LATE, TimeUs: w.cluster.TimeUs}
 	case w.sessions[c.Session] != nil:
-		return code(wire.Code_SESSION_EXISTS)
+		return refuse(wire.Code_SESSION_EXISTS)
 	case !w.valid(c.Owner):
 		return code(wire.Code_STALE_INCARNATION)
 	case w.revoked(c.Session, c.Identity, c.IssuedUs):
 		return code(wire.Code_REVOKED)
 	case w.cluster.BytesUsed+2048+uint64(len(c.Session)+len(c.Identity)+len(c.Address)) > w.cluster.ByteBudget:
-		return code(wire.Code_BUDGET_EXCEEDED)
+		return refuse(wire.Code_BUDGET_EXCEEDED)
 	case !w.replaceIdle(c):
-		return code(wire.Code_QUOTA_EXCEEDED)
+		return refuse(wire.Code_QUOTA_EXCEEDED)
 	}
 	r := &wire.SessionRow{
 		Id: c.Session, SecretHash: c.SecretHash, TtlUs: c.TtlUs, Shared: c.Shared, OpenNonce: c.Nonce,
@@ -750,10 +767,10 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	if c.Record != nil {
 		used += twinRecordBytes(c.Reply)
 	}
-	if used > oldUsed && used > w.cluster.ByteBudget && (!deletes || c.Record != nil) {
+	if used > oldUsed && used > w.cluster.ByteBudget && (!deletes && !c.Refused || c.Record != nil) {
 		return undo(wire.Code_BUDGET_EXCEEDED)
 	}
-	if w.cluster.BytesUsed > oldUsed && !deletes && w.overQuota(r.Identity, r.Address, 0, 0, r.Shared) {
+	if w.cluster.BytesUsed > oldUsed && !deletes && !c.Refused && w.overQuota(r.Identity, r.Address, 0, 0, r.Shared) {
 		return undo(wire.Code_QUOTA_EXCEEDED)
 	}
 	if first {

@@ -300,7 +300,7 @@ func (s *Store) checkBudgetAndQuota(r *row, c *wire.Write, grown int) wire.Code 
 	switch {
 	case c.GetRecord() != nil && s.wouldExceedBudget(grown+sent+recordCharge(c.GetReply())):
 		return wire.Code_BUDGET_EXCEEDED
-	case deletesOnly(c):
+	case deletesOnly(c), c.GetRefused():
 	case s.wouldExceedBudget(grown + sent):
 		return wire.Code_BUDGET_EXCEEDED
 	case s.wouldExceedQuota(r, grown):

@@ -59,8 +59,7 @@ func New(cfg Config, sm StateMachine) *Group {
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	g.logTime.clock, g.logTime.machine, g.boundary.Applied = g.cfg.Clock, sm, g.appliedIndex
 	g.prop = newProposer(g.cfg.Clock, cfg.Timings, sm)
-	g.prop.apply = func(b *batch) ([]*wire.Result, error) { return g.commitEntry(g.LeaderTerm(), b.commandList()) }
-	g.prop.forward, g.prop.retry = g.forwardBatch, g.updateProposalRoute
+	g.prop.apply, g.prop.forward, g.prop.retry = g.commitBatch, g.forwardBatch, g.updateProposalRoute
 	g.prop.expedite = func() { g.trans.Expedite() }
 	g.voters = &Voters{g: g, pilotWake: make(chan struct{}, 1)}
 	g.lead.fns = append(g.lead.fns, g.voters.runAutopilot)
@@ -186,7 +185,7 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 	conf.NotifyCh = notices
 	conf.Logger = logger
 	conf.NoLegacyTelemetry = true
-	r, err := newRaft(conf, g.fsm, g.log, stable, snaps, g.trans)
+	r, err := newRaft(conf, termChecker{g.fsm}, g.log, stable, snaps, g.trans)
 	if err != nil {
 		_ = g.trans.Close()
 		return err

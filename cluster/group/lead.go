@@ -33,7 +33,8 @@ type Term struct {
 	term  uint64
 	ready bool // guarded by leadership.mu
 
-	lease leaderLease
+	lease   leaderLease
+	senders senders
 
 	trapped time.Duration // since when Raft has refused the term's first entry, or 0; see checkStuckTransfer
 	offers  sync.Mutex
@@ -164,14 +165,20 @@ func (g *Group) LeaderTerm() *Term {
 	return nil
 }
 
+// commitBatch is commitEntry for a batch of the proposer.
+func (g *Group) commitBatch(b *batch) ([]*wire.Result, error) {
+	r := g.LeaderTerm()
+	if r == nil || r.term != b.term {
+		return nil, ErrNotLeader("")
+	}
+	return g.commitEntry(r, b.commandList())
+}
+
 // commitEntry appends the commands to the log as one entry and returns the results
 // of applying them here. After NOT_LEADER, BAD_REQUEST or FRAME_TOO_LARGE
 // nothing was proposed. After any other error the outcome is unknown: the entry
 // may commit later.
 func (g *Group) commitEntry(r *Term, cmds []*wire.Command) ([]*wire.Result, error) {
-	if r == nil {
-		return nil, ErrNotLeader("")
-	}
 	data, err := g.fsm.Encode(&wire.Entry{
 		TimeUs:   r.LogTimeUS(g.cfg.Clock),
 		WallUs:   g.cfg.Clock.Wall().UnixMicro(),
@@ -180,7 +187,7 @@ func (g *Group) commitEntry(r *Term, cmds []*wire.Command) ([]*wire.Result, erro
 	if err != nil {
 		return nil, err
 	}
-	future := g.raft.Apply(data, 0)
+	future := g.raft.ApplyLog(entryForTerm(data, r.term), 0)
 	if err := future.Error(); err != nil {
 		return nil, err
 	}

@@ -32,10 +32,13 @@ type StateMachine interface {
 }
 
 // Commands classifies commands, which are opaque to the group. All commands must be
-// idempotent: the group proposes a command again if its outcome is unknown.
+// idempotent: the group proposes a command again if its outcome is unknown. No earlier copy
+// is applied after the last; see forward.go.
 type Commands interface {
 	// IsValidCommand reports whether cmd may be proposed.
 	IsValidCommand(cmd *wire.Command) bool
+	// FollowsPrevious reports whether cmd must be in the same entry as the command before it.
+	FollowsPrevious(cmd *wire.Command) bool
 	// Noop returns a new command that only advances the log.
 	Noop() *wire.Command
 	// FollowersAwait reports whether followers wait to apply cmd, so that they should learn of its

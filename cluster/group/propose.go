@@ -10,9 +10,6 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// methodPropose forwards a follower's batch to the leader.
-const methodPropose = "propose"
-
 // Propose submits commands to the log, and calls done once with one result for
 // each, in order. Propose never blocks, and done should not block. The results
 // come from the leader's state machine; this node's may apply the commands
@@ -24,8 +21,10 @@ const methodPropose = "propose"
 // SHUTTING_DOWN at Close (the outcome may be unknown), and REPLY_TOO_LARGE (the
 // command took effect, but its result is too large for the leader to send).
 // While there is no leader a proposal waits.
+//
+// A command may be applied several times, but never after the time whose result done gets.
 func (g *Group) Propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
-	g.prop.propose(cmds, g.cfg.Track(cmds, done), false)
+	g.prop.propose(cmds, g.cfg.Track(cmds, done), 0)
 }
 
 // ProposeWait is like Propose, but waits for the results. If ctx ends first, it
@@ -51,43 +50,17 @@ func AwaitResults(ctx context.Context, propose func(done func([]*wire.Result, er
 	}
 }
 
-// forwardBatch sends a batch to the leader at addr.
-func (g *Group) forwardBatch(ctx context.Context, addr string, b *batch) ([]*wire.Result, error) {
-	resp := &wire.ProposeResp{}
-	if err := peer.Invoke(ctx, g.cfg.Peers, addr, methodPropose, &wire.ProposeReq{Commands: b.commandList()}, resp); err != nil {
-		return nil, err
-	}
-	g.logTime.addSample(resp.GetTerm(), resp.GetTimeUs())
-	return resp.GetResults(), nil
-}
-
-// servePropose returns the results of a follower's batch, or NOT_LEADER, in which case the
-// follower proposes it again.
-func (g *Group) servePropose(ctx context.Context, _ peer.Caller, req *wire.ProposeReq) (*wire.ProposeResp, error) {
-	results, err := AwaitResults(ctx, func(done func([]*wire.Result, error)) {
-		g.prop.propose(req.GetCommands(), g.cfg.Track(req.GetCommands(), done), true)
-	})
-	if err != nil {
-		return nil, err
-	}
-	term, now := g.logTime.estimate()
-	return &wire.ProposeResp{Results: results, Term: term, TimeUs: now}, nil
-}
-
 // updateProposalRoute updates the destination of batches.
 func (g *Group) updateProposalRoute() {
-	g.lead.mu.Lock()
-	ready := g.lead.now != nil && g.lead.now.ready
-	g.lead.mu.Unlock()
-	if ready {
-		g.prop.setRoute(true, "")
+	if r := g.LeaderTerm(); r != nil {
+		g.prop.setRoute(r.term, "")
 		return
 	}
 	id, addr := g.Leader()
 	if id == g.cfg.ID {
 		addr = "" // elected, but not ready yet
 	}
-	g.prop.setRoute(false, addr)
+	g.prop.setRoute(0, addr)
 }
 
 // Leader returns id and management address of the leader as this node knows it;

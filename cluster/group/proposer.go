@@ -2,6 +2,7 @@ package group
 
 import (
 	"context"
+	"math/rand/v2"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -17,17 +18,19 @@ import (
 // previous route's ctx, and with it all forwarded calls that may be waiting for
 // a lost leader.
 type route struct {
-	local  bool   // this node leads, and its log time is set
+	term   uint64 // in which this node leads, once its log time is set; otherwise 0
 	addr   string // management address of the leader, if that is another node
 	ctx    context.Context
 	cancel context.CancelFunc
 }
 
-func (r *route) hasDestination() bool { return r.local || r.addr != "" }
+func (r *route) isLocal() bool        { return r.term != 0 }
+func (r *route) hasDestination() bool { return r.isLocal() || r.addr != "" }
 
 // proposer takes batches from the queue, up to a limit in flight. It sends each
 // to the log or to the leader, and retries it until its outcome is known.
 type proposer struct {
+	id         uint64 // random; it names this process to the leader
 	classifier Commands
 	clock      env.Clock
 	call       time.Duration // the timeout of one forwarded batch
@@ -46,6 +49,8 @@ type proposer struct {
 	queue    queue
 	route    *route
 	inflight int
+	// round rises before a batch is sent again; see forward.go.
+	round uint64
 	// gathering is set while a batch has been started but not yet taken from the
 	// queue.
 	gathering bool
@@ -65,13 +70,13 @@ type proposer struct {
 }
 
 func newProposer(clock env.Clock, t Timings, classifier Commands) *proposer {
-	p := &proposer{clock: clock, classifier: classifier, call: t.Forward, batches: t.Batches, expedite: func() {}}
-	p.route = newRoute(false, "")
+	p := &proposer{id: rand.Uint64(), clock: clock, classifier: classifier, call: t.Forward, batches: t.Batches, expedite: func() {}}
+	p.route = newRoute(0, "")
 	return p
 }
 
-func newRoute(local bool, addr string) *route {
-	r := &route{local: local, addr: addr}
+func newRoute(term uint64, addr string) *route {
+	r := &route{term: term, addr: addr}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r
 }
@@ -86,9 +91,10 @@ func ErrNotLeader(leader string) *wire.Error {
 	return &wire.Error{Code: wire.Code_NOT_LEADER, Message: "this node is not the leader", Leader: leader}
 }
 
-// propose queues a proposal. done is called once, never from within propose.
-func (p *proposer) propose(cmds []*wire.Command, done func([]*wire.Result, error), forwarded bool) {
-	if err := p.enqueueProposal(cmds, done, forwarded); err != nil {
+// propose queues a proposal. done is called once, never from within propose. forwardedTo is the term
+// for which another node has sent the proposal, or 0.
+func (p *proposer) propose(cmds []*wire.Command, done func([]*wire.Result, error), forwardedTo uint64) {
+	if err := p.enqueueProposal(cmds, done, forwardedTo); err != nil {
 		tell := func() { done(nil, err) }
 		if !p.jobs.Go(tell) {
 			go tell() // the proposer has stopped, so Close does not wait for this goroutine
@@ -96,18 +102,18 @@ func (p *proposer) propose(cmds []*wire.Command, done func([]*wire.Result, error
 	}
 }
 
-func (p *proposer) enqueueProposal(cmds []*wire.Command, done func([]*wire.Result, error), forwarded bool) error {
+func (p *proposer) enqueueProposal(cmds []*wire.Command, done func([]*wire.Result, error), forwardedTo uint64) error {
 	g, err := newProposal(p.classifier, cmds, done)
 	if err != nil {
 		return err
 	}
-	g.forwarded, g.since = forwarded, p.clock.Now()
+	g.forwarded, g.since = forwardedTo != 0, p.clock.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
 		return ErrClosing()
 	}
-	if forwarded && !p.route.local {
+	if g.forwarded && p.route.term != forwardedTo {
 		return ErrNotLeader(p.route.addr)
 	}
 	if err := p.queue.add(g); err != nil {
@@ -127,7 +133,7 @@ func (p *proposer) startBatch() {
 	if p.closed || p.paused != nil || !p.route.hasDestination() || p.gathering || p.inflight >= p.maxInFlight() || p.queue.empty() {
 		return
 	}
-	if p.inflight > 0 && p.route.local && p.queue.waiting < p.recent/2 && p.queue.waitingBytes < wire.EntryBytesMax {
+	if p.inflight > 0 && p.route.isLocal() && p.queue.waiting < p.recent/2 && p.queue.waitingBytes < wire.EntryBytesMax {
 		return
 	}
 	p.inflight++
@@ -138,7 +144,7 @@ func (p *proposer) startBatch() {
 
 // maxInFlight returns how many batches may be in flight. The caller holds the lock.
 func (p *proposer) maxInFlight() int {
-	if p.route.local {
+	if p.route.isLocal() {
 		return p.batches
 	}
 	return forwardsMax
@@ -168,6 +174,7 @@ func (p *proposer) gatherBatch(r *route) *batch {
 		return nil
 	}
 	b := p.queue.takeBatch()
+	b.term, b.round = r.term, p.round
 	p.recent = max(b.commands, p.recent-p.recent/8)
 	p.startBatch()
 	return b
@@ -182,7 +189,7 @@ func (p *proposer) sendBatch(r *route) {
 	}
 	var results []*wire.Result
 	var err error
-	if r.local {
+	if r.isLocal() {
 		results, err = p.apply(b)
 	} else {
 		ctx, cancel := context.WithTimeout(r.ctx, p.call)
@@ -192,32 +199,12 @@ func (p *proposer) sendBatch(r *route) {
 	if err == nil && len(results) != b.commands {
 		err = wire.Errorf(wire.Code_INTERNAL, "%d commands returned %d results", b.commands, len(results))
 	}
-	awaited := err == nil && r.local && b.followersAwait(p.classifier)
+	awaited := err == nil && r.isLocal() && b.followersAwait(p.classifier)
 	if awaited {
 		p.expedite()
 	}
 	p.mu.Lock()
-	var answered, failed []*proposal
-	verdict := err
-	switch {
-	case err == nil:
-		p.pause = 0
-		answered = p.queue.distributeResults(b, results)
-		if r.local {
-			p.batchSizes.add(uint64(b.commands))
-			p.entries.Add(1)
-			p.commands.Add(uint64(b.commands))
-		}
-	case wire.CodeOf(err) == wire.Code_REPLY_TOO_LARGE && b.commands > 1:
-		p.queue.requeueInHalves(b)
-	case isPermanentError(err):
-		failed = p.queue.handleRefusedBatch(b)
-	default:
-		failed, verdict = p.queue.requeue(b), ErrNotLeader(p.route.addr)
-		if p.route == r && !p.closed {
-			p.backOff()
-		}
-	}
+	answered, failed, verdict := p.finishBatch(r, b, results, err)
 	var left []*proposal
 	if p.closed {
 		left = p.queue.takeAll()
@@ -242,12 +229,44 @@ func (p *proposer) sendBatch(r *route) {
 	p.mu.Unlock()
 }
 
+// finishBatch records the outcome of a batch that was sent on r. It returns the proposals that have all their
+// results, and those that fail with verdict. The caller holds the lock.
+func (p *proposer) finishBatch(r *route, b *batch, results []*wire.Result, err error) (answered, failed []*proposal, verdict error) {
+	verdict = err
+	if err != nil {
+		p.round = max(p.round, b.round+1)
+	}
+	switch {
+	case err == nil:
+		p.pause = 0
+		answered = p.queue.distributeResults(b, results)
+		if r.isLocal() {
+			p.batchSizes.add(uint64(b.commands))
+			p.entries.Add(1)
+			p.commands.Add(uint64(b.commands))
+		}
+		if r.isLocal() && p.route != r { // the rest of a forwarded proposal must not outlast its term
+			failed, verdict = p.queue.takeForwarded(), ErrNotLeader(p.route.addr)
+		}
+	case wire.CodeOf(err) == wire.Code_REPLY_TOO_LARGE && b.commands > 1:
+		p.queue.requeueInHalves(b)
+	case isPermanentError(err):
+		failed = p.queue.handleRefusedBatch(b)
+	default:
+		failed, verdict = p.queue.requeue(b), ErrNotLeader(p.route.addr)
+		if p.route == r && !p.closed {
+			p.backOff()
+		}
+	}
+	return answered, failed, verdict
+}
+
 // publishCommit lets the followers learn the commit index at once.
 func (p *proposer) publishCommit() {
 	p.expedite()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.route.local && p.queue.empty() {
+	if p.route.isLocal() && p.queue.empty() {
 		p.queueNoop()
 		p.startBatch()
 	}
@@ -296,25 +315,21 @@ func (p *proposer) backOff() {
 	})
 }
 
-// setRoute changes the destination of batches. If this node no longer leads, queued
-// proposals of other nodes fail with NOT_LEADER.
-func (p *proposer) setRoute(local bool, addr string) {
+// setRoute changes the destination of batches. Queued proposals of other nodes fail with NOT_LEADER.
+func (p *proposer) setRoute(term uint64, addr string) {
 	p.mu.Lock()
-	if p.closed || (p.route.local == local && p.route.addr == addr) {
+	if p.closed || (p.route.term == term && p.route.addr == addr) {
 		p.mu.Unlock()
 		return
 	}
 	p.route.cancel()
-	p.route = newRoute(local, addr)
+	p.route = newRoute(term, addr)
 	p.pause = 0
 	if p.paused != nil && p.paused.Stop() {
 		p.timers.Done()
 		p.paused = nil
 	}
-	var told []*proposal
-	if !local {
-		told = p.queue.takeForwarded()
-	}
+	told := p.queue.takeForwarded()
 	p.startBatch()
 	p.mu.Unlock()
 	completeProposals(told, ErrNotLeader(addr))

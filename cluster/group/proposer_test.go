@@ -45,7 +45,7 @@ func (l *heldLog) propose(t *testing.T, from, n int) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			l.order = append(l.order, i)
-		}, false)
+		}, 0)
 	}
 	synctest.Wait()
 }
@@ -70,7 +70,7 @@ func (l *heldLog) expect(t *testing.T, what string, want ...int) {
 func TestEntriesGoOneByOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newHeldLog()
-		l.prop.setRoute(true, "")
+		l.prop.setRoute(1, "")
 		l.propose(t, 0, 1)
 		l.expect(t, "one proposal", 1)
 		l.propose(t, 1, 5)
@@ -91,7 +91,7 @@ func TestEntriesGoOneByOne(t *testing.T) {
 func TestForwardedBatchesDoNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newHeldLog()
-		l.prop.setRoute(false, "leader")
+		l.prop.setRoute(0, "leader")
 		for i := range forwardsMax {
 			l.propose(t, i, 1)
 			l.expect(t, "one more", 1)
@@ -117,14 +117,14 @@ func TestWhatIsAwaitedIsAnnounced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newHeldLog()
 		close(l.release)
-		l.prop.setRoute(true, "")
-		barrier := func(forwarded bool) {
-			l.prop.propose([]*wire.Command{toyCommand("")}, func([]*wire.Result, error) {}, forwarded)
+		l.prop.setRoute(1, "")
+		barrier := func(forwardedTo uint64) {
+			l.prop.propose([]*wire.Command{toyCommand("")}, func([]*wire.Result, error) {}, forwardedTo)
 			synctest.Wait()
 		}
-		barrier(false)
+		barrier(0)
 		l.expect(t, "a barrier of this node's own", 1)
-		barrier(true)
+		barrier(1)
 		l.expect(t, "a barrier of another node's", 1, 1)
 		both := &batch{}
 		for _, forwarded := range []bool{false, true} {
@@ -141,7 +141,7 @@ func TestWhatIsAwaitedIsAnnounced(t *testing.T) {
 		l.prop.publishCommit()
 		synctest.Wait()
 		l.expect(t, "an announcement", 1)
-		l.prop.setRoute(false, "leader")
+		l.prop.setRoute(0, "leader")
 		l.prop.publishCommit()
 		synctest.Wait()
 		l.expect(t, "an announcement where another node leads")
@@ -176,9 +176,9 @@ func TestResultsThatFitNoAnswer(t *testing.T) {
 			if results = rs; err != nil {
 				t.Error(err)
 			}
-		}, false)
+		}, 0)
 		l.propose(t, 0, 10*fit)
-		l.prop.setRoute(false, "leader")
+		l.prop.setRoute(0, "leader")
 		synctest.Wait()
 		l.prop.wait()
 		if len(results) != len(cmds) || len(l.order) != 10*fit {
@@ -201,8 +201,8 @@ func TestResultThatFitsNoAnswer(t *testing.T) {
 			return nil, wire.Errorf(wire.Code_REPLY_TOO_LARGE, "the answer is too large")
 		}
 		var got error
-		l.prop.propose([]*wire.Command{locate("large")}, func(_ []*wire.Result, err error) { got = err }, false)
-		l.prop.setRoute(false, "leader")
+		l.prop.propose([]*wire.Command{locate("large")}, func(_ []*wire.Result, err error) { got = err }, 0)
+		l.prop.setRoute(0, "leader")
 		time.Sleep(time.Minute)
 		if l.prop.wait(); wire.CodeOf(got) != wire.Code_REPLY_TOO_LARGE {
 			t.Errorf("%v", got)
@@ -215,10 +215,10 @@ func TestAwaitedBatchIsExpedited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, expedited := newHeldLog(), 0
 		l.prop.expedite = func() { expedited++ }
-		l.prop.setRoute(true, "")
+		l.prop.setRoute(1, "")
 		close(l.release)
 		for want, cmd := range []*wire.Command{toyCommand("word"), (&toy{}).Noop()} {
-			l.prop.propose([]*wire.Command{cmd}, func([]*wire.Result, error) {}, true)
+			l.prop.propose([]*wire.Command{cmd}, func([]*wire.Result, error) {}, 1)
 			if synctest.Wait(); expedited != want {
 				t.Errorf("after %v: expedited %d times, want %d", cmd, expedited, want)
 			}

@@ -24,10 +24,11 @@ type queue struct {
 
 // proposal is one Propose call.
 type proposal struct {
-	cmds    []*wire.Command
-	sizes   []int
-	results []*wire.Result
-	done    func([]*wire.Result, error)
+	classifier Commands
+	cmds       []*wire.Command
+	sizes      []int
+	results    []*wire.Result
+	done       func([]*wire.Result, error)
 	// forwarded is set if the proposal came from another node. After an unknown
 	// outcome that node retries it, so this node only returns the error.
 	forwarded bool
@@ -54,9 +55,10 @@ func (u *unit) commandCount() int { return u.to - u.from }
 
 // batch becomes one entry, or one call to the leader.
 type batch struct {
-	units    []*unit
-	commands int
-	bytes    int
+	units       []*unit
+	commands    int
+	bytes       int
+	term, round uint64 // of the route and of the proposer when the batch was taken
 }
 
 // commandList returns the batch's commands in order.
@@ -83,7 +85,7 @@ func (b *batch) followersAwait(classifier Commands) bool {
 // newProposal checks and measures cmds: BAD_REQUEST for a command that no node
 // could apply, FRAME_TOO_LARGE for one over CommandBytesMax.
 func newProposal(classifier Commands, cmds []*wire.Command, done func([]*wire.Result, error)) (*proposal, error) {
-	g := &proposal{cmds: cmds, done: done}
+	g := &proposal{classifier: classifier, cmds: cmds, done: done}
 	if len(cmds) == 1 {
 		g.sizes, g.results = g.oneSize[:], g.oneResult[:0]
 	} else {
@@ -120,7 +122,7 @@ func (q *queue) add(g *proposal) error {
 }
 
 // pushNextUnit queues the proposal's next unit: as many commands, starting at index
-// from, as fit into one entry.
+// from, as fit into one entry. The entry grows beyond wire.EntryBytesMax for commands that follow their predecessor.
 func (q *queue) pushNextUnit(g *proposal, from int) {
 	u := &g.first
 	if from > 0 {
@@ -128,7 +130,8 @@ func (q *queue) pushNextUnit(g *proposal, from int) {
 	}
 	*u = unit{g: g, from: from, to: from}
 	for u.to < len(g.cmds) && u.commandCount() < q.commandsMax() {
-		if u.bytes+g.sizes[u.to] > wire.EntryBytesMax && u.commandCount() > 0 {
+		size := u.bytes + g.sizes[u.to]
+		if u.commandCount() > 0 && size > wire.EntryBytesMax && (size > CommandBytesMax || !g.classifier.FollowsPrevious(g.cmds[u.to])) {
 			break
 		}
 		u.bytes += g.sizes[u.to]

@@ -165,7 +165,7 @@ func (g *Group) confirmServerTerm(server string, term uint64) bool {
 // addr, which is empty if there is no leader. ctx ends when the route changes.
 func (g *Group) LeaderRoute() (ctx context.Context, local bool, addr string) {
 	to := g.prop.currentRoute()
-	return to.ctx, to.local, to.addr
+	return to.ctx, to.isLocal(), to.addr
 }
 
 // Number returns the Raft term.

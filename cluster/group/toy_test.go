@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/hashicorp/raft"
@@ -29,8 +30,9 @@ func toyCommand(word string) *wire.Command {
 
 func toyWord(cmd *wire.Command) string { return cmd.GetLocate().GetSession() }
 
-func (*toy) IsValidCommand(cmd *wire.Command) bool { return cmd.GetKind() != nil }
-func (*toy) Noop() *wire.Command                   { return toyCommand("") }
+func (*toy) IsValidCommand(cmd *wire.Command) bool  { return cmd.GetKind() != nil }
+func (*toy) FollowsPrevious(cmd *wire.Command) bool { return strings.HasPrefix(toyWord(cmd), "+") }
+func (*toy) Noop() *wire.Command                    { return toyCommand("") }
 func (*toy) FollowersAwait(cmd *wire.Command, forwarded bool) bool {
 	return forwarded && toyWord(cmd) == ""
 }

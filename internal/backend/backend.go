@@ -138,7 +138,10 @@ func (c *Caller) OpenSessionFor(ctx context.Context, o SessionOptions, client *w
 		return "", nil, wire.Errorf(wire.Code_BAD_REQUEST, "a ttl is between %v and %v", wire.TTLMin, wire.TTLMax)
 	}
 	req := &wire.OpenReq{Session: o.ID, Secret: o.Secret, Nonce: nonce, Instance: nonce, TtlUs: uint64(o.TTL.Microseconds()), Shared: o.Shared}
-	if err := c.retry(ctx, o.ID, func(ctx context.Context) error { return c.cfg.Worker.Open(ctx, req, o.Identity, client) }); err != nil {
+	if err := c.retry(ctx, o.ID, func(ctx context.Context) error {
+		defer func() { req.Again = true }()
+		return c.cfg.Worker.Open(ctx, req, o.Identity, client)
+	}); err != nil {
 		return "", nil, err
 	}
 	return o.ID, o.Secret, nil

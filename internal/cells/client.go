@@ -180,18 +180,11 @@ func (c *Client) Name(cell uint32) (name string) {
 // them serves the request, it fails with RETRY, and the request may still take effect. Other errors come from
 // the method.
 func (c *Client) Call(ctx context.Context, cell uint32, method string, req, resp proto.Message) error {
-	body, err := proto.Marshal(req)
-	if err != nil {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "the request to %q cannot be encoded: %v", method, err)
-	}
-	call, err := proto.Marshal(c.newCall(cell, body))
-	if err != nil {
-		return err
-	}
 	addrs := c.addrsOf(cell)
-	err = wire.Errorf(wire.Code_UNAVAILABLE, "the roster has no address of it")
+	var err error = wire.Errorf(wire.Code_UNAVAILABLE, "the roster has no address of it")
 	for i := 0; i < len(addrs) && ctx.Err() == nil; i++ {
-		if body, err = c.callNode(ctx, addrs[i], method, call); !isNodeFailure(err) {
+		var body []byte
+		if body, err = c.callNode(ctx, cell, addrs[i], method, req); !isNodeFailure(err) {
 			c.recordContact(cell, addrs[i], nil)
 			if err != nil {
 				return err
@@ -202,6 +195,9 @@ func (c *Client) Call(ctx context.Context, cell uint32, method string, req, resp
 			addrs = slices.Insert(slices.DeleteFunc(addrs, func(a string) bool { return a == leader }), i+1, leader)
 		}
 		c.recordContact(cell, addrs[(i+1)%len(addrs)], err)
+		if open, ok := req.(*wire.OpenSession); ok {
+			open.Again = true // the node that has failed may still propose it
+		}
 	}
 	return c.errUnavailable(cell, err)
 }
@@ -220,7 +216,15 @@ func (c *Client) newCall(cell uint32, body []byte) *wire.CellCall {
 	return call
 }
 
-func (c *Client) callNode(ctx context.Context, addr, method string, call []byte) ([]byte, error) {
+func (c *Client) callNode(ctx context.Context, cell uint32, addr, method string, req proto.Message) ([]byte, error) {
+	body, err := proto.Marshal(req)
+	if err != nil {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the request to %q cannot be encoded: %v", method, err)
+	}
+	call, err := proto.Marshal(c.newCall(cell, body))
+	if err != nil {
+		return nil, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	return c.cfg.Peers.Call(ctx, addr, method, call)

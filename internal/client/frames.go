@@ -299,6 +299,9 @@ func (m *sessionMachine) trustNewOwner(owner *wire.NodeInfo, epoch uint64) {
 func (m *sessionMachine) handleBye(now time.Duration, r *route, b *wire.Bye) {
 	err := wire.Errorf(b.GetCode(), "%s", b.GetMessage())
 	wait := microseconds(b.GetRetryAfterUs(), time.Minute)
+	if r.asOpen && (b.GetCode() == wire.Code_BUDGET_EXCEEDED || b.GetCode() == wire.Code_QUOTA_EXCEEDED) {
+		m.openCopies--
+	}
 	switch {
 	case r == m.warm:
 		m.handleWarmBye(now, r, b.GetCode())

@@ -88,6 +88,8 @@ func (m *sessionMachine) stepLookup(now time.Duration) {
 	if o := m.cfg.open; o != nil && !m.state.wasAttached() && !relay {
 		r.asOpen = true
 		o.ClusterId, o.Nearby = m.clusterID(), o.Nearby && l.round == 0 && l.hops == 0
+		o.Again = m.openCopies > 0
+		m.openCopies++
 		m.out.add(action{kind: actDial, route: r.id, addr: addr, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: o}}})
 		return
 	}

@@ -31,6 +31,8 @@ type sessionMachine struct {
 	state   state
 	ended   error // why the session is in stateEnded; nil in other states
 	leaving leaving
+	// openCopies counts the OpenReqs that were sent and may still take effect.
+	openCopies int
 
 	// From the latest Attached.
 	epoch      uint64 // or from a later response

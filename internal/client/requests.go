@@ -59,9 +59,10 @@ type call struct {
 	refusals   int
 	mismatches int
 	lastErr    error
-	cancel     bool // abandoned: a CancelReq is sent instead
-	released   bool // the caller has its answer
-	settled    bool // out of the table
+	refusal    error // for the caller, once the cancel has been committed; see refuse
+	cancel     bool  // abandoned: a CancelReq is sent instead
+	released   bool  // the caller has its answer
+	settled    bool  // out of the table
 
 	reply Reply
 	err   error

@@ -379,7 +379,18 @@ func TestLackOfSpaceIsToldAfterAFewRefusals(t *testing.T) {
 			t.Fatalf("not sent again: %q", got)
 		}
 	}
-	s.want(s.frame(1, refusalFrame(1, 5, wire.Code_BUDGET_EXCEEDED, false)), "answer w1 budget_exceeded\nsend 1 cancel seq=1 prev=0 ack=1")
+	s.want(s.frame(1, refusalFrame(1, 5, wire.Code_BUDGET_EXCEEDED, false)), "send 1 cancel seq=1 prev=0 ack=1")
+	s.want(s.frame(1, refusalFrame(1, 5, wire.Code_CANCELLED, true)), "answer w1 budget_exceeded")
+}
+
+// TestCopyOfARefusedWriteTakesEffect: the refusal is for the first copy, and the second copy precedes the cancel.
+func TestCopyOfARefusedWriteTakesEffect(t *testing.T) {
+	s := attached(t)
+	s.write("w1")
+	s.frame(1, refusalFrame(1, 5, wire.Code_RETRY, false))
+	s.pass(100 * ms)
+	s.want(s.frame(1, refusalFrame(1, 5, wire.Code_QUOTA_EXCEEDED, false)), "send 1 cancel seq=1 prev=0 ack=1")
+	s.want(s.frame(1, replyFrame(1, 5, "done")), `answer w1 ok "done"`)
 }
 
 func TestReadRefusalIsReturned(t *testing.T) {

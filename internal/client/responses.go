@@ -31,7 +31,7 @@ func (m *sessionMachine) handleResponse(now time.Duration, resp *wire.Response) 
 		m.calls.resolve(p)
 		m.calls.retryMismatched(p)
 		if resp.GetCode() != wire.Code_OK {
-			m.out.release(p, Reply{}, outcomeOf(resp))
+			m.out.release(p, Reply{}, outcomeOf(p, resp))
 			break
 		}
 		m.out.release(p, Reply{
@@ -53,7 +53,10 @@ func errorOf(resp *wire.Response) *wire.Error {
 
 // outcomeOf returns the error of a settled refusal. A deadline that passed at the owner
 // first looks to the caller like one that passed here.
-func outcomeOf(resp *wire.Response) error {
+func outcomeOf(p *call, resp *wire.Response) error {
+	if p.refusal != nil && resp.GetCode() == wire.Code_CANCELLED {
+		return p.refusal
+	}
 	if resp.GetCode() == wire.Code_DEADLINE_EXCEEDED {
 		return errorOf(resp).WithCause(context.DeadlineExceeded)
 	}
@@ -105,7 +108,7 @@ func (m *sessionMachine) handleRefusal(now time.Duration, p *call, err *wire.Err
 		// These may be temporary, but a caller that can free space should get the
 		// error.
 		if p.refusals >= refusalsMax && !p.cancel {
-			m.abandon(now, p, err)
+			m.refuse(now, p, err)
 			return
 		}
 	case wire.Code_NOT_OWNER, wire.Code_MOVED, wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION,
@@ -113,7 +116,7 @@ func (m *sessionMachine) handleRefusal(now time.Duration, p *call, err *wire.Err
 		m.doubtOwner(now, lookup{nextAt: now})
 	default:
 		if !err.Code.Retryable() && !p.cancel {
-			m.abandon(now, p, err)
+			m.refuse(now, p, err)
 			return
 		}
 	}
@@ -124,16 +127,30 @@ func (m *sessionMachine) handleRefusal(now time.Duration, p *call, err *wire.Err
 	m.out.wakeAt(p.retryAt)
 }
 
+// refuse fails p with the owner's refusal. If p is a write that was sent several times, another copy may still take
+// effect. Its caller then waits for the cancel, and gets the write's reply if the cancel comes too late (P8).
+func (m *sessionMachine) refuse(now time.Duration, p *call, err *wire.Error) {
+	if p.readOnly || p.attempt == 1 {
+		m.abandon(now, p, err)
+		return
+	}
+	p.refusal, p.cancel, p.payload = err, true, nil
+	m.calls.markUnsent(p)
+	m.admitCalls(now)
+}
+
 // abandon fails p with why. A query, or a write that was never sent, is
 // forgotten. Any other write must be settled, or later writes could never run:
 // a cancel is sent in its place until the server has committed either the write
 // or the cancel.
 func (m *sessionMachine) abandon(now time.Duration, p *call, why error) {
-	if m.ended != nil || p.settled || p.cancel {
+	if m.ended != nil || p.settled {
 		return
 	}
 	m.out.release(p, Reply{}, why)
 	switch {
+	case p.cancel:
+		return
 	case p.seq == 0:
 		removeCall(&m.calls.waitWrite, p)
 		removeCall(&m.calls.waitRead, p)

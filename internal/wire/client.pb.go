@@ -849,6 +849,7 @@ type OpenReq struct {
 	Instance  []byte                 `protobuf:"bytes,6,opt,name=instance,proto3" json:"instance,omitempty"`
 	TtlUs     uint64                 `protobuf:"varint,7,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
 	Shared    bool                   `protobuf:"varint,8,opt,name=shared,proto3" json:"shared,omitempty"`
+	Again     bool                   `protobuf:"varint,9,opt,name=again,proto3" json:"again,omitempty"` // an earlier copy of this request, perhaps at another node, may still take effect
 	// credentials are passed to the application's authorization, for example a JSON Web
 	// Token.
 	Credentials []byte `protobuf:"bytes,60,opt,name=credentials,proto3" json:"credentials,omitempty"`
@@ -935,6 +936,13 @@ func (x *OpenReq) GetTtlUs() uint64 {
 func (x *OpenReq) GetShared() bool {
 	if x != nil {
 		return x.Shared
+	}
+	return false
+}
+
+func (x *OpenReq) GetAgain() bool {
+	if x != nil {
+		return x.Again
 	}
 	return false
 }
@@ -2895,7 +2903,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\fR\tclusterId\x12+\n" +
 	"\x04self\x18\x03 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x04self\x12-\n" +
-	"\x05nodes\x18\x04 \x03(\v2\x17.baton.wire.v1.NodeInfoR\x05nodes\"\x90\x02\n" +
+	"\x05nodes\x18\x04 \x03(\v2\x17.baton.wire.v1.NodeInfoR\x05nodes\"\xa6\x02\n" +
 	"\aOpenReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -2905,7 +2913,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x05nonce\x18\x05 \x01(\fR\x05nonce\x12\x1a\n" +
 	"\binstance\x18\x06 \x01(\fR\binstance\x12\x15\n" +
 	"\x06ttl_us\x18\a \x01(\x04R\x05ttlUs\x12\x16\n" +
-	"\x06shared\x18\b \x01(\bR\x06shared\x12 \n" +
+	"\x06shared\x18\b \x01(\bR\x06shared\x12\x14\n" +
+	"\x05again\x18\t \x01(\bR\x05again\x12 \n" +
 	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x17\n" +
 	"\x06nearby\x18\x88\x04 \x01(\bR\x06nearby\"\xd9\x03\n" +
 	"\tAttachReq\x12\x18\n" +

@@ -2705,9 +2705,12 @@ type OpenSession struct {
 	DeadlineUs uint64                 `protobuf:"varint,7,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"` // time on the open clock after which this Open is refused
 	By         string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`
 	// identity is the opening client's identity, from the application's authorization.
-	Identity      string `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`
-	Address       []byte `protobuf:"bytes,141,opt,name=address,proto3" json:"address,omitempty"`                    // of the client: IPv4, or the first 8 bytes of IPv6
-	IssuedUs      int64  `protobuf:"varint,142,opt,name=issued_us,json=issuedUs,proto3" json:"issued_us,omitempty"` // of the client's credentials, as in Grant
+	Identity string `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`
+	Address  []byte `protobuf:"bytes,141,opt,name=address,proto3" json:"address,omitempty"`                    // of the client: IPv4, or the first 8 bytes of IPv6
+	IssuedUs int64  `protobuf:"varint,142,opt,name=issued_us,json=issuedUs,proto3" json:"issued_us,omitempty"` // of the client's credentials, as in Grant
+	// again is set if another node may have a copy of this Open. A refusal that could pass is then remembered, and
+	// all copies get it.
+	Again         bool `protobuf:"varint,700,opt,name=again,proto3" json:"again,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2812,6 +2815,13 @@ func (x *OpenSession) GetIssuedUs() int64 {
 		return x.IssuedUs
 	}
 	return 0
+}
+
+func (x *OpenSession) GetAgain() bool {
+	if x != nil {
+		return x.Again
+	}
+	return false
 }
 
 // Attach attaches a client instance under the given attachment number of the session's
@@ -3435,13 +3445,15 @@ type Write struct {
 	// base is set if this Write is the outcome of a join or leave hook. Such a Write has no
 	// client, seq or reply. It takes effect only if base is the row's change position.
 	Base uint64 `protobuf:"varint,137,opt,name=base,proto3" json:"base,omitempty"`
-	// seen is set in the first Write of a batch that is not from clients: the change position of the
-	// state that its handler saw. The Write is refused with SEQ_MISMATCH if the row has changed since. So a delayed copy of
-	// a refused Write cannot overwrite later changes.
+	// seen is set unless follows is: the change position of the state that the handler saw. The Write is refused with
+	// SEQ_MISMATCH if the row has changed since. So no copy of a Write can overwrite changes that it has not seen.
 	Seen uint64 `protobuf:"varint,138,opt,name=seen,proto3" json:"seen,omitempty"`
 	// upgrade is set, together with base, if this Write is the outcome of the upgrade hook. It raises
 	// the session's state version to its owner's.
-	Upgrade       bool `protobuf:"varint,200,opt,name=upgrade,proto3" json:"upgrade,omitempty"`
+	Upgrade bool `protobuf:"varint,200,opt,name=upgrade,proto3" json:"upgrade,omitempty"`
+	// refused is set if this Write only records the refusal of a node's call, so that no other copy of the call takes
+	// effect. It has no effects, and is never refused for the byte budget or a quota.
+	Refused       bool `protobuf:"varint,700,opt,name=refused,proto3" json:"refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3635,6 +3647,13 @@ func (x *Write) GetSeen() uint64 {
 func (x *Write) GetUpgrade() bool {
 	if x != nil {
 		return x.Upgrade
+	}
+	return false
+}
+
+func (x *Write) GetRefused() bool {
+	if x != nil {
+		return x.Refused
 	}
 	return false
 }
@@ -7163,11 +7182,14 @@ func (x *RevokeAPIToken) GetHash() []byte {
 	return nil
 }
 
-// LiftRevocation removes the record of a Revoke. It is a duplicate if there is none.
+// LiftRevocation removes the record of a Revoke. It is a duplicate if there is none. It is refused with
+// CHANGE_MISMATCH unless issued_us is that of the record, which Result.current then holds. So a delayed
+// command cannot lift a later revocation.
 type LiftRevocation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
 	Identity      string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`
+	IssuedUs      int64                  `protobuf:"varint,3,opt,name=issued_us,json=issuedUs,proto3" json:"issued_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7209,6 +7231,13 @@ func (x *LiftRevocation) GetIdentity() string {
 		return x.Identity
 	}
 	return ""
+}
+
+func (x *LiftRevocation) GetIssuedUs() int64 {
+	if x != nil {
+		return x.IssuedUs
+	}
+	return 0
 }
 
 // ReplaceSecret gives a session another secret, and lifts the revocation of all its clients.
@@ -12239,7 +12268,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x02by\x18\x05 \x01(\tR\x02by\"@\n" +
 	"\fRemoveWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
-	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\xc0\x02\n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\xd7\x02\n" +
 	"\vOpenSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x1f\n" +
@@ -12253,7 +12282,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x02by\x18\b \x01(\tR\x02by\x12\x1b\n" +
 	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\x12\x19\n" +
 	"\aaddress\x18\x8d\x01 \x01(\fR\aaddress\x12\x1c\n" +
-	"\tissued_us\x18\x8e\x01 \x01(\x03R\bissuedUs\"\xa7\x02\n" +
+	"\tissued_us\x18\x8e\x01 \x01(\x03R\bissuedUs\x12\x15\n" +
+	"\x05again\x18\xbc\x05 \x01(\bR\x05again\"\xa7\x02\n" +
 	"\x06Attach\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -12302,7 +12332,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
 	"firstEpoch\x12\x19\n" +
 	"\buntil_us\x18\x03 \x01(\x04R\auntilUs\x12'\n" +
-	"\x04push\x18\x04 \x01(\v2\x13.baton.wire.v1.PushR\x04push\"\xa9\x06\n" +
+	"\x04push\x18\x04 \x01(\v2\x13.baton.wire.v1.PushR\x04push\"\xc4\x06\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -12328,7 +12358,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06report\x18\x88\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\x06report\x12\x13\n" +
 	"\x04base\x18\x89\x01 \x01(\x04R\x04base\x12\x13\n" +
 	"\x04seen\x18\x8a\x01 \x01(\x04R\x04seen\x12\x19\n" +
-	"\aupgrade\x18\xc8\x01 \x01(\bR\aupgrade\"\xa1\x02\n" +
+	"\aupgrade\x18\xc8\x01 \x01(\bR\aupgrade\x12\x19\n" +
+	"\arefused\x18\xbc\x05 \x01(\bR\arefused\"\xa1\x02\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x1d\n" +
@@ -12650,10 +12681,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05token\x18\x01 \x01(\v2\x17.baton.wire.v1.APITokenR\x05token\x12\x17\n" +
 	"\alife_us\x18\x02 \x01(\x04R\x06lifeUs\"$\n" +
 	"\x0eRevokeAPIToken\x12\x12\n" +
-	"\x04hash\x18\x01 \x01(\fR\x04hash\"F\n" +
+	"\x04hash\x18\x01 \x01(\fR\x04hash\"c\n" +
 	"\x0eLiftRevocation\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x1a\n" +
-	"\bidentity\x18\x02 \x01(\tR\bidentity\"\x85\x01\n" +
+	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1b\n" +
+	"\tissued_us\x18\x03 \x01(\x03R\bissuedUs\"\x85\x01\n" +
 	"\rReplaceSecret\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x1f\n" +
 	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +

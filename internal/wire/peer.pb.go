@@ -416,8 +416,12 @@ func (x *PeerCancel) ProtoReflect() protoreflect.Message {
 }
 
 type ProposeReq struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Commands      []*Command             `protobuf:"bytes,1,rep,name=commands,proto3" json:"commands,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Commands []*Command             `protobuf:"bytes,1,rep,name=commands,proto3" json:"commands,omitempty"`
+	// Within a cell, these fields keep a late copy out of the log; see cluster/group/forward.go.
+	Term          uint64 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
+	Sender        uint64 `protobuf:"varint,3,opt,name=sender,proto3" json:"sender,omitempty"`
+	Round         uint64 `protobuf:"varint,4,opt,name=round,proto3" json:"round,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -452,6 +456,27 @@ func (x *ProposeReq) GetCommands() []*Command {
 		return x.Commands
 	}
 	return nil
+}
+
+func (x *ProposeReq) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *ProposeReq) GetSender() uint64 {
+	if x != nil {
+		return x.Sender
+	}
+	return 0
+}
+
+func (x *ProposeReq) GetRound() uint64 {
+	if x != nil {
+		return x.Round
+	}
+	return 0
 }
 
 type ProposeResp struct {
@@ -4374,10 +4399,13 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x06leader\x18\x03 \x01(\tR\x06leader\x12\x12\n" +
 	"\x04body\x18\x04 \x01(\fR\x04body\"\f\n" +
 	"\n" +
-	"PeerCancel\"@\n" +
+	"PeerCancel\"\x82\x01\n" +
 	"\n" +
 	"ProposeReq\x122\n" +
-	"\bcommands\x18\x01 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"k\n" +
+	"\bcommands\x18\x01 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\x12\x12\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x16\n" +
+	"\x06sender\x18\x03 \x01(\x04R\x06sender\x12\x14\n" +
+	"\x05round\x18\x04 \x01(\x04R\x05round\"k\n" +
 	"\vProposeResp\x12/\n" +
 	"\aresults\x18\x01 \x03(\v2\x15.baton.wire.v1.ResultR\aresults\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x17\n" +

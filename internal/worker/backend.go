@@ -97,7 +97,7 @@ func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string, cli
 	}
 	open := &wire.OpenSession{
 		Session: f.GetSession(), Nonce: f.GetNonce(), SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttlOrDefault(f),
-		Shared: f.GetShared(), By: "node", Identity: identity,
+		Shared: f.GetShared(), By: "node", Identity: identity, Again: f.GetAgain(),
 		IssuedUs: w.cfg.Wall().UnixMicro(),
 	}
 	byToken := client != nil && client.Nonce != nil

@@ -13,9 +13,8 @@ const batchRequestsMax = 32
 
 // batch holds requests that run in order, each on top of the writes of the
 // earlier requests, and are proposed together. If the log refuses a request, it
-// must also refuse all that may have seen its writes. For the requests of the first
-// client, the log finds that their previous seq is not in the row. All later requests
-// set Write.Follows.
+// must also refuse all that may have seen its writes. So all Writes but
+// the first set Write.Follows.
 type batch struct {
 	s     *session
 	act   *activation
@@ -141,7 +140,6 @@ func (b *batch) runHandlers() {
 			return
 		}
 		w.Client, w.Seq, w.Prev, w.Ack, w.PushAck = r.client, r.seq, r.prev, r.ack, r.pushAck
-		w.Follows = r.att != b.reqs[0].att
 		b.addWrite(w)
 	}
 }

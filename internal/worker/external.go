@@ -126,7 +126,7 @@ func (x *externalCall) completeWrite(w *wire.Write) {
 		return
 	}
 	w.Renew = x.admitted
-	if x.isNew && isFinalOutcome(w.GetReply().GetCode()) {
+	if x.isNew && !w.GetRefused() && isFinalOutcome(w.GetReply().GetCode()) {
 		w.Record = x.keyed
 	}
 }

@@ -51,9 +51,9 @@ func (b *batch) invokeHandler(r *request, over *overlay, client, identity string
 	return w
 }
 
-// addWrite appends a complete Write to the commands.
+// addWrite appends a complete Write to the commands. The log accepts it only on top of the state that its handler saw.
 func (b *batch) addWrite(w *wire.Write) {
-	if len(b.cmds) == 0 && w.GetClient() == nil {
+	if w.Follows = len(b.cmds) > 0; !w.Follows {
 		w.Seen = b.act.change
 	}
 	w.Digest = wire.Digest(w)

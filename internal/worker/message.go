@@ -135,7 +135,7 @@ func (d *delivery) runHandlers(b *batch) {
 			return
 		}
 		w.Delivery = &wire.Delivery{Id: r.seq, Failure: w.GetReply().GetCode(), FailureText: wire.Clip(w.GetReply().GetMessage(), failureBytesMax)}
-		w.Reply, w.Follows = nil, i > 0
+		w.Reply = nil
 		if b.addWrite(w); b.isFull() {
 			return
 		}

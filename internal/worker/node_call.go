@@ -135,19 +135,21 @@ func (b *batch) runNodeCalls() {
 	replyBytes := 0
 	for i, r := range b.reqs {
 		l := b.calls[i]
-		b.prepareExternalCall(r)
+		if b.prepareExternalCall(r); r.refusal != nil {
+			r.outcome = r.refusal
+		}
 		w := b.invokeHandler(r, over, l.window, b.act.opener)
 		if w == nil && r.resent && wire.CodeOf(r.notRun) == wire.Code_NO_APP {
 			// After NO_APP the node gives the call a new seq, so no other copy of this seq may take effect.
-			r.outcome = ErrorReply(r.notRun)
-			r.outcome.Seq = r.seq
+			r.refuse(wire.CodeOf(r.notRun), errorMessage(r.notRun))
+			r.outcome = r.refusal
 			w = b.invokeHandler(r, over, l.window, b.act.opener)
 		}
 		if w == nil {
 			b.refuseCallsFrom(i)
 			return
 		}
-		w.Caller, w.Seq, w.Ack, w.Follows = l.caller, r.seq, r.ack, i > 0
+		w.Caller, w.Seq, w.Ack, w.Refused = l.caller, r.seq, r.ack, r.refusal != nil
 		r.external.completeWrite(w)
 		b.addWrite(w)
 		if replyBytes += replySize(w.GetReply()); replyBytes > listReplyBytes || b.isFull() {
@@ -210,7 +212,15 @@ func (l *callList) handleResult(r *request, res *wire.Result) {
 		l.end(errNotOwner)
 	case code == wire.Code_CLIENT_GONE, code == wire.Code_REPLY_GONE:
 		l.end(wire.Errorf(wire.Code_CLIENT_GONE, "the calling node was considered dead: it is not known whether the call took effect"))
+	case r.resent && r.refusal == nil && code != wire.Code_RETRY:
+		r.refuse(code, refusalMessage(code)) // the call stays pending
 	default:
 		l.end(wire.Errorf(code, "%s", refusalMessage(code)))
 	}
+}
+
+// refuse makes an error the outcome of a node's call, which the next batch commits in place of the call. Without that
+// record, another copy of the call could take effect after its caller has got the error (P8).
+func (r *request) refuse(code wire.Code, message string) {
+	r.refusal = &wire.Reply{Seq: r.seq, Code: code, Message: message}
 }

@@ -54,7 +54,7 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 	}
 	res, err := w.router.open(w.ctx, &wire.OpenSession{
 		Session: f.GetSession(), Nonce: nonce, DeadlineUs: who.DeadlineUS, SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttlOrDefault(f),
-		Shared: f.GetShared(), By: "client",
+		Shared: f.GetShared(), By: "client", Again: f.GetAgain(),
 		Identity: grant.GetIdentity(), Address: grant.GetAddress(), IssuedUs: grant.GetIssuedUs(),
 	})
 	if err != nil {

@@ -149,6 +149,7 @@ type request struct {
 	external *externalCall // nil unless a node sent the request for a caller outside the cluster
 	// outcome, if set, is the request's final result: its handler does not run.
 	outcome *wire.Reply
+	refusal *wire.Reply // see refuse
 	// permanent is set if the handler failed in a way that a retry would not change.
 	permanent   bool
 	traceparent string      // of the caller's span; see trace.go

@@ -121,6 +121,7 @@ func TestResultThatDoesNotFollowLeadsToClaim(t *testing.T) {
 	claim := claims.next(t)
 	c.silent()
 	claims.lift()
+	writes.lift() // the handler runs again, on the new row
 	claim.apply().answer()
 	c.ok(1, "k")
 	// The attachment that no stream stands for is closed.

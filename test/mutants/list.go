@@ -147,7 +147,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "revived-session", Fault: "a delayed Open brings a closed session back", Package: "store",
-		Edits: []Edit{{"store/session.go", "); ok {\n		return old.why", "); ok && old == nil {\n		return old.why"}},
+		Edits: []Edit{{"store/session.go", "string(c.GetNonce())}); ok {", "string(c.GetNonce())}); ok && old == nil {"}},
 	},
 	{
 		Name: "time-runs-back", Fault: "log time follows whoever leads", Package: "store",

@@ -42,7 +42,7 @@ var alarms = []Mutant{
 	},
 	{
 		Name: "log-time-not-in-results", Fault: "a follower measures a new leader's deadlines by a former leader's log time", Package: "cluster/group", Tests: "TestResultsBringLogTime",
-		Edits: []Edit{{"cluster/group/propose.go", "\tg.logTime.addSample(resp.GetTerm(), resp.GetTimeUs())\n", ""}},
+		Edits: []Edit{{"cluster/group/forward.go", "\tg.logTime.addSample(resp.GetTerm(), resp.GetTimeUs())\n", ""}},
 	},
 	{
 		Name: "log-time-steps-back", Fault: "a new leader continues from the time of the last entry", Package: "cluster", Tests: "TestLogTimeAcrossTransfers",

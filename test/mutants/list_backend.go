@@ -6,7 +6,7 @@ func init() { All = append(All, backend...) }
 var backend = []Mutant{
 	{
 		Name: "node-call-on-refused", Fault: "a node's call commits although it saw the changes of a refused call", Package: "internal/worker", Tests: "TestNodeCallAfterRefusedCall",
-		Edits: []Edit{{"internal/worker/node_call.go", "r.seq, r.ack, i > 0", "r.seq, r.ack, false"}},
+		Edits: []Edit{{"internal/worker/invoke.go", "w.Digest = wire.Digest(w)", "w.Digest, w.Follows = wire.Digest(w), w.Follows && w.Caller == nil"}},
 	},
 	{
 		Name: "node-query-unconfirmed", Fault: "a fenced owner answers a node's query", Package: "internal/worker", Tests: "TestNodeQueryOfFencedOwner",
