@@ -77,6 +77,7 @@ func (w *world) application() *server.Mux {
 	m.Handle("tomorrow", func(tx *server.Tx, _ []byte) ([]byte, error) { // for jumps of log time, so ring accepts it at any time
 		return nil, errors.Join(tx.Put(alarmPrefix+"tomorrow", nil), tx.SetAlarm("tomorrow", time.Now().Add(24*time.Hour), []byte("0 0")))
 	})
+	m.Handle("tally", handleTally)
 	bank.Register(m, w.ring)
 	m.HandleRead("alarms", func(v *server.View, _ []byte) ([]byte, error) {
 		var left []byte

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -125,7 +126,7 @@ func (k *counterKeys) do(conn *resp.Conn, key *counter, write bool) error {
 	}
 	_ = conn.SetDeadline(time.Now().Add(callTime))
 	reply, err := conn.Do(command, key.name)
-	if refusal := resp.Error(""); errors.As(err, &refusal) {
+	if refusal := resp.Error(""); errors.As(err, &refusal) && !strings.HasPrefix(string(refusal), "OOM") {
 		k.w.violation("%s %s at %s: %v", command, key.name, conn.RemoteAddr(), err)
 	}
 	if err != nil {

@@ -175,6 +175,11 @@ var faults = []fault{
 			}
 		}
 	}},
+	{"late-copies", func(n *nemesis) func() { return n.lateCopies() }},
+	{"late-copies-tight-budget", func(n *nemesis) func() {
+		one, two := n.lateCopies(), n.tightBudget()
+		return func() { one(); two() }
+	}},
 	{"disk-stall", func(n *nemesis) func() { return n.breakDisk(nil, true) }},
 	{"disk-error", func(n *nemesis) func() { return n.breakDisk(errors.New("input/output error"), false) }},
 	{"disk-sync-error", func(n *nemesis) func() {

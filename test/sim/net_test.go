@@ -62,6 +62,7 @@ type link struct {
 	cut       bool
 	delay     time.Duration // on top of latency
 	jitter    time.Duration
+	late      float64 // the part of the large writes to streams that is diverted; see lateCopies
 	loss, dup float64 // packets only: streams repeat what is lost by themselves
 }
 

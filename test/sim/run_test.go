@@ -58,6 +58,8 @@ func (w *world) result(ledgers map[string]*ledger) result {
 		switch how, stream := strings.CutPrefix(k, "stream-"); {
 		case stream:
 			r.Ended[how] += n
+		case strings.HasPrefix(k, "refused-"):
+			r.Failed[strings.TrimPrefix(k, "refused-")] += n
 		case k == "moved":
 			r.Moves += n
 		default:

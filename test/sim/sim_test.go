@@ -44,7 +44,7 @@ func simulate(t *testing.T, g grade, seed uint64, d time.Duration) result {
 	w.openBallast(w.clients[0])
 	keys := w.loadKeys()
 	accounts, accountIDs := w.openBank(w.clients[0], accountsCount, accountPeriod)
-	ids := append(slices.Sorted(maps.Keys(ledgers)), accountIDs...)
+	ids := slices.Concat(slices.Sorted(maps.Keys(ledgers)), accountIDs, w.loadTallies(a))
 
 	ctx, stop := context.WithCancel(context.Background())
 	var movers sync.WaitGroup
@@ -113,6 +113,7 @@ func (w *world) settle(n *nemesis, a *admin.Client, ledgers map[string]*ledger, 
 		w.violation("%v", err)
 		return
 	}
+	w.restoreBudget()            // a node that was cut off may have proposed a lower one since
 	time.Sleep(30 * time.Second) // clients go on in the healed cluster
 	for _, c := range w.clients {
 		c.close()

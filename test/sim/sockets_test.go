@@ -186,6 +186,7 @@ type stream struct {
 	fin         bool
 	closed      bool
 	broken      bool // a reset came
+	unheard     bool // what this end writes is dropped; see divert
 	severed     bool // the process at one of its ends is no more
 	readBy      time.Time
 	writeBy     time.Time
@@ -224,6 +225,10 @@ func (s *stream) Read(b []byte) (int, error) {
 
 func (s *stream) Write(b []byte) (int, error) {
 	s.n.countSent(s.host, s.remote, len(b))
+	if delay := s.n.drawLateness(s.host, s.remote, len(b)); delay > 0 {
+		s.divert(b, delay)
+		return len(b), nil
+	}
 	for done := 0; done < len(b); {
 		part := b[done:min(len(b), done+windowBytes/4)]
 		if err := s.send(segment{data: slices.Clone(part)}); err != nil {
@@ -240,7 +245,7 @@ func (s *stream) send(seg segment) error {
 	p := s.peer
 	for {
 		s.mu.Lock()
-		closed, broken, severed, by := s.closed, s.broken, s.severed, s.writeBy
+		closed, broken, severed, unheard, by := s.closed, s.broken, s.severed, s.unheard, s.writeBy
 		s.mu.Unlock()
 		switch {
 		case severed && !closed:
@@ -249,6 +254,8 @@ func (s *stream) send(seg segment) error {
 			return net.ErrClosed
 		case broken:
 			return syscall.EPIPE
+		case unheard:
+			return nil
 		case past(by) && !seg.fin:
 			return os.ErrDeadlineExceeded
 		}

@@ -1,0 +1,49 @@
+package mutants
+
+func init() { All = append(All, late...) }
+
+var (
+	noRounds        = Edit{"cluster/group/forward.go", "if round < from.round {", "if false {"}
+	noConditionEdit = Edit{"internal/worker/invoke.go", "if w.Follows = len(b.cmds) > 0; !w.Follows {", "if w.Follows = len(b.cmds) > 0; !w.Follows && w.Client == nil {"}
+)
+
+// late takes out the rules that keep a late copy of a refused request from taking effect.
+var late = []Mutant{
+	{
+		// Either rule alone prevents the lost write.
+		Name: "late-write-overwrites", Fault: "a late copy of a client's refused Write replaces an acknowledged write", Storm: "late-copies",
+		Edits: []Edit{noRounds, noConditionEdit},
+	},
+	{
+		Name: "client-write-unconditional", Fault: "a client's Write does not name the state that it saw", Package: "internal/worker", Tests: "TestLateCopyOfARefusedWrite",
+		Edits: []Edit{noConditionEdit},
+	},
+	{
+		Name: "pipelined-write-unconditional", Fault: "a client's second Write in a batch has no condition", Package: "internal/worker", Tests: "TestLateCopyOfARefusedWrite",
+		Edits: []Edit{{"internal/worker/invoke.go", "w.Digest = wire.Digest(w)", "w.Digest, w.Follows = wire.Digest(w), w.Follows && w.Client == nil"}},
+	},
+	{
+		Name: "late-batch-enters-log", Fault: "the leader accepts a batch that its sender has repeated since", Package: "cluster/group", Tests: "TestLateCopiesStayOutOfTheLog", Storm: "late-copies",
+		Edits: []Edit{noRounds},
+	},
+	{
+		Name: "batch-of-former-term", Fault: "the leader accepts a batch that was meant for an earlier term", Package: "cluster/group", Tests: "TestLateCopiesStayOutOfTheLog",
+		Edits: []Edit{{"cluster/group/forward.go", " || r.term != req.GetTerm()", ""}},
+	},
+	{
+		Name: "node-refusal-not-recorded", Fault: "a late copy of a node's refused call takes effect", Package: "internal/worker", Tests: "TestLateCopyOfARefusedNodeCall", Storm: "late-copies",
+		Edits: []Edit{{"internal/worker/node_call.go", "case r.resent && r.refusal == nil &&", "case false &&"}},
+	},
+	{
+		Name: "refusal-before-cancel", Fault: "a client reports a refusal while another copy of the write may take effect", Package: "internal/client", Tests: "TestCopyOfARefusedWriteTakesEffect",
+		Edits: []Edit{{"internal/client/responses.go", "if p.readOnly || p.attempt == 1 {", "if true {"}},
+	},
+	{
+		Name: "refused-open-forgotten", Fault: "a late copy of a refused Open opens the session", Package: "store", Tests: "TestRefusedOpenStaysRefused",
+		Edits: []Edit{{"store/refused_open.go", "	s.addClosed(refusal)\n", ""}},
+	},
+	{
+		Name: "late-lift", Fault: "a late copy of a LiftRevocation lifts a later revocation", Package: "store", Tests: "TestLateLiftLeavesALaterRevocation",
+		Edits: []Edit{{"store/revocation.go", "ok && v.issuedUS != c.GetIssuedUs() {", "ok && false {"}},
+	},
+}
