@@ -292,7 +292,7 @@ class Session {
   #cluster; #strangers = new Set()
   // near: nodes are reached at their own addresses. far: they are not. At first neither is known.
   #serving; #warm; #trying; #successor; #spread = 0; #near = false; #far = false
-  #epoch = 0; #attached = false; #frozenAt = 0; #goneAt = 0; #hunting = false; #again; #leaving = 0; #error
+  #epoch = 0; #recovery; #attached = false; #frozenAt = 0; #goneAt = 0; #hunting = false; #again; #leaving = 0; #error
   #pace = quietTime; #looked = now(); #woke = -quietTime; #checking = false; #quiet = 0
   #seq = 0; #lastWrite = 0; #calls = new Map(); #queue = []; #retry
   // Pending calls, and the error of calls after detach or close
@@ -624,6 +624,7 @@ class Session {
     this.#cluster = f[10]
     this.#pass = f[22]
     this.#permission = f[23]
+    this.#recovery = f[24]
     this.#renewed = undefined
     this.#trying?.done({})
     if (old && old !== r) old.drop()
@@ -648,7 +649,7 @@ class Session {
   }
 
   #attach(more) {
-    return { [ATTACH]: { 1: 1, 2: this.#cluster, 3: this.#id, 4: this.#instance, 5: this.#secret, 8: !this.#attached, 9: this.#epoch, 10: this.#delivered || this.#opt.listens && this.#pushNext && Math.min(this.#expected(), this.#pushNext) - 1, 60: this.#credentials, 62: this.#pass, 130: this.#opt.listens, ...more } }
+    return { [ATTACH]: { 1: 1, 2: this.#cluster, 3: this.#id, 4: this.#instance, 5: this.#secret, 8: !this.#attached, 9: this.#epoch, 10: this.#delivered || this.#opt.listens && this.#pushNext && Math.min(this.#expected(), this.#pushNext) - 1, 16: this.#recovery, 60: this.#credentials, 62: this.#pass, 130: this.#opt.listens, ...more } }
   }
 
   // Opens a stream to the target of a move: directly, once more, then through the owner.

@@ -69,8 +69,10 @@ func (a *Access) Disconnect(ctx context.Context, req admin.DisconnectRequest) (a
 		return admin.Disconnected{}, err
 	}
 	req.By = cmp.Or(req.By, "operator")
+	var life wire.Life
 	if req.Session != "" {
-		err := operator.CommitAuditRecord(ctx, accessLog{a.cells}, &wire.NoteAct{Session: req.Session, Act: "disconnect", Detail: cmp.Or(req.Client, req.Identity), By: req.By})
+		var err error
+		life, err = operator.CommitAuditRecord(ctx, accessLog{a.cells}, &wire.NoteAct{Session: req.Session, Act: "disconnect", Detail: cmp.Or(req.Client, req.Identity), By: req.By})
 		if err != nil && (req.Identity == "" || !wire.CodeOf(err).EndsSession()) {
 			return admin.Disconnected{}, err
 		}
@@ -87,7 +89,7 @@ func (a *Access) Disconnect(ctx context.Context, req admin.DisconnectRequest) (a
 	if out.Revoked {
 		// Also cover the credentials in use: their issuer's clock may be ahead of
 		// this node's.
-		revoke := &wire.Revoke{Session: f.Session, Identity: f.Identity, IssuedUs: max(a.wall().UnixMicro(), before.NewestUS), LifeUs: uint64(req.LifeUS), By: req.By}
+		revoke := &wire.Revoke{Session: f.Session, FirstEpoch: life.FirstEpoch, Identity: f.Identity, IssuedUs: max(a.wall().UnixMicro(), before.NewestUS), LifeUs: uint64(req.LifeUS), By: req.By}
 		if _, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Revoke{Revoke: revoke}}); err != nil {
 			return admin.Disconnected{}, err
 		}
@@ -151,13 +153,14 @@ func (a *Access) ReplaceSecret(ctx context.Context, req admin.ReplaceSecretReque
 	if len(req.Secret) != wire.SecretBytes {
 		return admin.ReplacedSecret{}, wire.Errorf(wire.Code_BAD_SECRET, "a session's secret has %d bytes, this one %d", wire.SecretBytes, len(req.Secret))
 	}
-	if err := operator.CommitAuditRecord(ctx, accessLog{a.cells}, &wire.NoteAct{Session: req.Session, Act: "replace secret", By: req.By}); err != nil {
+	life, err := operator.CommitAuditRecord(ctx, accessLog{a.cells}, &wire.NoteAct{Session: req.Session, Act: "replace secret", By: req.By})
+	if err != nil {
 		return admin.ReplacedSecret{}, err
 	}
 	res, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: req.Session}}})
 	if err == nil {
 		_, err = a.apply(ctx, &wire.Command{Kind: &wire.Command_ReplaceSecret{ReplaceSecret: &wire.ReplaceSecret{
-			Session: req.Session, FirstEpoch: res.GetLocation().GetFirstEpoch(), Version: res.GetLocation().GetSecretVersion(), SecretHash: wire.HashSecret(req.Secret),
+			Session: req.Session, FirstEpoch: life.FirstEpoch, Version: res.GetLocation().GetSecretVersion(), SecretHash: wire.HashSecret(req.Secret),
 		}}})
 	}
 	if err != nil {

@@ -43,8 +43,9 @@ func (n *Node) OpenSession(ctx context.Context, o SessionOptions) (id string, se
 //
 // Call retries until the context ends (DEADLINE_EXCEEDED) or this node stops
 // (SHUTTING_DOWN); the call may still take effect afterwards. Call returns
-// CLIENT_GONE if the cluster declared this node dead meanwhile; then it is
-// unknown whether the call took effect.
+// CLIENT_GONE if the cluster declared this node dead meanwhile, or if a retry finds
+// that the id was opened again or the session was recovered; then it is unknown
+// whether the call took effect.
 //
 // A handler that has a [Tx] must not call: two sessions could wait for each other, and the
 // call would repeat when the handler runs again after a crash. Such a handler uses Tx.Send.
@@ -79,6 +80,7 @@ func (n *Node) Push(ctx context.Context, session string, payload []byte) error {
 // CloseSession deletes a session after its running handler has returned. Its clients get
 // SESSION_CLOSED. If there is no such session, CloseSession fails with UNKNOWN_SESSION,
 // SESSION_CLOSED or SESSION_EXPIRED. It retries, and refuses a handler's context, like [Node.Call].
+// A retry never closes a later session of the same id.
 func (n *Node) CloseSession(ctx context.Context, session string) error {
 	return n.backend.CloseSession(ctx, session)
 }

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -126,7 +127,10 @@ func (c apiClient) listen(path string) eventStream {
 	return eventStream{c.t, bufio.NewReader(c.send("GET " + path).Body)}.expect("event: position")
 }
 
-// expect reads one event for each text, which the event's lines must contain. "EOF" matches the end of the stream.
+// lifeInID matches the id of an event. Its group leaves out the session's life.
+var lifeInID = regexp.MustCompile(`(id: \d+)-.*`)
+
+// expect reads one event for each text, which the event's lines must contain, with a push's number as the id. "EOF" matches the end of the stream.
 func (s eventStream) expect(texts ...string) eventStream {
 	s.t.Helper()
 	for _, want := range texts {
@@ -137,7 +141,7 @@ func (s eventStream) expect(texts ...string) eventStream {
 				event += " " + err.Error() + " EOF"
 			}
 		}
-		if !strings.Contains(event, want) {
+		if event = lifeInID.ReplaceAllString(event, "$1"); !strings.Contains(event, want) {
 			s.t.Fatalf("got the event %.200q, want %q", event, want)
 		}
 	}

@@ -29,7 +29,8 @@ func (s *Store) applyNoteAct(c *wire.NoteAct, res *wire.Result) {
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	}
-	if s.row(c.GetSession()) == nil {
+	r := s.row(c.GetSession())
+	if r == nil {
 		res.Code = s.missingSessionCode(c.GetSession())
 		return
 	}
@@ -45,6 +46,7 @@ func (s *Store) applyNoteAct(c *wire.NoteAct, res *wire.Result) {
 		acts = slices.Delete(acts, 0, 1)
 	}
 	s.setAuditRecords(append(acts, a))
+	res.Epoch = r.firstEpoch
 }
 
 func (s *Store) setAuditRecords(acts []act) {

@@ -97,18 +97,6 @@ func (s *Store) beginCellRecovery(b Recovery, newCluster bool) {
 		}
 	}
 	s.clearExported()
-	var used []string
-	s.sessions.Scan(func(e slot) bool {
-		if len(s.rowOf(e).windows) > 0 {
-			used = append(used, e.id())
-		}
-		return true
-	})
-	for _, id := range used {
-		r, keys := s.beginRowEdit(s.row(id))
-		r.dropAllWindows()
-		s.endRowEdit(r, keys)
-	}
 	if old := c.roster.records[wire.FirstCell]; old != nil && newCluster { // its keys are the former cluster's
 		now := proto.CloneOf(old)
 		now.Settings = nil
@@ -116,7 +104,7 @@ func (s *Store) beginCellRecovery(b Recovery, newCluster bool) {
 	}
 	s.updateCellRow(func(row *wire.CellRow) {
 		r := row.Record
-		row.LogId, row.Ceded, row.HoldUntilUs, row.RecoveredEpochs = b.LogID, nil, 0, s.epochs
+		row.LogId, row.Ceded, row.HoldUntilUs = b.LogID, nil, 0
 		if row.Recovery == nil || row.Recovery.Reconciled {
 			row.Recovery = &wire.CellRecovery{Version: r.Version}
 		}
@@ -125,14 +113,6 @@ func (s *Store) beginCellRecovery(b Recovery, newCluster bool) {
 			r.Incoming = nil
 		}
 	})
-}
-
-// dropAllWindows makes the session's clients get CLIENT_GONE. A client that is ahead of its deduplication window would
-// otherwise wait for ever for its lost writes, and mistake new pushes for repeats.
-func (r *row) dropAllWindows() {
-	for len(r.windows) > 0 {
-		r.dropWindow(r.windows[len(r.windows)-1].client)
-	}
 }
 
 // recoveredParcel returns a row of an unreconciled cell as a parcel, or nil. It leaves out the messages that do not fit.

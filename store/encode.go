@@ -62,7 +62,8 @@ func (r *row) appendSession(b []byte) []byte {
 	b = appendUint(b, runLostField, r.runLost)
 	b = appendUint(b, firstEpochField, r.firstEpoch)
 	b = appendUint(b, secretVersionField, r.secretVersion)
-	return appendUint(b, stateVersionField, uint64(r.stateVersion))
+	b = appendUint(b, stateVersionField, uint64(r.stateVersion))
+	return appendUint(b, recoveryField, uint64(r.recovery))
 }
 
 func (a *alarm) appendProto(b []byte, field protowire.Number) []byte {
@@ -92,6 +93,7 @@ const (
 	firstEpochField    = 160
 	secretVersionField = 161
 	stateVersionField  = 200
+	recoveryField      = 600
 )
 
 func (o owner) appendProto(b []byte, field protowire.Number) []byte {

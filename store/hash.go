@@ -216,6 +216,7 @@ func (h *hasher) hashRow(r *row) uint64 {
 	h.addUint64(r.change)
 	h.addUint64(r.migration)
 	h.addUint64(r.bytes)
+	h.addUint64(uint64(r.recovery))
 	if r.identity != "" { // hashed only if set, so that older snapshots keep their hash
 		h.addUint64(1)
 		h.addString(r.identity)

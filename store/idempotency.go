@@ -12,12 +12,15 @@ import (
 // Idempotency records are in a table of their own, so that moves and Claims do not carry them. A
 // record names its session by the first epoch, which is never used again (S1). So the end of a
 // session makes its records unreachable without any work (S6), and they are removed when they expire.
-// The records of a back end are the exception: they also hold in a later session of the same id.
+// The records of a back end are the exception: they also hold in a later session of the same id. A ticket
+// fits a later session that has the same secret, so there its records refuse their calls.
 
 const (
 	recordLifeUS = uint64(wire.RecordLife / time.Microsecond)
 	// recordSweepMax bounds how many records one entry removes (S6). No entry can add more.
 	recordSweepMax = wire.EntryCommandsMax
+
+	messageEarlierSession = "the call ran in an earlier session with this id: use a new idempotency key for a new call"
 )
 
 // recordKey names an idempotency key of one credential in one session.
@@ -42,6 +45,7 @@ type record struct {
 	key               recordKey
 	position, untilUS uint64
 	share, digest     uint64
+	secret            uint64 // as in wire.KeyedCall
 	sessionHash       uint64 // see wire.SessionHash
 	previous          uint64 // position of the record before it with the same sessionHash; derived
 	code              wire.Code
@@ -52,7 +56,7 @@ type record struct {
 func newRecord(firstEpoch, position, untilUS uint64, k *wire.KeyedCall, reply *wire.Reply) *record {
 	v := &record{
 		key: recordKey{firstEpoch, k.GetKeyHigh(), k.GetKeyLow()}, position: position, untilUS: untilUS,
-		share: k.GetShare(), digest: k.GetDigest(), code: reply.GetCode(), reply: reply.GetPayload(),
+		share: k.GetShare(), digest: k.GetDigest(), secret: k.GetSecret(), code: reply.GetCode(), reply: reply.GetPayload(),
 	}
 	if message := reply.GetMessage(); message != "" {
 		v.messageBytes, v.reply = uint32(len(message)), append([]byte(message), v.reply...)
@@ -70,8 +74,12 @@ func recordOf(p *wire.IdempotencyRecord) *record {
 func (v *record) fillProto(p *wire.IdempotencyRecord) {
 	p.Position, p.FirstEpoch, p.UntilUs, p.SessionHash = v.position, v.key.firstEpoch, v.untilUS, v.sessionHash
 	p.Call.KeyHigh, p.Call.KeyLow, p.Call.Share, p.Call.Digest = v.key.high, v.key.low, v.share, v.digest
+	p.Call.Secret = v.secret
 	v.fillReply(p.Reply)
 }
+
+// secretKey returns the second key of a ticket's record in recordTable.positions. No first epoch equals a secret.
+func (v *record) secretKey() recordKey { return recordKey{v.secret, v.key.high, v.key.low} }
 
 func (v *record) fillReply(reply *wire.Reply) {
 	reply.Code, reply.Message, reply.Payload = v.code, string(v.reply[:v.messageBytes]), v.reply[v.messageBytes:]
@@ -86,7 +94,7 @@ func recordCharge(reply *wire.Reply) int {
 
 func (h *hasher) hashRecord(v *record) uint64 {
 	h.start(tagRecord, v.key.firstEpoch)
-	for _, n := range [...]uint64{v.key.high, v.key.low, v.position, v.untilUS, v.share, v.digest, uint64(v.code), uint64(v.messageBytes)} {
+	for _, n := range [...]uint64{v.key.high, v.key.low, v.position, v.untilUS, v.share, v.digest, v.secret, uint64(v.code), uint64(v.messageBytes)} {
 		h.addUint64(n)
 	}
 	h.addBytes(v.reply)
@@ -121,17 +129,27 @@ func (t *recordTable) isShareFull(firstEpoch uint64, k *wire.KeyedCall, q quota)
 		q.bytes > 0 && t.userBytes[k.GetShare()] >= max(q.bytes, wire.ClientShareBytes)
 }
 
-// lookUp implements Store.LookUpKey.
-func (t *recordTable) lookUp(firstEpoch uint64, k *wire.KeyedCall, q quota) (*wire.Reply, wire.Code) {
-	position, ok := t.positions[recordKey{firstEpoch, k.GetKeyHigh(), k.GetKeyLow()}.indexKey(k.GetShare())]
+// find returns the record that positions has for a key, or nil.
+func (t *recordTable) find(key recordKey) *record {
+	position, ok := t.positions[key]
 	if !ok {
-		if t.isShareFull(firstEpoch, k, q) {
-			return nil, wire.Code_TOO_MANY_KEYS
-		}
-		return nil, wire.Code_OK
+		return nil
 	}
 	v, _ := t.byPosition.Get(position)
-	if v.digest != k.GetDigest() {
+	return v
+}
+
+// lookUp implements Store.LookUpKey.
+func (t *recordTable) lookUp(firstEpoch uint64, k *wire.KeyedCall, q quota) (*wire.Reply, wire.Code) {
+	v := t.find(recordKey{firstEpoch, k.GetKeyHigh(), k.GetKeyLow()}.indexKey(k.GetShare()))
+	switch {
+	case v == nil && k.GetSecret() != 0 && t.find(recordKey{k.GetSecret(), k.GetKeyHigh(), k.GetKeyLow()}) != nil:
+		return &wire.Reply{Replayed: true, Code: wire.Code_SESSION_CLOSED, Message: messageEarlierSession}, wire.Code_OK
+	case v == nil && t.isShareFull(firstEpoch, k, q):
+		return nil, wire.Code_TOO_MANY_KEYS
+	case v == nil:
+		return nil, wire.Code_OK
+	case v.digest != k.GetDigest():
 		return nil, wire.Code_IDEMPOTENCY_KEY_REUSED
 	}
 	reply := &wire.Reply{Replayed: true}
@@ -166,10 +184,10 @@ func (t *recordTable) ofSession(sessionHash uint64) iter.Seq[*record] {
 	}
 }
 
-// recordReply records the reply of a Write under its idempotency key.
-func (s *Store) recordReply(r *row, c *wire.Write) {
-	v := newRecord(r.firstEpoch, s.records.nextPosition(s.position), s.EntryTimeUS()+recordLifeUS, c.GetRecord(), c.GetReply())
-	v.sessionHash = wire.SessionHash(r.id)
+// recordReply records a reply under its idempotency key.
+func (s *Store) recordReply(session string, firstEpoch uint64, k *wire.KeyedCall, reply *wire.Reply) {
+	v := newRecord(firstEpoch, s.records.nextPosition(s.position), s.EntryTimeUS()+recordLifeUS, k, reply)
+	v.sessionHash = wire.SessionHash(session)
 	s.addRecord(v)
 }
 
@@ -178,6 +196,9 @@ func (s *Store) addRecord(v *record) {
 	v.previous, t.newest[v.sessionHash] = t.newest[v.sessionHash], v.position
 	t.byPosition.Load(v.position, v)
 	t.positions[v.key.indexKey(v.share)] = v.position
+	if v.secret != 0 {
+		t.positions[v.secretKey()] = v.position
+	}
 	t.shareBytes[shareKey{v.key.firstEpoch, v.share}] += n
 	if wire.IsShareOfUser(v.share) {
 		t.userBytes[v.share] += uint64(n)
@@ -201,6 +222,9 @@ func (s *Store) sweepRecords() {
 			delete(t.newest, v.sessionHash)
 		}
 		delete(t.positions, v.key.indexKey(v.share))
+		if v.secret != 0 && t.positions[v.secretKey()] == v.position {
+			delete(t.positions, v.secretKey())
+		}
 		share, n := shareKey{v.key.firstEpoch, v.share}, v.chargedBytes()
 		if t.shareBytes[share] -= n; t.shareBytes[share] == 0 {
 			delete(t.shareBytes, share)

@@ -327,7 +327,7 @@ func loadRow(h *hasher, p *wire.SessionRow) (*row, error) {
 	r.change, r.migration = p.GetChange(), p.GetMigration()
 	r.run, r.runLost = p.GetRun(), p.GetRunLost()
 	r.firstEpoch, r.secretVersion = p.GetFirstEpoch(), p.GetSecretVersion()
-	r.stateVersion = p.GetStateVersion()
+	r.stateVersion, r.recovery = p.GetStateVersion(), p.GetRecovery()
 	for i, c := range p.GetState() {
 		if c.GetDelete() || (i > 0 && c.GetKey() <= p.GetState()[i-1].GetKey()) {
 			return nil, errContentf("state out of order")

@@ -43,6 +43,7 @@ func (s *Store) exportSession(r *row, to owner, idle, followed bool) wire.Code {
 	if !followed && proto.Size(p) > wire.ParcelBytesMax {
 		p = s.newParcel(s.withoutExcessReplies(r))
 	}
+	p.TargetRecoveredUs = s.cells.roster.records[s.cells.roster.workers[to.worker].cell].GetRecoveredUs()
 	if p.Target, p.Idle = to.proto(), idle; proto.Size(p) > wire.ParcelBytesMax {
 		return wire.Code_STATE_TOO_LARGE
 	}
@@ -164,8 +165,8 @@ func (s *Store) reportImportedRow(p *wire.Parcel, res *wire.Result) bool {
 // the session. Otherwise the session has no owner, as after a crash.
 func (s *Store) importSession(r *row, p *wire.Parcel, c *wire.ImportSessions) {
 	s.markImported(r.id)
-	if to := p.GetTarget().GetIncarnation(); to != 0 && to < s.cells.row.GetRecoveredEpochs() { // the former log may have served it
-		r.dropAllWindows()
+	if p.GetTarget() != nil && p.GetTargetRecoveredUs() < s.cells.record().GetRecoveredUs() { // the former log may have served it
+		s.markRecovered(r)
 	}
 	s.addParcelContent(r, p, c)
 }

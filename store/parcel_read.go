@@ -25,7 +25,7 @@ func (c Cells) Parcel(session string) (*wire.Parcel, []*wire.IdempotencyRecord) 
 	}
 	p := &wire.Parcel{
 		Row: kept.Row, Inbox: kept.Inbox, Outgoing: kept.Outgoing, Revocations: kept.Revocations,
-		TimeUs: kept.TimeUs, Epochs: kept.Epochs, Target: kept.Target, Idle: kept.Idle,
+		TimeUs: kept.TimeUs, Epochs: kept.Epochs, Target: kept.Target, Idle: kept.Idle, TargetRecoveredUs: kept.TargetRecoveredUs,
 	}
 	if own := c.s.pushes.byFirstEpoch[p.Row.GetFirstEpoch()]; own != nil {
 		from := len(own.list)
@@ -72,12 +72,12 @@ func (c Cells) ScanSessions(h *wire.Handoff, after string) (found []Summary, las
 }
 
 // ScanRecords continues a scan for idempotency records after the position after, and returns the last position
-// that it has examined, or 0 at the end. It finds the records in the slots of h that outlast their sessions and
-// were not sent with a parcel.
+// that it has examined, or 0 at the end. It finds the records in the slots of h, because the records of ended
+// sessions are not sent with a parcel.
 func (c Cells) ScanRecords(h *wire.Handoff, after uint64) (found []*wire.IdempotencyRecord, last uint64) {
 	n := 0
 	c.s.records.byPosition.Ascend(after+1, func(position uint64, v *record) bool {
-		if h.Contains(uint32(v.sessionHash%wire.Slots)) && wire.IsShareOfBackend(v.share) {
+		if h.Contains(uint32(v.sessionHash%wire.Slots)) {
 			found = append(found, c.recordToSend(v))
 		}
 		if n++; n == scanMax {

@@ -182,7 +182,7 @@ func (g *generator) command() *wire.Command {
 	client := []byte(g.pick("client", "c1", "c1", "c2", "c3"))
 	worker := g.pick("worker", "w1", "w2", "w3")
 	kind := g.pick("kind", "open", "attach", "attach", "detach", "claim", "write", "write", "write", "write", "cancel", "ack",
-		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "api token", "lift", "secret", "idle", "idle", "sync", "sync")
+		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "bind close", "api token", "lift", "secret", "idle", "idle", "sync", "sync")
 	switch kind {
 	case "open":
 		return &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
@@ -260,7 +260,11 @@ func (g *generator) command() *wire.Command {
 	case "revoke":
 		return &wire.Command{Kind: &wire.Command_Revoke{Revoke: &wire.Revoke{
 			Session: g.pick("of", id, ""), Identity: g.pick("identity", "", "ada"), IssuedUs: int64(g.number("issued", 2)), LifeUs: g.number("life", 2) * second, By: "by",
+			FirstEpoch: g.number("bound", 1) * (g.s.Location(id).FirstEpoch + g.number("reopened", 3)/3),
 		}}}
+	case "bind close":
+		key := wire.NewKeyedClose(id, nil, g.pick("idempotency key", "k", "l"))
+		return &wire.Command{Kind: &wire.Command_BindClose{BindClose: &wire.BindClose{Session: id, FirstEpoch: g.s.Location(id).FirstEpoch, Key: key}}}
 	case "api token":
 		hash := byte(g.number("hash", 2))
 		if g.number("revoke", 2) == 0 {
@@ -460,6 +464,7 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 		w.Reply.Seq = w.Seq
 		if w.Renew = rapid.Bool().Draw(g.t, "external"); w.Renew {
 			w.Record = keyedCall(g.pick("credential", "ada", "bob"), g.pick("idempotency key", "k", "l"), g.pick("input", "x", "x", "y"))
+			w.Record.Secret = g.number("secret", 2) << 62
 			w.Reply.Message = g.pick("message", "", "failed")
 		} else if rapid.Bool().Draw(g.t, "report") {
 			w.Report = &wire.AttemptRef{Alarm: g.pick("task", "a", "b"), Token: g.number("token", 2)}

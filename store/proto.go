@@ -28,6 +28,7 @@ func (r *row) proto() *wire.SessionRow {
 		FirstEpoch:     r.firstEpoch,
 		SecretVersion:  r.secretVersion,
 		StateVersion:   r.stateVersion,
+		Recovery:       r.recovery,
 	}
 	for _, a := range r.attachments {
 		p.Attachments = append(p.Attachments, &wire.Attachment{Number: a.number, Client: []byte(a.client)})

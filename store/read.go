@@ -116,7 +116,7 @@ func (s *Store) Location(id string) *wire.Location {
 	}
 	l := &wire.Location{
 		Found: true, SecretHash: r.secretHash, Owner: r.owner.proto(), Epoch: r.epoch, Valid: s.isValidOwner(r.owner),
-		FirstEpoch: r.firstEpoch, SecretVersion: r.secretVersion, Cell: s.cells.id(),
+		FirstEpoch: r.firstEpoch, Recovery: r.recovery, SecretVersion: r.secretVersion, Cell: s.cells.id(),
 	}
 	if w := s.worker(r.owner.worker); w != nil {
 		l.Endpoint = w.endpoint()

@@ -50,7 +50,7 @@ func (s *Store) NextKeyringGeneration() uint64 {
 
 // RecoverAsNewCluster turns the state into the state of a new cluster, in which no node of the
 // former cluster can act. It replaces the cluster id and the keyring, fences every
-// incarnation, ends migrations and jobs, detaches sessions, and adds EpochLeap to the
+// incarnation, ends migrations and jobs, detaches sessions, changes their wire.Life, and adds EpochLeap to the
 // epoch counter. No session gets an owner until every lease of the former cluster has
 // expired.
 //
@@ -80,6 +80,7 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 		s.beginCellRecovery(b, newCluster)
 	}
 	s.detachSessions()
+	s.markAllRecovered()
 	s.joinTokens = nil // they name the former cluster
 	if newCluster {
 		s.keys = []generation{{

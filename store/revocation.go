@@ -100,6 +100,8 @@ func (s *Store) applyRevoke(c *wire.Revoke, res *wire.Result) {
 		res.Code = wire.Code_BAD_REQUEST
 	case v.identity == "" && s.row(v.session) == nil:
 		res.Code = s.missingSessionCode(v.session)
+	case v.identity == "" && c.GetFirstEpoch() != 0 && c.GetFirstEpoch() != s.row(v.session).firstEpoch:
+		res.Code = wire.Code_SESSION_CLOSED
 	case v.session != "" && s.checkHome(v.session) != wire.Code_OK:
 		res.Code = wire.Code_OTHER_CELL
 	case !exists && s.revocations.Len() >= wire.RevocationsMax:

@@ -125,6 +125,7 @@ type row struct {
 	// firstEpoch is the epoch in which the session was opened, and secretVersion how often its
 	// secret was replaced.
 	firstEpoch, secretVersion uint64
+	recovery                  uint32 // see wire.Life
 
 	// Cached totals of the fields above, for cheap limit checks.
 	stateBytes  int // size of state and alarms

@@ -92,7 +92,7 @@ func (s *Store) applyOpen(c *wire.OpenSession, res *wire.Result) {
 	r.chargeBytes(len(id) + len(r.identity) + len(r.address))
 	s.skipToOwnFirstEpoch()
 	s.assignOwner(r, ownerOf(c.GetOwner()), ownerChange{reason: reasonOpened, by: truncateNote(c.GetBy())})
-	r.firstEpoch, r.stateVersion = r.epoch, s.worker(r.owner.worker).stateVersion
+	r.firstEpoch, r.recovery, r.stateVersion = r.epoch, s.currentRecovery(), s.worker(r.owner.worker).stateVersion
 	s.markChanged(r, res)
 	s.addRow(r)
 	res.Epoch = r.epoch

@@ -198,6 +198,7 @@ var appliers = map[reflect.Type]applier{
 	commandType(&wire.Command_Cancel{}):         newApplier((*wire.Command).GetCancel, (*Store).applyCancel),
 	commandType(&wire.Command_Ack{}):            newApplier((*wire.Command).GetAck, (*Store).applyAck),
 	commandType(&wire.Command_Close{}):          newApplier((*wire.Command).GetClose, (*Store).applyClose),
+	commandType(&wire.Command_BindClose{}):      newApplier((*wire.Command).GetBindClose, (*Store).applyBindClose),
 	commandType(&wire.Command_Assign{}):         newApplier((*wire.Command).GetAssign, (*Store).applyAssign),
 	commandType(&wire.Command_Expire{}):         newApplier((*wire.Command).GetExpire, (*Store).applyExpire),
 	commandType(&wire.Command_Begin{}):          newApplier((*wire.Command).GetBegin, (*Store).applyBeginMigration),

@@ -23,6 +23,8 @@ func (w *twin) revoke(c *wire.Revoke) *wire.Result {
 		return code(wire.Code_BAD_REQUEST)
 	case c.Identity == "" && w.sessions[c.Session] == nil:
 		return code(w.gone(c.Session))
+	case c.Identity == "" && c.FirstEpoch != 0 && c.FirstEpoch != w.sessions[c.Session].FirstEpoch:
+		return code(wire.Code_SESSION_CLOSED)
 	}
 	key := c.Session + "\x00" + c.Identity
 	old := w.revocations[key]

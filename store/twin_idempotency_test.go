@@ -20,7 +20,26 @@ func (w *twin) repeatOf(r *wire.SessionRow, k *wire.KeyedCall) *wire.Result {
 			return &wire.Result{Duplicate: true, Reply: &wire.Reply{Code: v.Reply.Code, Message: v.Reply.Message, Payload: v.Reply.Payload, Replayed: true}}
 		}
 	}
+	for _, v := range w.records {
+		if k.GetSecret() != 0 && v.Call.Secret == k.Secret && v.Call.KeyHigh == k.KeyHigh && v.Call.KeyLow == k.KeyLow {
+			return &wire.Result{Duplicate: true, Reply: &wire.Reply{Code: wire.Code_SESSION_CLOSED, Message: messageEarlierSession, Replayed: true}}
+		}
+	}
 	return nil
+}
+
+// bindClose never meets a full share.
+func (w *twin) bindClose(c *wire.BindClose) *wire.Result {
+	for _, v := range w.records {
+		if v.Call.KeyHigh == c.Key.KeyHigh && v.Call.KeyLow == c.Key.KeyLow {
+			return &wire.Result{Duplicate: true, Epoch: v.FirstEpoch}
+		}
+	}
+	if c.FirstEpoch != 0 || w.cluster.BytesUsed+128 <= w.cluster.ByteBudget {
+		w.remember(&wire.SessionRow{Id: c.Session, FirstEpoch: c.FirstEpoch}, &wire.Write{Record: c.Key, Reply: &wire.Reply{}})
+		w.account()
+	}
+	return &wire.Result{Epoch: c.FirstEpoch}
 }
 
 // remember adds an accepted Write's record and pushes, and renews the TTL. Random Writes never fill

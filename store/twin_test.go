@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -240,6 +241,8 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 		return &wire.Result{Duplicate: !w.dropAPITokens(func(t *wire.APIToken) bool { return string(t.Hash) == string(k.RevokeApiToken.Hash) })}
 	case *wire.Command_SetLimits:
 		return w.setLimits(k.SetLimits)
+	case *wire.Command_BindClose:
+		return w.bindClose(k.BindClose)
 	case *wire.Command_NoteAct:
 		return w.noteAct(k.NoteAct)
 	case *wire.Command_NoteRun:
@@ -327,7 +330,7 @@ func (w *twin) noteAct(c *wire.NoteAct) *wire.Result {
 	}
 	kept = append(kept, fresh)
 	w.cluster.Acts = kept[max(0, len(kept)-256):]
-	return code(wire.Code_OK)
+	return &wire.Result{Epoch: w.sessions[c.Session].FirstEpoch}
 }
 
 func (w *twin) register(c *wire.RegisterWorker) *wire.Result {
@@ -491,7 +494,7 @@ func (w *twin) open(c *wire.OpenSession) *wire.Result {
 	}
 	w.sessions[r.Id] = r
 	w.give(r, c.Owner, &wire.OwnerChange{Reason: "opened", By: c.By})
-	r.FirstEpoch, r.StateVersion = r.Epoch, w.workers[c.Owner.Worker].StateVersion
+	r.FirstEpoch, r.Recovery, r.StateVersion = r.Epoch, uint32(xxhash.Sum64(w.cluster.ClusterId)), w.workers[c.Owner.Worker].StateVersion
 	w.account()
 	return &wire.Result{After: r.Change, Epoch: r.Epoch, Row: r}
 }

@@ -124,7 +124,7 @@ func (s *Store) applyWrite(c *wire.Write, res *wire.Result) {
 	w.pushAck = max(w.pushAck, min(c.GetPushAck(), r.pushNext-1-uint64(len(c.GetPushes()))))
 	s.recordResult(r, w, p.ack, p.reply, res)
 	if c.GetRecord() != nil {
-		s.recordReply(r, c)
+		s.recordReply(r.id, r.firstEpoch, c.GetRecord(), c.GetReply())
 	}
 	if c.GetRenew() && r.expiresUS != 0 {
 		r.expiresUS = max(r.expiresUS, saturatingAdd(s.timeUS, r.ttlUS))

@@ -103,7 +103,7 @@ func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
 		return Response{}, err
 	}
 	payload, err := outcome(resp.GetReplies()[0])
-	return Response{Payload: payload, LastPush: resp.GetLastPush()}, err
+	return Response{Payload: payload, LastPush: resp.LastPush()}, err
 }
 
 // SessionOptions describes a new session. It has the fields of server.SessionOptions.
@@ -117,17 +117,20 @@ type SessionOptions struct {
 
 // OpenSession opens a session, and returns its id and secret.
 func (c *Caller) OpenSession(ctx context.Context, o SessionOptions) (id string, secret []byte, err error) {
-	return c.OpenSessionFor(ctx, o, nil)
+	return c.OpenSessionFor(ctx, o, nil, nil)
 }
 
 // OpenSessionFor is OpenSession for an authorized client, whose quotas, revocations and open token
-// apply. client may be nil.
-func (c *Caller) OpenSessionFor(ctx context.Context, o SessionOptions, client *worker.Admission) (id string, secret []byte, err error) {
+// apply. client may be nil. A repeat with the same nonce opens no second session (S10); nil stands for a random nonce.
+func (c *Caller) OpenSessionFor(ctx context.Context, o SessionOptions, client *worker.Admission, nonce []byte) (id string, secret []byte, err error) {
 	random := make([]byte, 2*wire.IDBytes+wire.SecretBytes)
 	if _, err := io.ReadFull(c.cfg.Rand, random); err != nil {
 		return "", nil, wire.Errorf(wire.Code_INTERNAL, "cannot generate random bytes: %w", err)
 	}
-	nonce, random := random[:wire.IDBytes], random[wire.IDBytes:]
+	if nonce == nil {
+		nonce = random[:wire.IDBytes]
+	}
+	random = random[wire.IDBytes:]
 	if o.ID == "" {
 		o.ID = c.cfg.Worker.ChooseID(ctx, hex.EncodeToString(random[:wire.IDBytes]))
 	}
@@ -149,12 +152,12 @@ func (c *Caller) OpenSessionFor(ctx context.Context, o SessionOptions, client *w
 
 // CloseSession closes a session. A retry never closes a later session of the same id.
 func (c *Caller) CloseSession(ctx context.Context, session string) error {
-	return c.CloseSessionOfEpoch(ctx, session, 0)
+	return c.CloseLife(ctx, session, wire.Life{})
 }
 
-// CloseSessionOfEpoch closes the session that began with firstEpoch, and succeeds if that session has
-// ended already. If firstEpoch is 0, it closes the session that its first attempt finds.
-func (c *Caller) CloseSessionOfEpoch(ctx context.Context, session string, firstEpoch uint64) error {
+// CloseLife closes the session that life names, and succeeds if that session has ended already. For the zero
+// Life it closes the session that its first attempt finds.
+func (c *Caller) CloseLife(ctx context.Context, session string, life wire.Life) error {
 	if worker.HoldsSession(ctx) {
 		return errBlockingCall
 	}
@@ -164,13 +167,13 @@ func (c *Caller) CloseSessionOfEpoch(ctx context.Context, session string, firstE
 	return c.retry(ctx, session, func(ctx context.Context) error {
 		loc, err := c.cfg.Worker.FindInLog(ctx, session)
 		switch {
-		case firstEpoch != 0 && (isGone(err) || loc.GetFirstEpoch() > firstEpoch):
+		case life != wire.Life{} && (isGone(err) || err == nil && !loc.Life().IsSameSession(life)):
 			return nil
 		case err != nil:
 			return err
 		}
-		firstEpoch = loc.GetFirstEpoch()
-		_, err = c.send(ctx, loc, &wire.CallReq{Session: session, CloseFirstEpoch: firstEpoch})
+		life = loc.Life()
+		_, err = c.send(ctx, loc, &wire.CallReq{Session: session, Close: true, FirstEpoch: life.FirstEpoch, Recovery: life.Recovery})
 		return err
 	})
 }

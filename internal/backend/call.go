@@ -36,7 +36,12 @@ type call struct {
 	payload          []byte
 	key              string
 	caller           *wire.ExternalCaller
-	sent             bool // an owner may have the call; only the queue's sender uses it
+
+	// Only the queue's sender uses these until done is closed.
+	sent bool // an owner may have the call
+	// life is set once a call without a key may have taken effect. Only that life's deduplication window can tell,
+	// so the call goes to no other life (P3).
+	life wire.Life
 
 	reply *wire.Reply
 	done  chan struct{} // closed when reply is set
@@ -91,7 +96,7 @@ func (c *Caller) call(ctx context.Context, req Request) (Response, error) {
 		}
 		result, err := outcome(reply)
 		if reply.GetCode() != wire.Code_NO_APP {
-			return Response{Payload: result, Replayed: reply.GetReplayed()}, err
+			return Response{Payload: result, Replayed: reply.GetReplayed(), MayHaveRun: err != nil && cl.life != wire.Life{}}, err
 		}
 		firstSeq, lastErr = cmp.Or(firstSeq, cl.seq), err
 		_ = env.Sleep(ctx, c.cfg.Clock, pause)
@@ -199,8 +204,15 @@ func (qs *callQueues) finishCalls(q *callQueue, calls []*call, replies []*wire.R
 func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, error) {
 	var resp *wire.CallResp
 	loc, err := c.find(c.ctx, session)
-	req := &wire.CallReq{Session: session, Incarnation: calls[0].incarnation}
+	life := loc.Life()
+	req := &wire.CallReq{Session: session, Incarnation: calls[0].incarnation, FirstEpoch: life.FirstEpoch, Recovery: life.Recovery}
 	if err == nil {
+		switch n := slices.IndexFunc(calls, func(cl *call) bool { return cl.life != wire.Life{} && cl.life != life }); {
+		case n == 0:
+			return c.refuseOtherLife(session, calls[0])
+		case n > 0:
+			calls = calls[:n]
+		}
 		for _, cl := range calls {
 			req.Calls = append(req.Calls, &wire.NodeCall{
 				Seq: cl.seq, Method: cl.method, Payload: cl.payload, TimeoutUs: timeoutUS(cl.ctx), Again: cl.sent, Caller: cl.caller, Key: cl.key,
@@ -208,7 +220,13 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 			})
 			cl.sent = true
 		}
-		resp, err = c.send(c.ctx, loc, req)
+		if resp, err = c.send(c.ctx, loc, req); !resp.GetUntouched() {
+			for _, cl := range calls[len(resp.GetReplies()):] {
+				if cl.key == "" {
+					cl.life = life
+				}
+			}
+		}
 	}
 	if err != nil {
 		if isRetryable(err) || c.ctx.Err() != nil {
@@ -227,6 +245,17 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 		return append(slices.Clip(resp.GetReplies()), resp.GetRefusal()), nil
 	}
 	return resp.GetReplies(), err
+}
+
+// refuseOtherLife is attemptCalls for a call that may have taken effect in another life than the located one.
+func (c *Caller) refuseOtherLife(session string, cl *call) ([]*wire.Reply, error) {
+	ctx, cancel := context.WithTimeout(c.ctx, attemptTimeout)
+	defer cancel()
+	if loc, err := c.cfg.Worker.FindInLog(ctx, session); !isGone(err) && (err != nil || loc.Life() == cl.life) {
+		return nil, err // the location may have been old
+	}
+	return []*wire.Reply{errorReply(wire.Errorf(wire.Code_CLIENT_GONE,
+		"session %q was opened again or recovered during the call: it is not known whether the call took effect before that", session))}, nil
 }
 
 // errorReply returns the reply whose outcome is err.

@@ -25,8 +25,10 @@ type Response struct {
 	// Replayed is set if an earlier call with the same key produced the payload, or the error. It may
 	// be missing if this node had to repeat its request to the owner.
 	Replayed bool
-	// LastPush is the seq of the last push that a query's state includes, or 0.
-	LastPush uint64
+	// LastPush is the position after the last push that a query's state includes.
+	LastPush wire.PushCursor
+	// MayHaveRun is set if a call without a key has failed, but an earlier attempt may have taken effect.
+	MayHaveRun bool
 }
 
 // CallAs is Call for a caller outside the cluster. It restarts the session's TTL. A call with a key

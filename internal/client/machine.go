@@ -39,6 +39,7 @@ type sessionMachine struct {
 	owner      *wire.NodeInfo
 	token      string // byte streams present it
 	pass       []byte
+	recovery   uint32 // see wire.Life
 	permission wire.Permission
 	ttl        time.Duration // 0: not known
 	frameLimit int
@@ -209,7 +210,7 @@ func (m *sessionMachine) attachReq(relay bool, relayTo string) *wire.AttachReq {
 	return &wire.AttachReq{
 		Version: wire.Version, ClusterId: m.clusterID(), Session: m.cfg.session, Instance: m.cfg.instance,
 		Secret: m.cfg.secret, Fresh: !m.state.wasAttached(), Epoch: m.epoch, PushAck: m.pushes.resumeAfter(), Relay: relay, RelayTo: relayTo, Listen: m.cfg.listen,
-		Credentials: m.cfg.credentials, Pass: m.pass,
+		Credentials: m.cfg.credentials, Pass: m.pass, Recovery: m.recovery,
 	}
 }
 

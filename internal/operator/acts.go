@@ -18,22 +18,23 @@ import (
 // actRetry is the pause before an act is retried on a session that is changing owners.
 const actRetry = 50 * time.Millisecond
 
-// CommitAuditRecord commits the audit record of an act. It fails if the session does not exist.
-func CommitAuditRecord(ctx context.Context, log Proposer, a *wire.NoteAct) error {
+// CommitAuditRecord commits the audit record of an act, and returns the session that the act is meant for. It fails
+// if the session does not exist.
+func CommitAuditRecord(ctx context.Context, log Proposer, a *wire.NoteAct) (life wire.Life, err error) {
 	if a.By == "" {
 		a.By = "operator"
 	}
 	if err := wire.CheckSessionID(a.GetSession()); err != nil {
-		return err
+		return life, err
 	}
 	res, err := log.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_NoteAct{NoteAct: a}})
 	if err != nil {
-		return err
+		return life, err
 	}
 	if code := res[0].GetCode(); code != wire.Code_OK {
-		return wire.Errorf(code, "there is no session %q", a.GetSession())
+		return life, wire.Errorf(code, "there is no session %q", a.GetSession())
 	}
-	return nil
+	return wire.Life{FirstEpoch: res[0].GetEpoch()}, nil
 }
 
 // listAuditRecords returns the recorded acts on a session.
@@ -58,7 +59,7 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 		if detail == "" {
 			detail = req.Prefix + "*"
 		}
-		if err := CommitAuditRecord(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "read", Detail: detail, By: req.By}); err != nil {
+		if _, err := CommitAuditRecord(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "read", Detail: detail, By: req.By}); err != nil {
 			return admin.SessionContent{}, err
 		}
 	}
@@ -87,13 +88,17 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 // closeSession runs on the leader. A close needs the epoch of a valid owner, so a session
 // without an owner is assigned first. The owner learns of the close from the log.
 func (o *Operator) closeSession(ctx context.Context, req admin.SessionAct) (struct{}, error) {
-	if err := CommitAuditRecord(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "close", By: req.By}); err != nil {
+	life, err := CommitAuditRecord(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "close", By: req.By})
+	if err != nil {
 		return struct{}{}, err
 	}
 	o.cfg.Log.Info("an operator closes a session", "session", req.ID, "by", req.By)
 	for {
 		loc, err := o.cfg.Director.AssignNow(ctx, req.ID)
 		code := wire.CodeOf(err)
+		if err == nil && !loc.Life().IsSameSession(life) {
+			return struct{}{}, nil // it has ended, and its id was opened again
+		}
 		if err == nil {
 			var res []*wire.Result
 			if res, err = o.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{

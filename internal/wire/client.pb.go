@@ -992,7 +992,10 @@ type AttachReq struct {
 	// pass is copied from the latest Attached. It is required with token.
 	Pass []byte `protobuf:"bytes,62,opt,name=pass,proto3" json:"pass,omitempty"`
 	// grant is the result of the authorization at a relay. Nodes ignore it from clients.
-	Grant         *Grant `protobuf:"bytes,63,opt,name=grant,proto3" json:"grant,omitempty"`
+	Grant *Grant `protobuf:"bytes,63,opt,name=grant,proto3" json:"grant,omitempty"`
+	// recovery is copied from the latest Attached. If the session has been recovered since, the response is
+	// Bye CLIENT_GONE.
+	Recovery      uint32 `protobuf:"varint,16,opt,name=recovery,proto3" json:"recovery,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1139,6 +1142,13 @@ func (x *AttachReq) GetGrant() *Grant {
 		return x.Grant
 	}
 	return nil
+}
+
+func (x *AttachReq) GetRecovery() uint32 {
+	if x != nil {
+		return x.Recovery
+	}
+	return 0
 }
 
 // Grant is the result of a client's authorization. Signed by a node, it is the client's pass.
@@ -1655,6 +1665,7 @@ type Attached struct {
 	// pass proves to other nodes that this client instance was admitted. It is opaque.
 	Pass          []byte     `protobuf:"bytes,22,opt,name=pass,proto3" json:"pass,omitempty"`
 	Permission    Permission `protobuf:"varint,23,opt,name=permission,proto3,enum=baton.wire.v1.Permission" json:"permission,omitempty"` // of this attachment
+	Recovery      uint32     `protobuf:"varint,24,opt,name=recovery,proto3" json:"recovery,omitempty"`                                   // changes when the session goes back to an older state; never 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1801,6 +1812,13 @@ func (x *Attached) GetPermission() Permission {
 		return x.Permission
 	}
 	return Permission_PERMISSION_UNSPECIFIED
+}
+
+func (x *Attached) GetRecovery() uint32 {
+	if x != nil {
+		return x.Recovery
+	}
+	return 0
 }
 
 type Redirect struct {
@@ -2916,7 +2934,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x06shared\x18\b \x01(\bR\x06shared\x12\x14\n" +
 	"\x05again\x18\t \x01(\bR\x05again\x12 \n" +
 	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x17\n" +
-	"\x06nearby\x18\x88\x04 \x01(\bR\x06nearby\"\xd9\x03\n" +
+	"\x06nearby\x18\x88\x04 \x01(\bR\x06nearby\"\xf5\x03\n" +
 	"\tAttachReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -2936,7 +2954,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\astandby\x18\x0f \x01(\bR\astandby\x12 \n" +
 	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x12\n" +
 	"\x04pass\x18> \x01(\fR\x04pass\x12*\n" +
-	"\x05grant\x18? \x01(\v2\x14.baton.wire.v1.GrantR\x05grantJ\x04\b=\x10>\"\xca\x02\n" +
+	"\x05grant\x18? \x01(\v2\x14.baton.wire.v1.GrantR\x05grant\x12\x1a\n" +
+	"\brecovery\x18\x10 \x01(\rR\brecoveryJ\x04\b=\x10>\"\xca\x02\n" +
 	"\x05Grant\x12\x1a\n" +
 	"\bidentity\x18\x01 \x01(\tR\bidentity\x123\n" +
 	"\aallowed\x18\x02 \x01(\x0e2\x19.baton.wire.v1.PermissionR\aallowed\x127\n" +
@@ -2977,7 +2996,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\bCloseReq\"\v\n" +
 	"\tDetachReq\"\x1f\n" +
 	"\aConfirm\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\x98\x04\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\xb4\x04\n" +
 	"\bAttached\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
@@ -3001,7 +3020,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x04pass\x18\x16 \x01(\fR\x04pass\x129\n" +
 	"\n" +
 	"permission\x18\x17 \x01(\x0e2\x19.baton.wire.v1.PermissionR\n" +
-	"permission\"O\n" +
+	"permission\x12\x1a\n" +
+	"\brecovery\x18\x18 \x01(\rR\brecovery\"O\n" +
 	"\bRedirect\x12-\n" +
 	"\x05owner\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x05owner\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\xff\x01\n" +

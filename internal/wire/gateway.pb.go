@@ -90,6 +90,7 @@ func (x *SessionViewReq) GetPoll() *SessionPoll {
 type SessionPoll struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	FirstEpoch uint64                 `protobuf:"varint,1,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
+	Recovery   uint32                 `protobuf:"varint,6,opt,name=recovery,proto3" json:"recovery,omitempty"`
 	After      uint64                 `protobuf:"varint,2,opt,name=after,proto3" json:"after,omitempty"` // the seq of the last push that the sender has
 	// These are from the last view. index is 0 if there is none.
 	Access        uint64 `protobuf:"varint,3,opt,name=access,proto3" json:"access,omitempty"`
@@ -127,6 +128,13 @@ func (x *SessionPoll) ProtoReflect() protoreflect.Message {
 func (x *SessionPoll) GetFirstEpoch() uint64 {
 	if x != nil {
 		return x.FirstEpoch
+	}
+	return 0
+}
+
+func (x *SessionPoll) GetRecovery() uint32 {
+	if x != nil {
+		return x.Recovery
 	}
 	return 0
 }
@@ -512,10 +520,11 @@ const file_wire_gateway_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x18\n" +
 	"\acurrent\x18\x03 \x01(\bR\acurrent\x12.\n" +
-	"\x04poll\x18\x04 \x01(\v2\x1a.baton.wire.v1.SessionPollR\x04poll\"\x86\x01\n" +
+	"\x04poll\x18\x04 \x01(\v2\x1a.baton.wire.v1.SessionPollR\x04poll\"\xa2\x01\n" +
 	"\vSessionPoll\x12\x1f\n" +
 	"\vfirst_epoch\x18\x01 \x01(\x04R\n" +
-	"firstEpoch\x12\x14\n" +
+	"firstEpoch\x12\x1a\n" +
+	"\brecovery\x18\x06 \x01(\rR\brecovery\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\x04R\x05after\x12\x16\n" +
 	"\x06access\x18\x03 \x01(\x04R\x06access\x12\x12\n" +
 	"\x04cell\x18\x04 \x01(\rR\x04cell\x12\x14\n" +

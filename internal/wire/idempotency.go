@@ -37,10 +37,27 @@ func NewKeyedCall(session string, c *NodeCall) *KeyedCall {
 	d := xxhash.New()
 	writeString(d, c.GetMethod())
 	writeBytes(d, c.GetPayload())
-	return &KeyedCall{
+	k := &KeyedCall{
 		KeyHigh: binary.BigEndian.Uint64(key[:]), KeyLow: binary.BigEndian.Uint64(key[8:]),
 		Share: binary.BigEndian.Uint64(share[:])&^1 | uint64(kind), Digest: d.Sum64(),
 	}
+	if hash := c.GetCaller().GetSecretHash(); len(hash) > 0 {
+		k.Secret = xxhash.Sum64(hash) | 1<<63
+	}
+	return k
+}
+
+// NewKeyedClose returns the hashes of a close that has an idempotency key. Closes have their own keys and their own
+// share, so that calls cannot keep a session from being closed.
+func NewKeyedClose(session string, caller *ExternalCaller, key string) *KeyedCall {
+	k := NewKeyedCall(session, &NodeCall{Caller: caller, Key: "\x00" + key}) // no key contains a zero byte
+	return &KeyedCall{KeyHigh: k.KeyHigh, KeyLow: k.KeyLow, Share: ^k.Share | 1}
+}
+
+// NonceOfKey returns the nonce of an open that has an idempotency key.
+func NonceOfKey(session string, caller *ExternalCaller, key string) []byte {
+	k := NewKeyedCall(session, &NodeCall{Caller: caller, Key: key})
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, k.KeyHigh), k.KeyLow)
 }
 
 // ShareBytes returns the size of the share that the call's credential has in a session.

@@ -806,6 +806,7 @@ type Command struct {
 	//	*Command_FenceCell
 	//	*Command_ReconcileCell
 	//	*Command_PurgeSessions
+	//	*Command_BindClose
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1399,6 +1400,15 @@ func (x *Command) GetPurgeSessions() *PurgeSessions {
 	return nil
 }
 
+func (x *Command) GetBindClose() *BindClose {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_BindClose); ok {
+			return x.BindClose
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1647,6 +1657,10 @@ type Command_PurgeSessions struct {
 	PurgeSessions *PurgeSessions `protobuf:"bytes,572,opt,name=purge_sessions,json=purgeSessions,proto3,oneof"`
 }
 
+type Command_BindClose struct {
+	BindClose *BindClose `protobuf:"bytes,600,opt,name=bind_close,json=bindClose,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -1769,6 +1783,8 @@ func (*Command_ReconcileCell) isCommand_Kind() {}
 
 func (*Command_PurgeSessions) isCommand_Kind() {}
 
+func (*Command_BindClose) isCommand_Kind() {}
+
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
 type Result struct {
@@ -1789,7 +1805,7 @@ type Result struct {
 	// Open, Attach, Claim, CommitPivot within a cell, ImportSessions of a live session: the row after the command.
 	Row *SessionRow `protobuf:"bytes,8,opt,name=row,proto3" json:"row,omitempty"`
 	// RegisterWorker: the incarnation. Open, Assign, CommitPivot: the epoch.
-	// RotateKeys: the generation.
+	// RotateKeys: the generation. NoteAct, BindClose: the session's first epoch.
 	Epoch uint64 `protobuf:"varint,9,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// BeginMigration, CommitPivot, AbortMigration, EndMigration.
 	Migration *Migration `protobuf:"bytes,10,opt,name=migration,proto3" json:"migration,omitempty"`
@@ -1975,6 +1991,7 @@ type Location struct {
 	// As in SessionRow.
 	FirstEpoch    uint64 `protobuf:"varint,8,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
 	SecretVersion uint64 `protobuf:"varint,9,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"`
+	Recovery      uint32 `protobuf:"varint,10,opt,name=recovery,proto3" json:"recovery,omitempty"`
 	// The cell that has the session's row or, with OTHER_CELL, the cell to try next.
 	Cell          uint32 `protobuf:"varint,500,opt,name=cell,proto3" json:"cell,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2065,6 +2082,13 @@ func (x *Location) GetFirstEpoch() uint64 {
 func (x *Location) GetSecretVersion() uint64 {
 	if x != nil {
 		return x.SecretVersion
+	}
+	return 0
+}
+
+func (x *Location) GetRecovery() uint32 {
+	if x != nil {
+		return x.Recovery
 	}
 	return 0
 }
@@ -3201,6 +3225,7 @@ type KeyedCall struct {
 	KeyLow        uint64                 `protobuf:"varint,2,opt,name=key_low,json=keyLow,proto3" json:"key_low,omitempty"`
 	Share         uint64                 `protobuf:"varint,3,opt,name=share,proto3" json:"share,omitempty"`   // of the credential. The lowest bit is set for a back end
 	Digest        uint64                 `protobuf:"varint,4,opt,name=digest,proto3" json:"digest,omitempty"` // of the method and the input
+	Secret        uint64                 `protobuf:"varint,5,opt,name=secret,proto3" json:"secret,omitempty"` // of the secret in a ticket, with the highest bit set; 0 for a back end
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3254,6 +3279,13 @@ func (x *KeyedCall) GetShare() uint64 {
 func (x *KeyedCall) GetDigest() uint64 {
 	if x != nil {
 		return x.Digest
+	}
+	return 0
+}
+
+func (x *KeyedCall) GetSecret() uint64 {
+	if x != nil {
+		return x.Secret
 	}
 	return 0
 }
@@ -4577,6 +4609,63 @@ func (x *CloseSession) GetOwner() *Owner {
 	return nil
 }
 
+// BindClose binds an idempotency key to the session that a close is meant for, unless the key is bound already.
+// Result.epoch is the first epoch to which the key is bound. Refusals: BAD_REQUEST, TOO_MANY_KEYS, OTHER_CELL.
+type BindClose struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	FirstEpoch    uint64                 `protobuf:"varint,2,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"` // 0: no session had the id
+	Key           *KeyedCall             `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`                                  // see NewKeyedClose
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BindClose) Reset() {
+	*x = BindClose{}
+	mi := &file_wire_log_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BindClose) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BindClose) ProtoMessage() {}
+
+func (x *BindClose) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *BindClose) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *BindClose) GetFirstEpoch() uint64 {
+	if x != nil {
+		return x.FirstEpoch
+	}
+	return 0
+}
+
+func (x *BindClose) GetKey() *KeyedCall {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
 // Assign gives a session without a valid owner a new owner. If clients were attached,
 // its TTL starts only after return_us, the time that they may need to notice the loss
 // and reconnect.
@@ -4595,7 +4684,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4607,7 +4696,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4682,7 +4771,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4694,7 +4783,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4747,7 +4836,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4759,7 +4848,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4865,7 +4954,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4877,7 +4966,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4917,7 +5006,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4929,7 +5018,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4985,7 +5074,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4997,7 +5086,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5033,7 +5122,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5045,7 +5134,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5092,7 +5181,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5104,7 +5193,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5167,7 +5256,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5179,7 +5268,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5206,7 +5295,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5218,7 +5307,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5244,7 +5333,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5256,7 +5345,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5286,7 +5375,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5298,7 +5387,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5356,7 +5445,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5368,7 +5457,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5413,7 +5502,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5425,7 +5514,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5480,7 +5569,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5492,7 +5581,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5601,7 +5690,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5613,7 +5702,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5675,7 +5764,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5687,7 +5776,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5755,7 +5844,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5767,7 +5856,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5830,7 +5919,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5842,7 +5931,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5910,7 +5999,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5922,7 +6011,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5972,7 +6061,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5984,7 +6073,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6023,7 +6112,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6035,7 +6124,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6118,7 +6207,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6130,7 +6219,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6222,7 +6311,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6234,7 +6323,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6290,7 +6379,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6302,7 +6391,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6348,7 +6437,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6360,7 +6449,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6460,7 +6549,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6472,7 +6561,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6514,7 +6603,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6526,7 +6615,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6565,7 +6654,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6577,7 +6666,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6633,7 +6722,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6645,7 +6734,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6685,7 +6774,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6697,7 +6786,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6755,7 +6844,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6767,7 +6856,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6813,7 +6902,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6825,7 +6914,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6871,7 +6960,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6883,7 +6972,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6933,13 +7022,14 @@ type Revoke struct {
 	IssuedUs      int64                  `protobuf:"varint,3,opt,name=issued_us,json=issuedUs,proto3" json:"issued_us,omitempty"` // Unix time
 	LifeUs        uint64                 `protobuf:"varint,4,opt,name=life_us,json=lifeUs,proto3" json:"life_us,omitempty"`       // log time for which the record is kept, 0: until it is lifted
 	By            string                 `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
+	FirstEpoch    uint64                 `protobuf:"varint,600,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"` // if not 0, a revocation without an identity is refused with SESSION_CLOSED in any other session
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6951,7 +7041,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6997,6 +7087,13 @@ func (x *Revoke) GetBy() string {
 	return ""
 }
 
+func (x *Revoke) GetFirstEpoch() uint64 {
+	if x != nil {
+		return x.FirstEpoch
+	}
+	return 0
+}
+
 // APIToken is a bearer token of a back end, an app or the dashboard. The cluster never stores the token's text.
 type APIToken struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7014,7 +7111,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7026,7 +7123,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7105,7 +7202,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7117,7 +7214,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7152,7 +7249,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7164,7 +7261,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7196,7 +7293,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7208,7 +7305,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7255,7 +7352,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7267,7 +7364,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7321,7 +7418,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7333,7 +7430,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7383,7 +7480,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7395,7 +7492,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7440,7 +7537,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7452,7 +7549,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7611,7 +7708,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7623,7 +7720,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7689,7 +7786,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7701,7 +7798,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7750,7 +7847,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7762,7 +7859,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7840,7 +7937,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7852,7 +7949,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7937,7 +8034,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7949,7 +8046,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7983,7 +8080,7 @@ type Voter struct {
 
 func (x *Voter) Reset() {
 	*x = Voter{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7995,7 +8092,7 @@ func (x *Voter) String() string {
 func (*Voter) ProtoMessage() {}
 
 func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8031,7 +8128,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8043,7 +8140,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8134,7 +8231,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8146,7 +8243,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8279,7 +8376,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8291,7 +8388,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8326,7 +8423,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8338,7 +8435,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8380,7 +8477,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8392,7 +8489,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8462,7 +8559,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8474,7 +8571,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8517,7 +8614,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8529,7 +8626,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8639,13 +8736,14 @@ type SessionRow struct {
 	FirstEpoch     uint64                 `protobuf:"varint,160,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`          // distinguishes the session from earlier sessions with the same id
 	SecretVersion  uint64                 `protobuf:"varint,161,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"` // how often the secret was replaced
 	StateVersion   uint32                 `protobuf:"varint,200,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"`    // of the first owner, or of the last owner that upgraded the state
+	Recovery       uint32                 `protobuf:"varint,600,opt,name=recovery,proto3" json:"recovery,omitempty"`                                // see Life
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8657,7 +8755,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8857,6 +8955,13 @@ func (x *SessionRow) GetStateVersion() uint32 {
 	return 0
 }
 
+func (x *SessionRow) GetRecovery() uint32 {
+	if x != nil {
+		return x.Recovery
+	}
+	return 0
+}
+
 type Migration struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // position of its BeginMigration
@@ -8886,7 +8991,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8898,7 +9003,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9089,7 +9194,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9101,7 +9206,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9284,7 +9389,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9296,7 +9401,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9334,7 +9439,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9346,7 +9451,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9399,7 +9504,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9411,7 +9516,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9489,7 +9594,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9501,7 +9606,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9834,7 +9939,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9846,7 +9951,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9881,7 +9986,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9893,7 +9998,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9916,7 +10021,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9928,7 +10033,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9974,7 +10079,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9986,7 +10091,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10044,7 +10149,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10056,7 +10161,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10107,7 +10212,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10119,7 +10224,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10178,7 +10283,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10190,7 +10295,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10330,7 +10435,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10342,7 +10447,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10421,7 +10526,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10433,7 +10538,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10475,14 +10580,13 @@ type CellRow struct {
 	Ceded              *OwnSlots              `protobuf:"bytes,5,opt,name=ceded,proto3" json:"ceded,omitempty"`                                                        // from CedeSlots to ForgetSlots: the command for the target
 	RevocationsVersion uint64                 `protobuf:"varint,540,opt,name=revocations_version,json=revocationsVersion,proto3" json:"revocations_version,omitempty"` // as in the last CopyRoster with revocations
 	Recovery           *CellRecovery          `protobuf:"bytes,570,opt,name=recovery,proto3" json:"recovery,omitempty"`                                                // present while the cell is recovering
-	RecoveredEpochs    uint64                 `protobuf:"varint,571,opt,name=recovered_epochs,json=recoveredEpochs,proto3" json:"recovered_epochs,omitempty"`          // the epoch counter when the recovered log began
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10494,7 +10598,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10554,13 +10658,6 @@ func (x *CellRow) GetRecovery() *CellRecovery {
 	return nil
 }
 
-func (x *CellRow) GetRecoveredEpochs() uint64 {
-	if x != nil {
-		return x.RecoveredEpochs
-	}
-	return 0
-}
-
 // CellRecovery is the progress of a cell's recovery.
 type CellRecovery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10573,7 +10670,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10585,7 +10682,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10633,7 +10730,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10645,7 +10742,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10716,7 +10813,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10728,7 +10825,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10766,7 +10863,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10778,7 +10875,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10815,14 +10912,15 @@ type Parcel struct {
 	Target      *Owner                 `protobuf:"bytes,7,opt,name=target,proto3" json:"target,omitempty"`
 	Idle        bool                   `protobuf:"varint,8,opt,name=idle,proto3" json:"idle,omitempty"` // the source had no live state and no byte streams, so the row is complete
 	// pushes is the session's push history. It is added when the parcel is sent.
-	Pushes        []*Push `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Pushes            []*Push `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
+	TargetRecoveredUs uint64  `protobuf:"varint,600,opt,name=target_recovered_us,json=targetRecoveredUs,proto3" json:"target_recovered_us,omitempty"` // CellRecord.recovered_us of the target's cell at the export
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10834,7 +10932,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10908,6 +11006,13 @@ func (x *Parcel) GetPushes() []*Push {
 	return nil
 }
 
+func (x *Parcel) GetTargetRecoveredUs() uint64 {
+	if x != nil {
+		return x.TargetRecoveredUs
+	}
+	return 0
+}
+
 type CellVersion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cell          uint32                 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
@@ -10918,7 +11023,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10930,7 +11035,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10968,7 +11073,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10980,7 +11085,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11031,7 +11136,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11043,7 +11148,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11080,7 +11185,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11092,7 +11197,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11127,7 +11232,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11139,7 +11244,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11167,7 +11272,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11179,7 +11284,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11201,7 +11306,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11213,7 +11318,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11246,7 +11351,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11258,7 +11363,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11312,7 +11417,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11324,7 +11429,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11368,7 +11473,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11380,7 +11485,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11427,7 +11532,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11439,7 +11544,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11523,7 +11628,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11535,7 +11640,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11567,7 +11672,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11579,7 +11684,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11629,7 +11734,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11641,7 +11746,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11672,7 +11777,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11684,7 +11789,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11729,7 +11834,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11741,7 +11846,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11786,7 +11891,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11798,7 +11903,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11843,7 +11948,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11855,7 +11960,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11896,7 +12001,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11908,7 +12013,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11981,7 +12086,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11993,7 +12098,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12028,7 +12133,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12040,7 +12145,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12061,7 +12166,7 @@ type Presence_Member struct {
 
 func (x *Presence_Member) Reset() {
 	*x = Presence_Member{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12073,7 +12178,7 @@ func (x *Presence_Member) String() string {
 func (*Presence_Member) ProtoMessage() {}
 
 func (x *Presence_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12106,7 +12211,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xab\x1d\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xe7\x1d\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
@@ -12182,7 +12287,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"fence_cell\x18\xba\x04 \x01(\v2\x18.baton.wire.v1.FenceCellH\x00R\tfenceCell\x12F\n" +
 	"\x0ereconcile_cell\x18\xbb\x04 \x01(\v2\x1c.baton.wire.v1.ReconcileCellH\x00R\rreconcileCell\x12F\n" +
-	"\x0epurge_sessions\x18\xbc\x04 \x01(\v2\x1c.baton.wire.v1.PurgeSessionsH\x00R\rpurgeSessionsB\x06\n" +
+	"\x0epurge_sessions\x18\xbc\x04 \x01(\v2\x1c.baton.wire.v1.PurgeSessionsH\x00R\rpurgeSessions\x12:\n" +
+	"\n" +
+	"bind_close\x18\xd8\x04 \x01(\v2\x18.baton.wire.v1.BindCloseH\x00R\tbindCloseB\x06\n" +
 	"\x04kind\"\xdf\x04\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
@@ -12202,7 +12309,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\atime_us\x18i \x01(\x04R\x06timeUs\x12-\n" +
 	"\x04keys\x18\x90\x03 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x04keys\x12\x13\n" +
 	"\x04cell\x18\xf4\x03 \x01(\rR\x04cell\x123\n" +
-	"\breceipts\x18\xf5\x03 \x03(\v2\x16.baton.wire.v1.ReceiptR\breceipts\"\xd4\x02\n" +
+	"\breceipts\x18\xf5\x03 \x03(\v2\x16.baton.wire.v1.ReceiptR\breceipts\"\xf0\x02\n" +
 	"\bLocation\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -12214,7 +12321,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04gone\x18\a \x01(\x0e2\x13.baton.wire.v1.CodeR\x04gone\x12\x1f\n" +
 	"\vfirst_epoch\x18\b \x01(\x04R\n" +
 	"firstEpoch\x12%\n" +
-	"\x0esecret_version\x18\t \x01(\x04R\rsecretVersion\x12\x13\n" +
+	"\x0esecret_version\x18\t \x01(\x04R\rsecretVersion\x12\x1a\n" +
+	"\brecovery\x18\n" +
+	" \x01(\rR\brecovery\x12\x13\n" +
 	"\x04cell\x18\xf4\x03 \x01(\rR\x04cell\"A\n" +
 	"\x05Owner\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12 \n" +
@@ -12313,12 +12422,13 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04code\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x18\n" +
 	"\apayload\x18\x04 \x01(\fR\apayload\x12\x1a\n" +
-	"\breplayed\x18\x05 \x01(\bR\breplayed\"m\n" +
+	"\breplayed\x18\x05 \x01(\bR\breplayed\"\x85\x01\n" +
 	"\tKeyedCall\x12\x19\n" +
 	"\bkey_high\x18\x01 \x01(\x04R\akeyHigh\x12\x17\n" +
 	"\akey_low\x18\x02 \x01(\x04R\x06keyLow\x12\x14\n" +
 	"\x05share\x18\x03 \x01(\x04R\x05share\x12\x16\n" +
-	"\x06digest\x18\x04 \x01(\x04R\x06digest\"\xe9\x01\n" +
+	"\x06digest\x18\x04 \x01(\x04R\x06digest\x12\x16\n" +
+	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\xe9\x01\n" +
 	"\x11IdempotencyRecord\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x1f\n" +
 	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
@@ -12451,7 +12561,12 @@ const file_wire_log_proto_rawDesc = "" +
 	"\fCloseSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
-	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\"\xd4\x01\n" +
+	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\"r\n" +
+	"\tBindClose\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x1f\n" +
+	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
+	"firstEpoch\x12*\n" +
+	"\x03key\x18\x03 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x03key\"\xd4\x01\n" +
 	"\x06Assign\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x1a\n" +
 	"\breplaces\x18\x02 \x01(\x04R\breplaces\x12*\n" +
@@ -12658,13 +12773,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x10\n" +
 	"\x03act\x18\x02 \x01(\tR\x03act\x12\x16\n" +
 	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x0e\n" +
-	"\x02by\x18\x04 \x01(\tR\x02by\"\x84\x01\n" +
+	"\x02by\x18\x04 \x01(\tR\x02by\"\xa6\x01\n" +
 	"\x06Revoke\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1b\n" +
 	"\tissued_us\x18\x03 \x01(\x03R\bissuedUs\x12\x17\n" +
 	"\alife_us\x18\x04 \x01(\x04R\x06lifeUs\x12\x0e\n" +
-	"\x02by\x18\x05 \x01(\tR\x02by\"\xfb\x01\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\x12 \n" +
+	"\vfirst_epoch\x18\xd8\x04 \x01(\x04R\n" +
+	"firstEpoch\"\xfb\x01\n" +
 	"\bAPIToken\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\fR\x04hash\x12,\n" +
@@ -12827,7 +12944,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
 	"\bpause_us\x18\t \x01(\x04R\apauseUs\x12#\n" +
 	"\rprocess_ended\x18\n" +
-	" \x01(\bR\fprocessEnded\"\xaa\a\n" +
+	" \x01(\bR\fprocessEnded\"\xc7\a\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -12862,7 +12979,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vfirst_epoch\x18\xa0\x01 \x01(\x04R\n" +
 	"firstEpoch\x12&\n" +
 	"\x0esecret_version\x18\xa1\x01 \x01(\x04R\rsecretVersion\x12$\n" +
-	"\rstate_version\x18\xc8\x01 \x01(\rR\fstateVersion\"\x8c\x05\n" +
+	"\rstate_version\x18\xc8\x01 \x01(\rR\fstateVersion\x12\x1b\n" +
+	"\brecovery\x18\xd8\x04 \x01(\rR\brecovery\"\x8c\x05\n" +
 	"\tMigration\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +
@@ -13022,7 +13140,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0fRevocationRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\x04R\x04last\x12;\n" +
-	"\vrevocations\x18\x03 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"\xe6\x02\n" +
+	"\vrevocations\x18\x03 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"\xba\x02\n" +
 	"\aCellRow\x121\n" +
 	"\x06record\x18\x01 \x01(\v2\x19.baton.wire.v1.CellRecordR\x06record\x12\x15\n" +
 	"\x06log_id\x18\x02 \x01(\fR\x05logId\x12&\n" +
@@ -13030,8 +13148,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rhold_until_us\x18\x04 \x01(\x04R\vholdUntilUs\x12-\n" +
 	"\x05ceded\x18\x05 \x01(\v2\x17.baton.wire.v1.OwnSlotsR\x05ceded\x120\n" +
 	"\x13revocations_version\x18\x9c\x04 \x01(\x04R\x12revocationsVersion\x128\n" +
-	"\brecovery\x18\xba\x04 \x01(\v2\x1b.baton.wire.v1.CellRecoveryR\brecovery\x12*\n" +
-	"\x10recovered_epochs\x18\xbb\x04 \x01(\x04R\x0frecoveredEpochs\"e\n" +
+	"\brecovery\x18\xba\x04 \x01(\v2\x1b.baton.wire.v1.CellRecoveryR\brecovery\"e\n" +
 	"\fCellRecovery\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1e\n" +
 	"\n" +
@@ -13052,7 +13169,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\"F\n" +
 	"\aReceipt\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x12\n" +
-	"\x04cell\x18\x02 \x01(\rR\x04cell\"\xf4\x02\n" +
+	"\x04cell\x18\x02 \x01(\rR\x04cell\"\xa5\x03\n" +
 	"\x06Parcel\x12+\n" +
 	"\x03row\x18\x01 \x01(\v2\x19.baton.wire.v1.SessionRowR\x03row\x12,\n" +
 	"\x05inbox\x18\x02 \x03(\v2\x16.baton.wire.v1.MessageR\x05inbox\x122\n" +
@@ -13062,7 +13179,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06epochs\x18\x06 \x01(\x04R\x06epochs\x12,\n" +
 	"\x06target\x18\a \x01(\v2\x14.baton.wire.v1.OwnerR\x06target\x12\x12\n" +
 	"\x04idle\x18\b \x01(\bR\x04idle\x12+\n" +
-	"\x06pushes\x18\t \x03(\v2\x13.baton.wire.v1.PushR\x06pushes\";\n" +
+	"\x06pushes\x18\t \x03(\v2\x13.baton.wire.v1.PushR\x06pushes\x12/\n" +
+	"\x13target_recovered_us\x18\xd8\x04 \x01(\x04R\x11targetRecoveredUs\";\n" +
 	"\vCellVersion\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\"\\\n" +
@@ -13244,7 +13362,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 136)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(Reason)(0),               // 1: baton.wire.v1.Reason
@@ -13292,108 +13410,109 @@ var file_wire_log_proto_goTypes = []any{
 	(*Cancel)(nil),            // 43: baton.wire.v1.Cancel
 	(*Ack)(nil),               // 44: baton.wire.v1.Ack
 	(*CloseSession)(nil),      // 45: baton.wire.v1.CloseSession
-	(*Assign)(nil),            // 46: baton.wire.v1.Assign
-	(*Expire)(nil),            // 47: baton.wire.v1.Expire
-	(*BeginMigration)(nil),    // 48: baton.wire.v1.BeginMigration
-	(*Label)(nil),             // 49: baton.wire.v1.Label
-	(*CommitPivot)(nil),       // 50: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),    // 51: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),      // 52: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),          // 53: baton.wire.v1.MoveIdle
-	(*ReadMarker)(nil),        // 54: baton.wire.v1.ReadMarker
-	(*Locate)(nil),            // 55: baton.wire.v1.Locate
-	(*Tick)(nil),              // 56: baton.wire.v1.Tick
-	(*SyncTime)(nil),          // 57: baton.wire.v1.SyncTime
-	(*Pace)(nil),              // 58: baton.wire.v1.Pace
-	(*PlannedMove)(nil),       // 59: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),          // 60: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),         // 61: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),            // 62: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),        // 63: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),     // 64: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),      // 65: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),   // 66: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),          // 67: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),             // 68: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),          // 69: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),         // 70: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),            // 71: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),        // 72: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),        // 73: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),         // 74: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),       // 75: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),         // 76: baton.wire.v1.SetLimits
-	(*Quota)(nil),             // 77: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 78: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 79: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 80: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 81: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 82: baton.wire.v1.CreateAPIToken
-	(*RevokeAPIToken)(nil),    // 83: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 84: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 85: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 86: baton.wire.v1.NoteRun
-	(*RaiseLevel)(nil),        // 87: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 88: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 89: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 90: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 91: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 92: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 93: baton.wire.v1.JoinTokenUse
-	(*Voter)(nil),             // 94: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),     // 95: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 96: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 97: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 98: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 99: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 100: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 101: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 102: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 103: baton.wire.v1.Migration
-	(*Job)(nil),               // 104: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 105: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 106: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 107: baton.wire.v1.Revocation
-	(*SnapshotRecord)(nil),    // 108: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),       // 109: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),        // 110: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),         // 111: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 112: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 113: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 114: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 115: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 116: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 117: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 118: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 119: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 120: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 121: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 122: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 123: baton.wire.v1.Parcel
-	(*CellVersion)(nil),       // 124: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 125: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 126: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 127: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 128: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 129: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 130: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 131: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 132: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 133: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 134: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 135: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 136: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 137: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 138: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 139: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 140: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 141: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 142: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 143: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 144: baton.wire.v1.PurgeSessions
-	(*Presence_Member)(nil),   // 145: baton.wire.v1.Presence.Member
-	(Code)(0),                 // 146: baton.wire.v1.Code
-	(Permission)(0),           // 147: baton.wire.v1.Permission
+	(*BindClose)(nil),         // 46: baton.wire.v1.BindClose
+	(*Assign)(nil),            // 47: baton.wire.v1.Assign
+	(*Expire)(nil),            // 48: baton.wire.v1.Expire
+	(*BeginMigration)(nil),    // 49: baton.wire.v1.BeginMigration
+	(*Label)(nil),             // 50: baton.wire.v1.Label
+	(*CommitPivot)(nil),       // 51: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),    // 52: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),      // 53: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),          // 54: baton.wire.v1.MoveIdle
+	(*ReadMarker)(nil),        // 55: baton.wire.v1.ReadMarker
+	(*Locate)(nil),            // 56: baton.wire.v1.Locate
+	(*Tick)(nil),              // 57: baton.wire.v1.Tick
+	(*SyncTime)(nil),          // 58: baton.wire.v1.SyncTime
+	(*Pace)(nil),              // 59: baton.wire.v1.Pace
+	(*PlannedMove)(nil),       // 60: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),          // 61: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),         // 62: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),            // 63: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),        // 64: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),     // 65: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),      // 66: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),   // 67: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),          // 68: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),             // 69: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),          // 70: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),         // 71: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),            // 72: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),        // 73: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),        // 74: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),         // 75: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),       // 76: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),         // 77: baton.wire.v1.SetLimits
+	(*Quota)(nil),             // 78: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 79: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 80: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 81: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 82: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 83: baton.wire.v1.CreateAPIToken
+	(*RevokeAPIToken)(nil),    // 84: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 85: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 86: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 87: baton.wire.v1.NoteRun
+	(*RaiseLevel)(nil),        // 88: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 89: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 90: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 91: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 92: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 93: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 94: baton.wire.v1.JoinTokenUse
+	(*Voter)(nil),             // 95: baton.wire.v1.Voter
+	(*KeyGeneration)(nil),     // 96: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 97: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 98: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 99: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 100: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 101: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 102: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 103: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 104: baton.wire.v1.Migration
+	(*Job)(nil),               // 105: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 106: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 107: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 108: baton.wire.v1.Revocation
+	(*SnapshotRecord)(nil),    // 109: baton.wire.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),       // 110: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),        // 111: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),         // 112: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 113: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 114: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 115: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 116: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 117: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 118: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 119: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 120: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 121: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 122: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 123: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 124: baton.wire.v1.Parcel
+	(*CellVersion)(nil),       // 125: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 126: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 127: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 128: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 129: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 130: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 131: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 132: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 133: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 134: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 135: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 136: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 137: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 138: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 139: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 140: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 141: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 142: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 143: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 144: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 145: baton.wire.v1.PurgeSessions
+	(*Presence_Member)(nil),   // 146: baton.wire.v1.Presence.Member
+	(Code)(0),                 // 147: baton.wire.v1.Code
+	(Permission)(0),           // 148: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	12,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -13409,243 +13528,245 @@ var file_wire_log_proto_depIdxs = []int32{
 	43,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
 	44,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
 	45,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	46,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	47,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	48,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	50,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	51,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	52,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	54,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	55,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	56,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	60,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	61,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	62,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	63,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	47,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	48,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	49,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	51,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	52,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	53,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	55,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	56,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	57,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	61,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	62,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	63,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	64,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	18,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	23,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	64,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	65,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	66,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	67,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	76,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	79,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	87,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	86,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	80,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	84,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	85,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	53,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	57,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	82,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	83,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	110, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	126, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	127, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	128, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	129, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	130, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	131, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	132, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	133, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	134, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	135, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	136, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	137, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	138, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	139, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	140, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	141, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	143, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	144, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	146, // 62: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	29,  // 63: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	102, // 64: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	103, // 65: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	14,  // 66: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	104, // 67: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	70,  // 68: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	122, // 69: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	15,  // 70: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	16,  // 71: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	146, // 72: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	125, // 73: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	16,  // 74: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	20,  // 75: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 76: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	15,  // 77: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	15,  // 78: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	15,  // 79: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	15,  // 80: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	146, // 81: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	30,  // 82: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
-	29,  // 83: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
-	100, // 84: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
-	15,  // 85: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	28,  // 86: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	29,  // 87: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	30,  // 88: baton.wire.v1.Write.record:type_name -> baton.wire.v1.KeyedCall
-	41,  // 89: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
-	42,  // 90: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
-	15,  // 91: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
-	34,  // 92: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	36,  // 93: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	38,  // 94: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
-	146, // 95: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	145, // 96: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
-	146, // 97: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	15,  // 98: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	29,  // 99: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
-	29,  // 100: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
-	38,  // 101: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	29,  // 102: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	37,  // 103: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
-	37,  // 104: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
-	15,  // 105: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	15,  // 106: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	15,  // 107: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	15,  // 108: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	15,  // 109: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	15,  // 110: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	1,   // 111: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	49,  // 112: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	15,  // 113: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	59,  // 114: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	15,  // 115: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	15,  // 116: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	2,   // 117: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	3,   // 118: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	59,  // 119: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	15,  // 120: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	58,  // 121: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 122: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	4,   // 123: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	58,  // 124: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	4,   // 125: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	146, // 126: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	68,  // 127: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	7,   // 128: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	146, // 129: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	69,  // 130: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	69,  // 131: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	73,  // 132: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	75,  // 133: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	70,  // 134: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	77,  // 135: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	77,  // 136: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	78,  // 137: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	8,   // 138: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	147, // 139: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	81,  // 140: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	15,  // 141: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	95,  // 142: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	94,  // 143: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	92,  // 144: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	91,  // 145: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	77,  // 146: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	77,  // 147: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	78,  // 148: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	89,  // 149: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	81,  // 150: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
-	90,  // 151: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	93,  // 152: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	16,  // 153: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 154: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	20,  // 155: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	29,  // 156: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	98,  // 157: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	15,  // 158: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	15,  // 159: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	97,  // 160: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	28,  // 161: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	99,  // 162: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	100, // 163: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	101, // 164: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	42,  // 165: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	15,  // 166: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	15,  // 167: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	9,   // 168: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 169: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	49,  // 170: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	3,   // 171: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	4,   // 172: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	58,  // 173: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	5,   // 174: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	146, // 175: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	105, // 176: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	59,  // 177: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	15,  // 178: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	146, // 179: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	88,  // 180: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	96,  // 181: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	102, // 182: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	103, // 183: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	106, // 184: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	109, // 185: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	104, // 186: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	107, // 187: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	34,  // 188: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
-	31,  // 189: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
-	32,  // 190: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
-	74,  // 191: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	71,  // 192: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	72,  // 193: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	118, // 194: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
-	115, // 195: baton.wire.v1.SnapshotRecord.roster_record:type_name -> baton.wire.v1.CellRecord
-	120, // 196: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
-	123, // 197: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
-	34,  // 198: baton.wire.v1.SnapshotRecord.outgoing_message:type_name -> baton.wire.v1.Message
-	10,  // 199: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	113, // 200: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	111, // 201: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	112, // 202: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	112, // 203: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	114, // 204: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	96,  // 205: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	116, // 206: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	95,  // 207: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	81,  // 208: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	77,  // 209: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	77,  // 210: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	78,  // 211: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	107, // 212: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	115, // 213: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	136, // 214: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	119, // 215: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	121, // 216: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	122, // 217: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	146, // 218: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	102, // 219: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
-	34,  // 220: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	34,  // 221: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	107, // 222: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	15,  // 223: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	100, // 224: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
-	10,  // 225: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	115, // 226: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	117, // 227: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	112, // 228: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	112, // 229: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	112, // 230: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	124, // 231: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	123, // 232: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	31,  // 233: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
-	106, // 234: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
-	107, // 235: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	112, // 236: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	112, // 237: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	112, // 238: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	34,  // 239: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	122, // 240: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	115, // 241: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	120, // 242: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	142, // 243: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	115, // 244: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	245, // [245:245] is the sub-list for method output_type
-	245, // [245:245] is the sub-list for method input_type
-	245, // [245:245] is the sub-list for extension type_name
-	245, // [245:245] is the sub-list for extension extendee
-	0,   // [0:245] is the sub-list for field type_name
+	65,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	66,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	67,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	68,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	77,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	80,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	88,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	87,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	81,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	85,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	86,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	54,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	58,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	83,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	84,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	111, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	127, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	128, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	129, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	130, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	131, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	132, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	133, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	134, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	135, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	136, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	137, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	138, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	139, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	140, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	141, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	142, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	144, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	145, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	46,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	147, // 63: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	29,  // 64: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	103, // 65: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	104, // 66: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	14,  // 67: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	105, // 68: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	71,  // 69: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	123, // 70: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	15,  // 71: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	16,  // 72: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	147, // 73: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	126, // 74: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	16,  // 75: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	20,  // 76: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 77: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	15,  // 78: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	15,  // 79: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	15,  // 80: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	15,  // 81: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	147, // 82: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	30,  // 83: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
+	29,  // 84: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
+	101, // 85: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
+	15,  // 86: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	28,  // 87: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	29,  // 88: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	30,  // 89: baton.wire.v1.Write.record:type_name -> baton.wire.v1.KeyedCall
+	41,  // 90: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
+	42,  // 91: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
+	15,  // 92: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
+	34,  // 93: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	36,  // 94: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	38,  // 95: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
+	147, // 96: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	146, // 97: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
+	147, // 98: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	15,  // 99: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	29,  // 100: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
+	29,  // 101: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
+	38,  // 102: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	29,  // 103: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	37,  // 104: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
+	37,  // 105: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
+	15,  // 106: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	15,  // 107: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	15,  // 108: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	30,  // 109: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	15,  // 110: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	15,  // 111: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	15,  // 112: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	1,   // 113: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	50,  // 114: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	15,  // 115: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	60,  // 116: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	15,  // 117: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	15,  // 118: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	2,   // 119: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	3,   // 120: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	60,  // 121: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	15,  // 122: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	59,  // 123: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 124: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	4,   // 125: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	59,  // 126: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	4,   // 127: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	147, // 128: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	69,  // 129: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	7,   // 130: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	147, // 131: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	70,  // 132: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	70,  // 133: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	74,  // 134: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	76,  // 135: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	71,  // 136: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	78,  // 137: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	78,  // 138: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	79,  // 139: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	8,   // 140: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	148, // 141: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	82,  // 142: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	15,  // 143: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	96,  // 144: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	95,  // 145: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	93,  // 146: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	92,  // 147: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	78,  // 148: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	78,  // 149: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	79,  // 150: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	90,  // 151: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	82,  // 152: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
+	91,  // 153: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	94,  // 154: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	16,  // 155: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 156: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	20,  // 157: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	29,  // 158: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	99,  // 159: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	15,  // 160: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	15,  // 161: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	98,  // 162: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	28,  // 163: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	100, // 164: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	101, // 165: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	102, // 166: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	42,  // 167: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	15,  // 168: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	15,  // 169: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	9,   // 170: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 171: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	50,  // 172: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	3,   // 173: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	4,   // 174: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	59,  // 175: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	5,   // 176: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	147, // 177: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	106, // 178: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	60,  // 179: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	15,  // 180: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	147, // 181: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	89,  // 182: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	97,  // 183: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	103, // 184: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	104, // 185: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	107, // 186: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	110, // 187: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	105, // 188: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	108, // 189: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	34,  // 190: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
+	31,  // 191: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
+	32,  // 192: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
+	75,  // 193: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	72,  // 194: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	73,  // 195: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	119, // 196: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
+	116, // 197: baton.wire.v1.SnapshotRecord.roster_record:type_name -> baton.wire.v1.CellRecord
+	121, // 198: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
+	124, // 199: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
+	34,  // 200: baton.wire.v1.SnapshotRecord.outgoing_message:type_name -> baton.wire.v1.Message
+	10,  // 201: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	114, // 202: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	112, // 203: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	113, // 204: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	113, // 205: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	115, // 206: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	97,  // 207: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	117, // 208: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	96,  // 209: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	82,  // 210: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	78,  // 211: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	78,  // 212: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	79,  // 213: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	108, // 214: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	116, // 215: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	137, // 216: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	120, // 217: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	122, // 218: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	123, // 219: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	147, // 220: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	103, // 221: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
+	34,  // 222: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	34,  // 223: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	108, // 224: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	15,  // 225: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	101, // 226: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
+	10,  // 227: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	116, // 228: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	118, // 229: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	113, // 230: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	113, // 231: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	113, // 232: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	125, // 233: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	124, // 234: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	31,  // 235: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
+	107, // 236: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
+	108, // 237: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	113, // 238: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	113, // 239: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	113, // 240: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	34,  // 241: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	123, // 242: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	116, // 243: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	121, // 244: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	143, // 245: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	116, // 246: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	247, // [247:247] is the sub-list for method output_type
+	247, // [247:247] is the sub-list for method input_type
+	247, // [247:247] is the sub-list for extension type_name
+	247, // [247:247] is the sub-list for extension extendee
+	0,   // [0:247] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -13717,8 +13838,9 @@ func file_wire_log_proto_init() {
 		(*Command_FenceCell)(nil),
 		(*Command_ReconcileCell)(nil),
 		(*Command_PurgeSessions)(nil),
+		(*Command_BindClose)(nil),
 	}
-	file_wire_log_proto_msgTypes[97].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[98].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
 		(*SnapshotRecord_Worker)(nil),
 		(*SnapshotRecord_Session)(nil),
@@ -13746,7 +13868,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   135,
+			NumMessages:   136,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -4053,18 +4053,21 @@ func (x *LevelResp) GetNode() string {
 }
 
 // CallReq is a request to a session's owner from the application on a node. One of calls,
-// query and close_first_epoch is set.
+// query and close is set.
 type CallReq struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Session     string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
 	Incarnation uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // of the calling node
 	// calls holds the node's oldest unanswered calls to the session, by rising seq. The first
 	// seq acknowledges all earlier replies; see Write.caller.
-	Calls           []*NodeCall `protobuf:"bytes,3,rep,name=calls,proto3" json:"calls,omitempty"`
-	Query           *NodeCall   `protobuf:"bytes,4,opt,name=query,proto3" json:"query,omitempty"`
-	CloseFirstEpoch uint64      `protobuf:"varint,5,opt,name=close_first_epoch,json=closeFirstEpoch,proto3" json:"close_first_epoch,omitempty"` // close the session if this is its first epoch
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	Calls []*NodeCall `protobuf:"bytes,3,rep,name=calls,proto3" json:"calls,omitempty"`
+	Query *NodeCall   `protobuf:"bytes,4,opt,name=query,proto3" json:"query,omitempty"`
+	Close bool        `protobuf:"varint,5,opt,name=close,proto3" json:"close,omitempty"`
+	// The life that the calls or the close are meant for. The owner of any other life refuses them.
+	FirstEpoch    uint64 `protobuf:"varint,6,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
+	Recovery      uint32 `protobuf:"varint,7,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CallReq) Reset() {
@@ -4120,9 +4123,23 @@ func (x *CallReq) GetQuery() *NodeCall {
 	return nil
 }
 
-func (x *CallReq) GetCloseFirstEpoch() uint64 {
+func (x *CallReq) GetClose() bool {
 	if x != nil {
-		return x.CloseFirstEpoch
+		return x.Close
+	}
+	return false
+}
+
+func (x *CallReq) GetFirstEpoch() uint64 {
+	if x != nil {
+		return x.FirstEpoch
+	}
+	return 0
+}
+
+func (x *CallReq) GetRecovery() uint32 {
+	if x != nil {
+		return x.Recovery
 	}
 	return 0
 }
@@ -4243,7 +4260,8 @@ type ExternalCaller struct {
 	// grant is the authorization of a ticket's holder, with requested, first_epoch and
 	// secret_version. The owner checks it again, and derives the permission from it.
 	Grant         *Grant `protobuf:"bytes,4,opt,name=grant,proto3" json:"grant,omitempty"`
-	TokenHash     []byte `protobuf:"bytes,5,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"` // SHA-256 of a back end's API token
+	TokenHash     []byte `protobuf:"bytes,5,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`      // SHA-256 of a back end's API token
+	SecretHash    []byte `protobuf:"bytes,600,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"` // HashSecret of the secret in a ticket
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4308,14 +4326,25 @@ func (x *ExternalCaller) GetTokenHash() []byte {
 	return nil
 }
 
+func (x *ExternalCaller) GetSecretHash() []byte {
+	if x != nil {
+		return x.SecretHash
+	}
+	return nil
+}
+
 // CallResp has the outcomes of the first calls of a CallReq, or of its query. A handler's
 // error is an outcome. If refusal is set, it is the reason why the next call has no outcome.
 // The node sends the remaining calls again.
 type CallResp struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Replies       []*Reply               `protobuf:"bytes,1,rep,name=replies,proto3" json:"replies,omitempty"`
-	Refusal       *Reply                 `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`
-	LastPush      uint64                 `protobuf:"varint,3,opt,name=last_push,json=lastPush,proto3" json:"last_push,omitempty"` // of a query: seq of the last push that the queried state includes
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Replies []*Reply               `protobuf:"bytes,1,rep,name=replies,proto3" json:"replies,omitempty"`
+	Refusal *Reply                 `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	// Of a query: the last push that the queried state includes, and the session's life.
+	LastSeq       uint64 `protobuf:"varint,3,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"`
+	FirstEpoch    uint64 `protobuf:"varint,4,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
+	Recovery      uint32 `protobuf:"varint,5,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	Untouched     bool   `protobuf:"varint,6,opt,name=untouched,proto3" json:"untouched,omitempty"` // with refusal: this request has not run any of the remaining calls
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4359,11 +4388,32 @@ func (x *CallResp) GetRefusal() *Reply {
 	return nil
 }
 
-func (x *CallResp) GetLastPush() uint64 {
+func (x *CallResp) GetLastSeq() uint64 {
 	if x != nil {
-		return x.LastPush
+		return x.LastSeq
 	}
 	return 0
+}
+
+func (x *CallResp) GetFirstEpoch() uint64 {
+	if x != nil {
+		return x.FirstEpoch
+	}
+	return 0
+}
+
+func (x *CallResp) GetRecovery() uint32 {
+	if x != nil {
+		return x.Recovery
+	}
+	return 0
+}
+
+func (x *CallResp) GetUntouched() bool {
+	if x != nil {
+		return x.Untouched
+	}
+	return false
 }
 
 var File_wire_peer_proto protoreflect.FileDescriptor
@@ -4704,13 +4754,16 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\aprepare\x18\x01 \x01(\rR\aprepare\"5\n" +
 	"\tLevelResp\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\tR\x04node\"\xcf\x01\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\"\xf6\x01\n" +
 	"\aCallReq\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12-\n" +
 	"\x05calls\x18\x03 \x03(\v2\x17.baton.wire.v1.NodeCallR\x05calls\x12-\n" +
-	"\x05query\x18\x04 \x01(\v2\x17.baton.wire.v1.NodeCallR\x05query\x12*\n" +
-	"\x11close_first_epoch\x18\x05 \x01(\x04R\x0fcloseFirstEpoch\"\x8b\x02\n" +
+	"\x05query\x18\x04 \x01(\v2\x17.baton.wire.v1.NodeCallR\x05query\x12\x14\n" +
+	"\x05close\x18\x05 \x01(\bR\x05close\x12\x1f\n" +
+	"\vfirst_epoch\x18\x06 \x01(\x04R\n" +
+	"firstEpoch\x12\x1a\n" +
+	"\brecovery\x18\a \x01(\rR\brecovery\"\x8b\x02\n" +
 	"\bNodeCall\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +
@@ -4721,7 +4774,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x06caller\x18\x06 \x01(\v2\x1d.baton.wire.v1.ExternalCallerR\x06caller\x12\x10\n" +
 	"\x03key\x18\a \x01(\tR\x03key\x12 \n" +
 	"\vtraceparent\x18\b \x01(\tR\vtraceparent\x12\x1b\n" +
-	"\tfirst_seq\x18\t \x01(\x04R\bfirstSeq\"\xb1\x01\n" +
+	"\tfirst_seq\x18\t \x01(\x04R\bfirstSeq\"\xd3\x01\n" +
 	"\x0eExternalCaller\x12\x1e\n" +
 	"\n" +
 	"credential\x18\x01 \x01(\tR\n" +
@@ -4730,11 +4783,17 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\binternal\x18\x03 \x01(\bR\binternal\x12*\n" +
 	"\x05grant\x18\x04 \x01(\v2\x14.baton.wire.v1.GrantR\x05grant\x12\x1d\n" +
 	"\n" +
-	"token_hash\x18\x05 \x01(\fR\ttokenHash\"\x87\x01\n" +
+	"token_hash\x18\x05 \x01(\fR\ttokenHash\x12 \n" +
+	"\vsecret_hash\x18\xd8\x04 \x01(\fR\n" +
+	"secretHash\"\xe0\x01\n" +
 	"\bCallResp\x12.\n" +
 	"\areplies\x18\x01 \x03(\v2\x14.baton.wire.v1.ReplyR\areplies\x12.\n" +
-	"\arefusal\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\arefusal\x12\x1b\n" +
-	"\tlast_push\x18\x03 \x01(\x04R\blastPush*D\n" +
+	"\arefusal\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\arefusal\x12\x19\n" +
+	"\blast_seq\x18\x03 \x01(\x04R\alastSeq\x12\x1f\n" +
+	"\vfirst_epoch\x18\x04 \x01(\x04R\n" +
+	"firstEpoch\x12\x1a\n" +
+	"\brecovery\x18\x05 \x01(\rR\brecovery\x12\x1c\n" +
+	"\tuntouched\x18\x06 \x01(\bR\tuntouched*D\n" +
 	"\aVerdict\x12\x12\n" +
 	"\x0eVERDICT_ACCEPT\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_REJECT\x10\x01\x12\x11\n" +

@@ -92,7 +92,7 @@ func (a *access) adjustListenerCounts(att *attachment, n int) {
 // denialError returns why a grant gives no access to the session at loc, or nil.
 func denialError(st *store.Store, session string, loc *wire.Location, g *wire.Grant) *wire.Error {
 	switch {
-	case loc.GetFirstEpoch() == g.GetFirstEpoch() && loc.GetSecretVersion() > g.GetSecretVersion():
+	case loc.Life().IsSameSession(g.Life()) && loc.GetSecretVersion() > g.GetSecretVersion():
 		return wire.Errorf(wire.Code_BAD_SECRET, "%s", refusalMessage(wire.Code_BAD_SECRET))
 	case st.Revoked(session, g.GetIdentity(), g.GetIssuedUs()):
 		return wire.Errorf(wire.Code_REVOKED, "%s", refusalMessage(wire.Code_REVOKED))

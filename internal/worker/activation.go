@@ -16,23 +16,24 @@ type activation struct {
 
 	// Invariant: state, windows and outbox are the row at change position
 	// change; nothing uncommitted is ever in them.
-	change                    uint64
-	state                     *btree.Map[string, []byte]
-	queried                   *btree.Map[string, []byte] // a copy of state for queries; nil until the first query after a change
-	bytes                     int                        // total size of the state and the alarms
-	windows                   map[string]*window
-	outbox                    []*wire.Push
-	next                      uint64            // seq of the next push
-	offered                   uint64            // the value of next when pushes were last sent to all listeners
-	sent                      *wire.ServerFrame // the frame of the last push, shared by all its recipients
-	alarms                    []*wire.Alarm     // in no order; copied on change, because queries share it
-	closing                   bool              // a handler has closed the session; see close.go
-	presence                  presence
-	records                   recentRecords
-	history                   historyWait
-	ttlUS                     uint64 // the session's TTL in microseconds; 0 for a shared session
-	firstEpoch, secretVersion uint64 // copied from the row when the activation was built
-	opener                    string // identity of the client that opened the session
+	change        uint64
+	state         *btree.Map[string, []byte]
+	queried       *btree.Map[string, []byte] // a copy of state for queries; nil until the first query after a change
+	bytes         int                        // total size of the state and the alarms
+	windows       map[string]*window
+	outbox        []*wire.Push
+	next          uint64            // seq of the next push
+	offered       uint64            // the value of next when pushes were last sent to all listeners
+	sent          *wire.ServerFrame // the frame of the last push, shared by all its recipients
+	alarms        []*wire.Alarm     // in no order; copied on change, because queries share it
+	closing       bool              // a handler has closed the session; see close.go
+	presence      presence
+	records       recentRecords
+	history       historyWait
+	ttlUS         uint64 // the session's TTL in microseconds; 0 for a shared session
+	life          wire.Life
+	secretVersion uint64 // copied from the row when the activation was built
+	opener        string // identity of the client that opened the session
 
 	stateVersion uint32 // of state
 	label        uint64 // of state; see label.go
@@ -80,7 +81,7 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 
 		stateVersion: row.GetStateVersion(), label: newLabel(),
 
-		firstEpoch: row.GetFirstEpoch(), secretVersion: row.GetSecretVersion(),
+		life: row.Life(), secretVersion: row.GetSecretVersion(),
 		owner:   row.GetOwner(),
 		change:  row.GetChange(),
 		state:   new(btree.Map[string, []byte]),

@@ -119,7 +119,7 @@ func (w *Worker) locateOrAssignOwner(f *wire.AttachReq) (*wire.Location, error) 
 	if err != nil {
 		return nil, err
 	}
-	if loc, err = w.ensureOwner(ctx, f.GetSession(), loc); err == nil && loc.GetFirstEpoch() != f.GetGrant().GetFirstEpoch() {
+	if loc, err = w.ensureOwner(ctx, f.GetSession(), loc); err == nil && !loc.Life().IsSameSession(f.GetGrant().Life()) {
 		return nil, wire.Errorf(wire.Code_RETRY, "the session was opened again in the meantime: retry")
 	}
 	return loc, err
@@ -158,6 +158,10 @@ func (w *Worker) locateAndCheckAccess(ctx context.Context, f *wire.AttachReq) (*
 		// The new session numbers pushes and requests from 1 again, so continuing
 		// would hide a gap (P5).
 		return nil, wire.Errorf(wire.Code_SESSION_EXPIRED, "session %q has ended, and another was opened with its id: resume the new one", f.GetSession())
+	}
+	if seen := f.GetRecovery(); seen != 0 && seen != loc.GetRecovery() {
+		// The session uses the numbers of its lost pushes again (P5).
+		return nil, wire.Errorf(wire.Code_CLIENT_GONE, "session %q was restored or recovered, and its latest writes and pushes may be lost: resume it, or listen again", f.GetSession())
 	}
 	g.FirstEpoch, g.SecretVersion = loc.GetFirstEpoch(), loc.GetSecretVersion()
 	return loc, w.access.checkNotRevoked(ctx, f.GetSession(), g)
@@ -385,6 +389,7 @@ func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 		Last: win.last, PushNext: s.act.next, PushFirst: pastPushes{s}.firstSeqFor(att), TtlUs: s.act.ttlUS, Pivoted: pivoted,
 		FrameLimit: wire.FrameBytesMax, ClusterId: s.w.cfg.ClusterID(), Gap: gap,
 		StreamToken: att.streamToken, Successor: successor, SpreadUs: spreadUS, Pass: pass, Permission: att.permission,
+		Recovery: s.act.life.Recovery,
 	}}})
 }
 

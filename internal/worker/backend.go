@@ -112,10 +112,12 @@ func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string, cli
 		return err
 	}
 	code := res.GetCode()
-	if byToken {
-		if code == wire.Code_OK && !secretMatches(f.GetSecret(), &wire.Location{SecretHash: res.GetRow().GetSecretHash()}) {
+	if code == wire.Code_OK && !secretMatches(f.GetSecret(), &wire.Location{SecretHash: res.GetRow().GetSecretHash()}) {
+		if code = wire.Code_SESSION_EXISTS; byToken { // an earlier request had the same nonce
 			code = wire.Code_BAD_SECRET
 		}
+	}
+	if byToken {
 		code = openTokenCode(code)
 	}
 	if code != wire.Code_OK {
@@ -135,17 +137,20 @@ func (b Backend) Serve(ctx context.Context, from string, f *wire.CallReq) (*wire
 	var sum store.Summary
 	w.cfg.View(func(st *store.Store) { sum, _ = st.Session(f.GetSession()) })
 	if !w.isOwner(sum.Owner) || w.Stalled() {
-		return nil, errNotOwner
+		if len(f.GetCalls()) == 0 {
+			return nil, errNotOwner
+		}
+		return &wire.CallResp{Refusal: refusalOf(errNotOwner), Untouched: true}, nil
 	}
 	caller := &wire.Owner{Worker: from, Incarnation: f.GetIncarnation()}
 	switch {
 	case len(f.GetCalls()) > 0:
-		return b.serveCalls(ctx, sum, caller, f.GetCalls())
+		return b.serveCalls(ctx, sum, f.Life(), caller, f.GetCalls())
 	case f.GetQuery() != nil:
 		q := nodeQuery{w: w, sum: sum, client: store.NodeWindowName(caller), req: b.newRequest(sum.ID, f.GetQuery())}
 		return q.serve(ctx)
 	}
-	return &wire.CallResp{}, b.serveClose(ctx, sum.ID, f.GetCloseFirstEpoch())
+	return &wire.CallResp{}, b.serveClose(ctx, sum.ID, f.Life())
 }
 
 // isOwner reports whether o is this worker's current incarnation.
@@ -165,8 +170,8 @@ func (b Backend) newRequest(session string, c *wire.NodeCall) *request {
 	return r
 }
 
-func (b Backend) serveCalls(ctx context.Context, sum store.Summary, caller *wire.Owner, calls []*wire.NodeCall) (*wire.CallResp, error) {
-	l := &callList{caller: caller, window: store.NodeWindowName(caller), done: make(chan struct{})}
+func (b Backend) serveCalls(ctx context.Context, sum store.Summary, life wire.Life, caller *wire.Owner, calls []*wire.NodeCall) (*wire.CallResp, error) {
+	l := &callList{life: life, caller: caller, window: store.NodeWindowName(caller), done: make(chan struct{})}
 	for _, c := range calls {
 		r := b.newRequest(sum.ID, c)
 		r.ack = calls[0].GetSeq()
@@ -205,11 +210,11 @@ func (b Backend) await(ctx context.Context, done <-chan struct{}) error {
 	}
 }
 
-// serveClose closes the session whose first epoch is firstEpoch. The owner proposes the
+// serveClose closes the session that life names. The owner proposes the
 // command, so that it has stopped answering queries under its lease when the caller returns.
-func (b Backend) serveClose(ctx context.Context, id string, firstEpoch uint64) error {
+func (b Backend) serveClose(ctx context.Context, id string, life wire.Life) error {
 	loc := b.w.localLocation(id)
-	if loc.GetFirstEpoch() != firstEpoch || !b.w.isOwner(loc.GetOwner()) {
+	if !loc.Life().IsSameSession(life) || !b.w.isOwner(loc.GetOwner()) {
 		return errNotOwner
 	}
 	done, closed := make(chan struct{}), false

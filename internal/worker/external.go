@@ -44,7 +44,7 @@ func (a *access) checkExternalCaller(session string, act *activation, r *request
 	g := c.GetGrant()
 	permission := PermissionOf(g, act.opener)
 	switch {
-	case g.GetFirstEpoch() != act.firstEpoch:
+	case !g.Life().IsSameSession(act.life):
 		return wire.Errorf(wire.Code_BAD_SECRET, "the ticket is for another session of the same id: get a new ticket")
 	case g.GetExpiresUs() != 0 && g.GetExpiresUs() <= a.w.cfg.Wall().UnixMicro():
 		return wire.Errorf(wire.Code_TOKEN_EXPIRED, "the caller's credentials have expired: get new credentials")

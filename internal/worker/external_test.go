@@ -226,7 +226,7 @@ func TestExternalCallersAccess(t *testing.T) {
 	query := func() <-chan *wire.CallResp {
 		return x.sendFromNode("b", "a", &wire.CallReq{Query: as("get", listens)})
 	}
-	if resp := <-query(); resp.GetLastPush() != 1 || string(resp.GetReplies()[0].GetPayload()) != "none" {
+	if resp := <-query(); resp.LastPush().Seq != 1 || string(resp.GetReplies()[0].GetPayload()) != "none" {
 		t.Errorf("the query got %v", resp)
 	}
 

@@ -73,7 +73,7 @@ func (b *batch) lookUpKey(k *wire.KeyedCall) (reply *wire.Reply, code wire.Code)
 	var applied uint64
 	lookUp := func(st *store.Store) {
 		applied = st.Index()
-		reply, code = st.LookUpKey(b.act.firstEpoch, k)
+		reply, code = st.LookUpKey(b.act.life.FirstEpoch, k)
 	}
 	if w.cfg.View(lookUp); applied < recent.base {
 		if !w.awaitApplied(recent.base) {

@@ -22,6 +22,7 @@ const (
 // The calls commit in order, and the list ends at the first call that the log refuses. So the
 // replies to later calls never occupy the space in the reply cache that an earlier call needs.
 type callList struct {
+	life   wire.Life // that the calls are meant for
 	caller *wire.Owner
 	window string // name of the caller's dedup window
 	reqs   []*request
@@ -29,6 +30,7 @@ type callList struct {
 	resp       wire.CallResp // has the replies to the first calls
 	replyBytes int
 	running    bool // the batch that is executing or in flight has calls of the list
+	touched    bool // a batch has had calls of the list
 	ended      bool
 	done       chan struct{} // closed when ended is set
 }
@@ -53,6 +55,10 @@ func (l *callList) addReply(reply *wire.Reply) {
 
 func replySize(r *wire.Reply) int { return len(r.GetPayload()) + len(r.GetMessage()) }
 
+func refusalOf(err error) *wire.Reply {
+	return &wire.Reply{Code: wire.CodeOf(err), Message: errorMessage(err)}
+}
+
 // end answers the list, unless it has ended before. refusal, if not nil, is the reason why
 // the first pending call has no outcome.
 func (l *callList) end(refusal error) {
@@ -60,7 +66,7 @@ func (l *callList) end(refusal error) {
 		return
 	}
 	if refusal != nil {
-		l.resp.Refusal = &wire.Reply{Code: wire.CodeOf(refusal), Message: errorMessage(refusal)}
+		l.resp.Refusal, l.resp.Untouched = refusalOf(refusal), !l.touched
 	}
 	l.ended = true
 	close(l.done)
@@ -99,6 +105,9 @@ func (s *session) takeNodeCallBatch() *batch {
 		return nil
 	}
 	for _, l := range s.calls {
+		if l.life != s.act.life {
+			l.end(errNotOwner)
+		}
 		l.replyFromCache(s.act.windows[l.window])
 	}
 	if s.dropEndedCallLists(); len(s.calls) == 0 {
@@ -116,7 +125,7 @@ func (s *session) takeNodeCallBatch() *batch {
 				return b
 			}
 			r.caller.resetForRerun()
-			l.running = true
+			l.running, l.touched = true, true
 			b.reqs, b.calls = append(b.reqs, r), append(b.calls, l)
 		}
 	}

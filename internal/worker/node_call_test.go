@@ -31,7 +31,9 @@ func TestCalledSessionsLeaveMemory(t *testing.T) {
 // must succeed.
 func mustCallFromNode(t *testing.T, wk *Worker, session string, calls ...*wire.NodeCall) {
 	t.Helper()
-	resp, err := wk.Backend().Serve(t.Context(), wk.cfg.ID, &wire.CallReq{Session: session, Incarnation: wk.Incarnation(), Calls: calls})
+	req := &wire.CallReq{Session: session, Incarnation: wk.Incarnation(), Calls: calls}
+	req.FirstEpoch, req.Recovery = wk.localLocation(session).GetFirstEpoch(), wk.localLocation(session).GetRecovery()
+	resp, err := wk.Backend().Serve(t.Context(), wk.cfg.ID, req)
 	if err != nil || len(resp.GetReplies()) != len(calls) {
 		t.Fatal(resp, err)
 	}
@@ -46,6 +48,9 @@ func mustCallFromNode(t *testing.T, wk *Worker, session string, calls ...*wire.N
 func (w *world) sendFromNode(from, owner string, req *wire.CallReq) <-chan *wire.CallResp {
 	done := make(chan *wire.CallResp, 1)
 	req.Session, req.Incarnation = "s", w.workers[from].Incarnation()
+	if req.FirstEpoch == 0 {
+		req.FirstEpoch, req.Recovery = w.row("s").GetFirstEpoch(), w.row("s").GetRecovery()
+	}
 	go func() {
 		resp, err := w.workers[owner].Backend().Serve(w.t.Context(), from, req)
 		if err != nil {
@@ -134,13 +139,16 @@ func TestNodeQueryOfInactiveSession(t *testing.T) {
 	}
 }
 
-// TestNodeCloseOfEarlierSession: a delayed request does not close a later session of the same id.
-func TestNodeCloseOfEarlierSession(t *testing.T) {
+// TestNodeRequestsForEarlierSession: a delayed request neither closes nor calls a later session of the same id.
+func TestNodeRequestsForEarlierSession(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
 	first := w.row("s").GetFirstEpoch()
-	wantOutcomes(t, <-w.sendFromNode("a", "a", &wire.CallReq{CloseFirstEpoch: first}), wire.Code_OK)
+	wantOutcomes(t, <-w.sendFromNode("a", "a", &wire.CallReq{Close: true, FirstEpoch: first}), wire.Code_OK)
 	c.bye(wire.Code_SESSION_CLOSED)
 	w.open("a", "s", false)
-	wantOutcomes(t, <-w.sendFromNode("a", "a", &wire.CallReq{CloseFirstEpoch: first}), wire.Code_RETRY)
+	wantOutcomes(t, <-w.sendFromNode("a", "a", &wire.CallReq{Close: true, FirstEpoch: first}), wire.Code_RETRY)
+	call := increments(1)
+	call.FirstEpoch, call.Recovery = first, w.row("s").GetRecovery()
+	wantOutcomes(t, <-w.sendFromNode("a", "a", call), wire.Code_RETRY)
 }

@@ -68,7 +68,7 @@ func (q nodeQuery) loadInactiveRow(ctx context.Context) (*activation, error) {
 
 // bind binds the query to the current version of an activation's state.
 func (q nodeQuery) bind(act *activation) *read {
-	return &read{act: act, req: q.req, lastPush: act.next - 1, view: View{
+	return &read{act: act, req: q.req, lastPush: wire.PushCursor{Life: act.life, Seq: act.next - 1}, view: View{
 		state: act.stateSnapshot(), alarms: act.alarms, members: act.attachedMembers(), label: act.label, w: q.w, caller: &q.req.caller,
 		fence: Fence{Session: q.sum.ID, Epoch: act.epoch, Client: q.client, Seq: q.req.seq, Identity: act.opener},
 	}}
@@ -126,7 +126,8 @@ func (q nodeQuery) run(rd *read) *wire.CallResp {
 	reply.Payload, reply.Code, reply.Message = queryOutcome(rd.runHandler())
 	rd.recordRun(q.w.cfg.Clock.Now()-began, reply.Payload, reply.Code)
 	q.req.caller.markHandlerReturned(0)
-	return &wire.CallResp{Replies: []*wire.Reply{reply}, LastPush: rd.lastPush}
+	last := rd.lastPush
+	return &wire.CallResp{Replies: []*wire.Reply{reply}, LastSeq: last.Seq, FirstEpoch: last.Life.FirstEpoch, Recovery: last.Life.Recovery}
 }
 
 // confirm reports whether the query's version was the session's latest when it was bound. At

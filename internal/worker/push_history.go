@@ -32,7 +32,7 @@ func (h pastPushes) isBehindOutbox(att *attachment) bool {
 func (h pastPushes) read(seq uint64, maxBytes int) (pushes []*wire.Push, lags bool) {
 	s := h.s
 	s.w.cfg.View(func(st *store.Store) {
-		pushes = st.PastPushes(s.act.firstEpoch, seq, maxBytes)
+		pushes = st.PastPushes(s.act.life.FirstEpoch, seq, maxBytes)
 		lags = len(pushes) == 0 && st.Index() < s.act.change>>store.PositionBits && seq+1 >= s.act.history.settled
 	})
 	return pushes, lags

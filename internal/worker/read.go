@@ -30,8 +30,8 @@ type read struct {
 	att  *attachment
 	req  *request
 	view View
-	// lastPush is the seq of the last push that view includes. Only a node's query sets it.
-	lastPush uint64
+	// lastPush is the last push that view includes. Only a node's query sets it.
+	lastPush wire.PushCursor
 	// refusal, if set, is the query's outcome, and its handler does not run.
 	refusal *wire.Error
 	resp    wire.Response

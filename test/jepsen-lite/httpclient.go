@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 )
 
@@ -96,8 +97,8 @@ func (h *httpClient) send(ctx context.Context, req httpRequest, node, timeoutMS 
 	}
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
-	lastPush, _ := strconv.ParseUint(resp.Header.Get("Baton-Last-Push"), 10, 64) // only queries have it
-	return httpResponse{status: resp.StatusCode, body: string(body), lastPush: lastPush}, err
+	lastPush, _ := wire.ParsePushCursor(resp.Header.Get("Baton-Last-Push")) // only queries have it
+	return httpResponse{status: resp.StatusCode, body: string(body), lastPush: lastPush.Seq}, err
 }
 
 func (h *httpClient) do(ctx context.Context, req httpRequest, node int, header http.Header) (*http.Response, error) {
@@ -114,14 +115,14 @@ func (h *httpClient) do(ctx context.Context, req httpRequest, node int, header h
 type eventReader struct {
 	client  *httpClient
 	session string
-	lastID  uint64
+	last    wire.PushCursor
 	events  []check.Event
 }
 
 // follow reads until it has the push with the number last, or ctx ends. It changes the node every
 // few seconds. It fails after a response that would end an EventSource.
 func (r *eventReader) follow(ctx context.Context, last uint64, rng *rand.Rand) error {
-	for ; r.lastID < last && ctx.Err() == nil; pause(ctx, 50*time.Millisecond) {
+	for ; r.last.Seq < last && ctx.Err() == nil; pause(ctx, 50*time.Millisecond) {
 		stream, cancel := context.WithTimeout(ctx, time.Duration(500+rng.IntN(3000))*time.Millisecond)
 		err := r.readStream(stream, rng.IntN(len(r.client.nodes)), last)
 		if cancel(); err != nil {
@@ -133,7 +134,7 @@ func (r *eventReader) follow(ctx context.Context, last uint64, rng *rand.Rand) e
 
 // readStream reads the events of one connection. A connection that fails is not an error.
 func (r *eventReader) readStream(ctx context.Context, node int, last uint64) error {
-	resp, err := r.client.do(ctx, httpRequest{method: http.MethodGet, path: r.session + "/pushes"}, node, http.Header{"Last-Event-Id": {strconv.FormatUint(r.lastID, 10)}})
+	resp, err := r.client.do(ctx, httpRequest{method: http.MethodGet, path: r.session + "/pushes"}, node, http.Header{"Last-Event-Id": {r.last.String()}})
 	if err != nil {
 		return nil
 	}
@@ -143,7 +144,7 @@ func (r *eventReader) readStream(ctx context.Context, node int, last uint64) err
 		return fmt.Errorf("the event stream has the status %d: %s", resp.StatusCode, body)
 	}
 	fields := map[string]string{}
-	for lines := bufio.NewScanner(resp.Body); r.lastID < last && lines.Scan(); {
+	for lines := bufio.NewScanner(resp.Body); r.last.Seq < last && lines.Scan(); {
 		if name, value, _ := strings.Cut(lines.Text(), ": "); lines.Text() != "" {
 			fields[name] = value
 			continue
@@ -161,11 +162,12 @@ func (r *eventReader) addEvent(name, id, data string) (err error) {
 		Missed uint64      `json:"missed"`
 		Value  check.Added `json:"value"`
 	}
-	if r.lastID, err = strconv.ParseUint(id, 10, 64); err == nil {
-		err = json.Unmarshal([]byte(data), &body)
+	var ok bool
+	if r.last, ok = wire.ParsePushCursor(id); !ok {
+		return errors.New("its id is invalid")
 	}
-	if err == nil && name != "position" {
-		r.events = append(r.events, check.Event{ID: r.lastID, Gap: name == "gap", Missed: body.Missed, Added: body.Value})
+	if err = json.Unmarshal([]byte(data), &body); err == nil && name != "position" {
+		r.events = append(r.events, check.Event{ID: r.last.Seq, Gap: name == "gap", Missed: body.Missed, Added: body.Value})
 	}
 	return err
 }

@@ -75,7 +75,7 @@ var access = []Mutant{
 	},
 	{
 		Name: "former-pass-follows", Fault: "a pass for an earlier session of the same id follows a move", Package: "internal/worker", Tests: "TestMoveRefusesAFormerPass",
-		Edits: []Edit{{"internal/worker/permission.go", " && g.GetFirstEpoch() == a.firstEpoch", ""}},
+		Edits: []Edit{{"internal/worker/permission.go", " && g.Life().IsSameSession(a.life)", ""}},
 	},
 	{
 		Name: "revoked-keeps-stream-token", Fault: "a revoked client opens byte streams until its Detach", Package: "server", Tests: "TestRevokedClientOpensNoStream",

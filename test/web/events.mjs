@@ -49,7 +49,7 @@ function listen(url, writers) {
   for (const name of ['gap', 'end']) source.addEventListener(name, e => seen.wrong.push(`${name}: ${e.data}`))
   source.onmessage = e => {
     const [writer, count] = JSON.parse(e.data).value
-    if (Number(e.lastEventId) !== ++seen.pushes || count !== ++counts[writer]) seen.wrong.push(`push ${seen.pushes} has the id ${e.lastEventId} and ${e.data}`)
+    if (parseInt(e.lastEventId) !== ++seen.pushes || count !== ++counts[writer]) seen.wrong.push(`push ${seen.pushes} has the id ${e.lastEventId} and ${e.data}`)
   }
 }
 

@@ -27,7 +27,7 @@ func TestAPI(t *testing.T) {
 	}{
 		{"sessions", testSessions}, {"calls", testCalls}, {"keys", testKeys}, {"malformed", testMalformed}, {"origins", testOrigins},
 		{"tokens", testAPITokens}, {"tickets", testTickets}, {"pages open", testPagesOpen}, {"listen tokens", testListenTokens},
-		{"pushes", testPushes}, {"gaps", testGaps}, {"quota", testListenerQuota}, {"user rate", testUserRate},
+		{"pushes", testPushes}, {"gaps", testGaps}, {"lives", testLives}, {"quota", testListenerQuota}, {"user rate", testUserRate},
 		{"slow queries", testSlowQueries}, {"stop", testStop},
 	}
 	passed := 0
@@ -77,7 +77,7 @@ func testCalls(t *testing.T, b client) {
 	b.expect("404 unknown_method", "POST calls/calls/missing", "")
 	b.expect("400 not_read_only", "GET calls/queries/add", "")
 	b.expect("200 [1, 2]", "POST calls/queries/echo", "[1, 2]")
-	if got := b.at(1).expect(`200 "a&b"`, "GET calls/queries/echo?input="+url.QueryEscape(`"a&b"`), "").header.Get("Baton-Last-Push"); got != "2" {
+	if got := b.at(1).expect(`200 "a&b"`, "GET calls/queries/echo?input="+url.QueryEscape(`"a&b"`), "").header.Get("Baton-Last-Push"); !strings.HasPrefix(got, "2-") {
 		t.Errorf("Baton-Last-Push is %q", got)
 	}
 	if r := b.with("Baton-Timeout-Ms", "20").expect("504 deadline_exceeded", "POST calls/calls/block", ""); !strings.Contains(r.body, `"retryable":true`) {
@@ -113,6 +113,7 @@ func testMalformed(_ *testing.T, b client) {
 		{"400 bad_payload", "POST bad/calls/add", "{"}, {"400 bad_payload", "POST bad/calls/add", "\"\xff\""},
 		{"400 bad_payload", "GET bad/queries/echo?input=tea"}, {"400 bad_payload", "PUT bad/keys/k"},
 		{"400 bad_request", "GET bad/queries/echo?open"}, {"400 bad_request", "GET bad/queries/echo?input=%"}, {"400 bad_request", "GET bad/pushes?after=-1"},
+		{"400 bad_request", "GET bad/pushes?after=7"}, {"400 bad_request", "GET bad/pushes?after=7-0-0"},
 		{"400 bad_request", "PUT bad", `{"ttl":1}`}, {"400 bad_request", "PUT bad", `{"ttl_s":9999999999999}`}, {"400 bad_request", "PUT bad", `{"secret":"AA=="}`},
 		{"400 bad_request", "POST bad/keys/k/cas", "{}"}, {"400 bad_request", "POST bad/keys/k/incr", `{"by":0.5}`},
 		{"400 bad_request", "POST bad/listen-tokens", `{"ttl_s":3601}`},
@@ -276,13 +277,14 @@ func testPushes(t *testing.T, b client) {
 		must(t, node.Push(ctx, "news", []byte(payload)))
 	}
 	live.expect(`2 {"value":[1,2]}`, `3 {"text":"two\nlines"}`, `4 {"base64":"/w=="}`)
+	fourth := b.lastPush("news")
 	_, err := node.Migrate(ctx, "news", "n2")
 	must(t, err)
 	b.expect("200 2", "POST news/calls/add", "")
 	live.expect(`5 {"topic":"count","value":2}`)
 
 	b.at(2).listen("news/pushes?after=0").expect("0", `1 {"topic":"count","value":1}`, `2 {"value":[1,2]}`)
-	b.with("Last-Event-ID", "4").listen("news/pushes?after=0").expect("4", `5 {"topic":"count","value":2}`)
+	b.with("Last-Event-ID", fourth).listen("news/pushes?after=0").expect("4", `5 {"topic":"count","value":2}`)
 }
 
 func testGaps(t *testing.T, b client) {
@@ -292,7 +294,7 @@ func testGaps(t *testing.T, b client) {
 		b.expect("200", "POST gaps/calls/kv.push", large)
 	}
 	b.listen("gaps/pushes?after=0").expect("0", `1 gap {"missed":1}`, `2 {"value":`+large+`}`, `3 {"value":`+large+`}`)
-	b.listen("gaps/pushes?after=99").expect(`0 gap {"missed":0}`, `1 gap {"missed":1}`)
+	b.listen("gaps/pushes?after=1-1-1").expect(`0 gap {"missed":0}`, `1 gap {"missed":1}`)
 	if !b.c.hasMetric(0, "baton_http_stream_gaps_total 3") {
 		t.Error("the gaps are not counted")
 	}

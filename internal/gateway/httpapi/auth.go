@@ -20,6 +20,7 @@ type caller struct {
 	grant *wire.Grant
 	// issuer is the API token with which the page's listen token was created, or nil.
 	issuer     *wire.APIToken
+	secretHash []byte // of the secret in a page's ticket
 	permission wire.Permission
 	account    account
 }
@@ -36,7 +37,7 @@ func (c *caller) external() *wire.ExternalCaller {
 	if t := c.token; t != nil {
 		return &wire.ExternalCaller{Credential: t.GetName(), Backend: true, Internal: c.permission == wire.Permission_PERMISSION_INTERNAL, TokenHash: t.GetHash()}
 	}
-	return &wire.ExternalCaller{Credential: c.grant.GetIdentity(), Grant: c.grant}
+	return &wire.ExternalCaller{Credential: c.grant.GetIdentity(), Grant: c.grant, SecretHash: c.secretHash}
 }
 
 // checkAccess returns an error if the caller has lost its access to a session, or if there is no
@@ -51,7 +52,7 @@ func (c *caller) checkAccess(st state, session string) error {
 	case !loc.GetFound():
 		return wire.Errorf(loc.GetGone(), "there is no session %q", session)
 	case g == nil:
-	case loc.GetFirstEpoch() != g.GetFirstEpoch():
+	case !loc.Life().IsSameSession(g.Life()):
 		return errSessionReplaced
 	case loc.GetSecretVersion() != g.GetSecretVersion():
 		return errBadSecret
@@ -202,7 +203,7 @@ func (a authenticator) checkTicket(ctx context.Context, q *request, r *http.Requ
 		return c, err
 	}
 	g := admission.Grant
-	g.Requested, c.grant = requested, g
+	g.Requested, c.grant, c.secretHash = requested, g, wire.HashSecret(t.Secret)
 	err = a.confirm(ctx, subject{q.session, g.GetIdentity()}, func(st state) error {
 		loc := st.Location(q.session)
 		if loc.GetFound() && !secretMatches(t.Secret, loc) {

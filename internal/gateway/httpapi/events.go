@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/internal/topic"
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 const (
@@ -57,16 +58,16 @@ func (e *eventWriter) writeRetry(overLimit bool) {
 
 // writePosition sets the client's last event id. It sends an event, because Firefox 153 ignores an id
 // that has no data; see findings/firefox-sse-id-without-data.sh.
-func (e *eventWriter) writePosition(id uint64) {
-	fmt.Fprintf(e, "id: %d\nevent: position\ndata: {}\n\n", id)
+func (e *eventWriter) writePosition(id wire.PushCursor) {
+	fmt.Fprintf(e, "id: %v\nevent: position\ndata: {}\n\n", id)
 }
 
 // writeComment writes a line that clients ignore. No blank line follows it: in a stream without an
 // id, that would make some clients forget their last event id.
 func (e *eventWriter) writeComment(text string) { e.writeString(": " + text + "\n") }
 
-func (e *eventWriter) writeGap(id, missed uint64) {
-	fmt.Fprintf(e, "id: %d\nevent: gap\ndata: {\"missed\":%d}\n\n", id, missed)
+func (e *eventWriter) writeGap(id wire.PushCursor, missed uint64) {
+	fmt.Fprintf(e, "id: %v\nevent: gap\ndata: {\"missed\":%d}\n\n", id, missed)
 }
 
 func (e *eventWriter) writeEnd(body errorBody) {
@@ -74,8 +75,8 @@ func (e *eventWriter) writeEnd(body errorBody) {
 	fmt.Fprintf(e, "event: end\ndata: %s\n\n", data)
 }
 
-func (e *eventWriter) writePush(id uint64, payload []byte) {
-	e.writeString("id: " + strconv.FormatUint(id, 10) + "\ndata: {")
+func (e *eventWriter) writePush(id wire.PushCursor, payload []byte) {
+	e.writeString("id: " + id.String() + "\ndata: {")
 	if name, value, ok := cutTopic(payload); ok {
 		e.writeString(`"topic":"` + name + `",`)
 		payload = value

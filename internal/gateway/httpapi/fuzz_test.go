@@ -53,8 +53,8 @@ func FuzzPushEvent(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		var out bytes.Buffer
-		(&eventWriter{w: &out}).writePush(1, payload)
-		data := strings.TrimSuffix(strings.TrimPrefix(out.String(), "id: 1\ndata: "), "\n\n")
+		(&eventWriter{w: &out}).writePush(wire.PushCursor{}, payload)
+		data := strings.TrimSuffix(strings.TrimPrefix(out.String(), "id: 0\ndata: "), "\n\n")
 		var push struct {
 			Topic, Text string
 			Value       json.RawMessage

@@ -304,8 +304,8 @@ func (cl client) listen(path string) events {
 	return events{cl, bufio.NewReader(resp.Body)}
 }
 
-// next returns the id, the name and the data of the next event, separated by spaces, or "EOF". Of an
-// end event's data it returns only the code, and of a position only the id.
+// next returns the push number in the id, the name and the data of the next event, separated by spaces, or "EOF". Of an
+// end event's data it returns only the code, and of a position only the number.
 func (e events) next() string {
 	e.t.Helper()
 	fields := map[string]string{}
@@ -319,6 +319,7 @@ func (e events) next() string {
 			fields[name] = value
 			continue
 		}
+		fields["id"], _, _ = strings.Cut(fields["id"], "-")
 		if fields["event"] == "position" && fields["data"] != "" {
 			return fields["id"]
 		}

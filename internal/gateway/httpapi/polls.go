@@ -11,8 +11,9 @@ import (
 
 // pollKey is a stream's position in a session of another cell. Streams with the same key need the same view next.
 type pollKey struct {
-	session                   string
-	firstEpoch, after, access uint64
+	session string
+	after   wire.PushCursor
+	access  uint64
 }
 
 // poll waits for the next view of a session. The streams that keep up with a session share one poll and its
@@ -49,7 +50,7 @@ func (ps *polls) join(key pollKey, cell uint32, index uint64) *poll {
 		ctx, cancel := context.WithCancel(context.Background())
 		p = &poll{key: key, cancel: cancel, done: make(chan struct{})}
 		ps.byKey[key] = p
-		go ps.run(ctx, p, &wire.SessionPoll{FirstEpoch: key.firstEpoch, After: key.after, Access: key.access, Cell: cell, Index: index})
+		go ps.run(ctx, p, &wire.SessionPoll{FirstEpoch: key.after.Life.FirstEpoch, Recovery: key.after.Life.Recovery, After: key.after.Seq, Access: key.access, Cell: cell, Index: index})
 	}
 	p.streams++
 	return p

@@ -22,10 +22,9 @@ const (
 // pushStream sends the pushes of a session to one client.
 type pushStream struct {
 	stream
-	x          *exchange
-	events     eventWriter
-	firstEpoch uint64 // of the session
-	last       uint64 // number of the last push that was sent, or reported as missed
+	x      *exchange
+	events eventWriter
+	last   wire.PushCursor // after the last push that was sent, or reported as missed
 	// follower is nil while the stream reads the local history.
 	follower *follower
 }
@@ -53,7 +52,7 @@ func (x *exchange) servePushes() error {
 			return wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user, or this address, has as many sessions and listeners as it may: leave some first")
 		}
 		_, next := st.PushesAfter(x.session, math.MaxInt64, 0)
-		p.firstEpoch, p.last = st.Location(x.session).GetFirstEpoch(), max(next, 1)-1
+		p.last = wire.PushCursor{Life: st.Location(x.session).Life(), Seq: max(next, 1) - 1}
 		if f, ok := st.(foreignState); ok {
 			p.follower = &follower{}
 			p.follower.recordView(f.view)
@@ -66,17 +65,26 @@ func (x *exchange) servePushes() error {
 	x.cancel() // a stream has no deadline, and its polls detect a cell's failure
 	x.beginStream()
 	p.events.writeRetry(false)
-	switch {
-	case x.resumes && x.after > p.last: // the number is of an earlier session with this id
-		p.last = 0
-		p.sendGap(0, 0)
-	case x.resumes:
-		p.last = x.after
-		fallthrough
-	default:
+	if x.resumes {
+		p.resume(x.after)
+	} else {
 		p.events.writePosition(p.last)
 	}
 	return p.run(changed)
+}
+
+// resume moves a new stream from the session's last push to the client's position, and sends the first event (P5).
+func (p *pushStream) resume(after wire.PushCursor) {
+	switch life := p.last.Life; {
+	case after == wire.PushCursor{}, after.Life == life && after.Seq <= p.last.Seq:
+		p.last.Seq = after.Seq
+		p.events.writePosition(p.last)
+	case after.Life.IsSameSession(life): // it was recovered, and the client may have any of its pushes already
+		p.sendGap(0)
+	default:
+		p.last.Seq = 0
+		p.sendGap(0)
+	}
 }
 
 func (p *pushStream) run(changed <-chan struct{}) error {
@@ -136,9 +144,9 @@ var errMoved = errors.New("the session is in another cell")
 
 // sendNextView is sendBatch for a stream with a follower. It leaves a poll pending.
 func (p *pushStream) sendNextView() error {
-	f, polls := p.follower, &p.x.api.polls
+	f, polls, life := p.follower, &p.x.api.polls, p.last.Life
 	// Without a new view, only the local part of the access can have changed.
-	view := &wire.SessionView{Location: &wire.Location{Found: true, FirstEpoch: p.firstEpoch, SecretVersion: p.who.grant.GetSecretVersion()}}
+	view := &wire.SessionView{Location: &wire.Location{Found: true, FirstEpoch: life.FirstEpoch, Recovery: life.Recovery, SecretVersion: p.who.grant.GetSecretVersion()}}
 	var err error
 	select {
 	case <-f.pollDone():
@@ -152,7 +160,7 @@ func (p *pushStream) sendNextView() error {
 		_, err = p.sendFrom(view)
 	}
 	if err == nil && f.poll == nil {
-		f.poll = polls.join(pollKey{p.session, p.firstEpoch, p.last, f.access}, f.cell, f.index)
+		f.poll = polls.join(pollKey{p.session, p.last, f.access}, f.cell, f.index)
 	}
 	return err
 }
@@ -177,16 +185,16 @@ func (p *pushStream) sendFrom(view *wire.SessionView) (more bool, err error) {
 			err = errMoved
 			return
 		}
-		if err = p.who.checkAccess(st, p.session); err == nil && st.Location(p.session).GetFirstEpoch() != p.firstEpoch {
-			err = errSessionReplaced
+		if err = p.who.checkAccess(st, p.session); err == nil {
+			err = p.checkLife(st.Location(p.session).Life())
 		}
 		switch {
 		case err == nil:
-			pushes, next = st.PushesAfter(p.session, p.last, batchBytes)
+			pushes, next = st.PushesAfter(p.session, p.last.Seq, batchBytes)
 		case isGone(err) && !accessChanged && !p.accessChanged.Load():
 			// The session's last pushes precede the end event. Its secret and revocations have
 			// ended with it, so the previous check of the access must still be valid.
-			pushes, next = st.PastPushes(p.firstEpoch, p.last, math.MaxInt), view.GetNextPush()
+			pushes, next = st.PastPushes(p.last.Life.FirstEpoch, p.last.Seq, math.MaxInt), view.GetNextPush()
 		}
 	})
 	if len(pushes) == 0 {
@@ -194,23 +202,35 @@ func (p *pushStream) sendFrom(view *wire.SessionView) (more bool, err error) {
 	}
 	for _, push := range pushes {
 		p.skipTo(push.GetSeq())
-		p.events.writePush(push.GetSeq(), push.GetPayload())
-		p.last = push.GetSeq()
+		p.last.Seq = push.GetSeq()
+		p.events.writePush(p.last, push.GetPayload())
 	}
-	return p.last+1 < next, err
+	return p.last.Seq+1 < next, err
+}
+
+// checkLife returns an error unless the stream's position is one of the given life.
+func (p *pushStream) checkLife(now wire.Life) error {
+	switch {
+	case !now.IsSameSession(p.last.Life):
+		return errSessionReplaced
+	case now != p.last.Life:
+		return wire.Errorf(wire.Code_RETRY, "the session was recovered: reconnect") // and then get a gap
+	}
+	return nil
 }
 
 // skipTo sends a gap if the history has dropped pushes between the last push and the push seq (P5).
 func (p *pushStream) skipTo(seq uint64) {
-	if seq > p.last+1 {
-		p.sendGap(seq-1, seq-1-p.last)
-		p.last = seq - 1
+	if last := p.last.Seq; seq > last+1 {
+		p.last.Seq = seq - 1
+		p.sendGap(p.last.Seq - last)
 	}
 }
 
-func (p *pushStream) sendGap(id, missed uint64) {
+// sendGap sends a gap that ends at the stream's position. missed is 0 if the number is not known.
+func (p *pushStream) sendGap(missed uint64) {
 	p.x.api.counts.gaps.Add(1)
-	p.events.writeGap(id, missed)
+	p.events.writeGap(p.last, missed)
 }
 
 // beginStream sends the header of an event stream.

@@ -63,8 +63,8 @@ type request struct {
 	key     string // the idempotency key
 	timeout time.Duration
 	bearer  string
-	// after is the number of the last push that the client has, if resumes is set.
-	after   uint64
+	// after is the client's position in the pushes, if resumes is set.
+	after   wire.PushCursor
 	resumes bool
 	// allow lists the HTTP methods of the path, if the request has another method.
 	allow []string
@@ -154,13 +154,14 @@ func (q *request) checkNames() error {
 	return nil
 }
 
-func (q *request) parseCursor(lastEventID string) (err error) {
+func (q *request) parseCursor(lastEventID string) error {
 	if lastEventID == "" {
 		lastEventID = q.params.Get("after")
 	}
 	if q.resumes = lastEventID != ""; q.resumes {
-		if q.after, err = strconv.ParseUint(lastEventID, 10, 63); err != nil {
-			return wire.Errorf(wire.Code_BAD_REQUEST, "Last-Event-ID and the parameter after hold the number of a push")
+		var ok bool
+		if q.after, ok = wire.ParsePushCursor(lastEventID); !ok {
+			return wire.Errorf(wire.Code_BAD_REQUEST, "Last-Event-ID and the parameter after hold the whole id of an event, the header Baton-Last-Push of a query, or 0 for the session's beginning")
 		}
 	}
 	return nil

@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"net/http"
-	"strconv"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/backend"
@@ -69,7 +68,11 @@ func (x *exchange) serveOpenByPage() error {
 
 // openSession opens the session unless it exists, and responds. page is nil for a back end.
 func (x *exchange) openSession(o backend.SessionOptions, page *worker.Admission) error {
-	_, secret, err := x.api.cfg.Sessions.OpenSessionFor(x.ctx, o, page)
+	var nonce []byte
+	if x.key != "" {
+		nonce = wire.NonceOfKey(x.session, x.who.external(), x.key)
+	}
+	_, secret, err := x.api.cfg.Sessions.OpenSessionFor(x.ctx, o, page, nonce)
 	if err == nil {
 		x.writeJSON(http.StatusCreated, openedBody{x.session, ticket{x.session, secret}.String()})
 	}
@@ -109,22 +112,6 @@ func (x *exchange) authorizeOpen() (o backend.SessionOptions, page worker.Admiss
 	}
 	o.Identity = page.Grant.GetIdentity()
 	return o, page, err
-}
-
-// serveClose checks the caller's access on a current state, because the owner does not.
-func (x *exchange) serveClose() error {
-	var firstEpoch uint64
-	err := x.api.auth.checkCurrent(x.ctx, x.subject(), func(st state) error {
-		firstEpoch = st.Location(x.session).GetFirstEpoch()
-		return x.who.checkAccess(st, x.session)
-	})
-	if err == nil {
-		err = x.api.cfg.Sessions.CloseSessionOfEpoch(x.ctx, x.session, firstEpoch)
-	}
-	if err == nil {
-		x.write(http.StatusNoContent, nil, nil)
-	}
-	return err
 }
 
 // withSession runs use. If there is no session and the request has the parameter open, it opens the
@@ -168,7 +155,9 @@ func (x *exchange) call(method string, payload []byte) ([]byte, error) {
 	req := backend.Request{Session: x.session, Method: method, Payload: payload, Key: x.key, Caller: x.who.external()}
 	var resp backend.Response
 	err := x.withSession(func() (err error) {
-		resp, err = x.api.cfg.Sessions.CallAs(x.ctx, req)
+		if resp, err = x.api.cfg.Sessions.CallAs(x.ctx, req); x.open && resp.MayHaveRun && isGone(err) {
+			return wire.Errorf(wire.Code_CLIENT_GONE, "the session has ended, and it is not known whether the call took effect before that: send calls with an Idempotency-Key")
+		}
 		return err
 	})
 	if resp.Replayed {
@@ -186,7 +175,7 @@ func (x *exchange) query(method string, payload []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	x.w.Header()["Baton-Last-Push"] = []string{strconv.FormatUint(resp.LastPush, 10)}
+	x.w.Header()["Baton-Last-Push"] = []string{resp.LastPush.String()}
 	if u := x.chargeReply(resp.Payload); u.bytes > 0 {
 		err = x.reserve(u)
 	}

@@ -126,16 +126,25 @@ func (v *Views) read(ctx context.Context, req *wire.SessionViewReq) (view *wire.
 	return view, err
 }
 
-// readWithRetries repeats read until ctx ends, or until it has failed for downAfter. Its error is RETRY.
-func (v *Views) readWithRetries(ctx context.Context, req *wire.SessionViewReq) (*wire.SessionView, error) {
-	view, err := v.read(ctx, req)
+// readWithRetries repeats read as retryWhileDown does.
+func (v *Views) readWithRetries(ctx context.Context, req *wire.SessionViewReq) (view *wire.SessionView, err error) {
+	err = retryWhileDown(ctx, func() (err error) {
+		view, err = v.read(ctx, req)
+		return err
+	})
+	return view, err
+}
+
+// retryWhileDown repeats a request to a cell until ctx ends, or until it has failed for downAfter. Its error is RETRY.
+func retryWhileDown(ctx context.Context, attempt func() error) error {
+	err := attempt()
 	for end, pause := time.Now().Add(downAfter), viewPauseMin; err != nil; pause = min(2*pause, viewPauseMax) {
 		if time.Now().After(end) || !sleep(ctx, pause) {
-			return nil, wire.Errorf(wire.Code_RETRY, "%s", wire.AsError(err).Message)
+			return wire.Errorf(wire.Code_RETRY, "%s", wire.AsError(err).Message)
 		}
-		view, err = v.read(ctx, req)
+		err = attempt()
 	}
-	return view, nil
+	return nil
 }
 
 // sleep reports false if ctx ends before d has passed.
@@ -197,7 +206,7 @@ func continuesPoll(view *wire.SessionView, poll *wire.SessionPoll) bool {
 
 // differsFromPoll reports whether view has anything that the poll's sender lacks.
 func differsFromPoll(view *wire.SessionView, poll *wire.SessionPoll) bool {
-	return view.GetLocation().GetFirstEpoch() != poll.GetFirstEpoch() || view.GetAccess() != poll.GetAccess() || view.GetNextPush() > poll.GetAfter()+1
+	return view.GetLocation().Life() != poll.Life() || view.GetAccess() != poll.GetAccess() || view.GetNextPush() > poll.GetAfter()+1
 }
 
 func (v *Views) buildView(req *wire.SessionViewReq) *wire.SessionView {
@@ -207,7 +216,7 @@ func (v *Views) buildView(req *wire.SessionViewReq) *wire.SessionView {
 		view.Location, view.Index = loc, st.Index()
 		switch {
 		case loc.GetGone() == wire.Code_OTHER_CELL: // this cell's history of the session is stale
-		case poll != nil && loc.GetFirstEpoch() != poll.GetFirstEpoch():
+		case poll != nil && !loc.Life().IsSameSession(poll.Life()):
 			v.addLastPushes(view, st, req)
 		case poll != nil:
 			view.Pushes, view.NextPush = st.PushesAfter(id, poll.GetAfter(), batchBytes)

@@ -44,6 +44,14 @@ def test_lost_responses(cluster, connect, lossy_node, session_id):
     assert through_proxy().query("count") == 1
 
 
+def test_retry_of_a_close_spares_the_next_session(session):
+    retries = session._operations.close()
+    session._http.send(next(retries).request)
+    session.call("add", 1, open=True)
+    session._http.send(retries.send(httpx.ReadError("the response is lost")).request)
+    assert session.query("count") == 1
+
+
 def test_unknown_outcome_has_the_key(connect, lossy_node, session, session_id):
     with pytest.raises(baton.RetryableError) as raised:
         connect([lossy_node]).session(session_id).call("add", 1, timeout=0.3)
@@ -86,5 +94,5 @@ def test_kill_under_calls_and_pushes(cluster, session):
 
     assert replies == list(range(1, session.query("count") + 1))
     pushes += islice(events, len(replies) + 1 - len(pushes))
-    assert [push.id for push in pushes] == list(range(1, len(replies) + 2))
+    assert [int(push.id.partition("-")[0]) for push in pushes] == list(range(1, len(replies) + 2))
     assert [push.value for push in pushes] == sorted([*replies, count])

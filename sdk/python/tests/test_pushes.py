@@ -9,13 +9,14 @@ from baton._pushes import PushReader
 
 def test_pushes_continue_a_snapshot_until_the_close(session):
     session.call("add", 1)
-    events = session.pushes(after=session.snapshot("count").last_push)
+    last_push = session.snapshot("count").last_push
+    life, events = last_push.removeprefix("1"), session.pushes(after=last_push)
     text = " a\u2028b\u2029c\x85d\n\ne\r"
     session.call("announce", text)
-    assert next(events) == baton.Push(2, "announced", text)
+    assert next(events) == baton.Push("2" + life, "announced", text)
     session.call("add", 1)
     session.close()
-    assert list(events) == [baton.Push(3, "count", 2)]
+    assert list(events) == [baton.Push("3" + life, "count", 2)]
 
 
 def test_gap(session):
@@ -23,8 +24,18 @@ def test_gap(session):
         session.call("announce", "x" * 100_000)
     events = session.pushes(after=0)
     gap = next(events)
-    assert gap == baton.Gap(id=gap.id, missed=gap.id)
-    assert [push.id for push in islice(events, 15 - gap.missed)] == list(range(gap.id + 1, 16))
+    numbers = [int(event.id.partition("-")[0]) for event in [gap, *islice(events, 15 - gap.missed)]]
+    assert numbers == list(range(gap.missed, 16))
+
+
+def test_position_of_an_earlier_session(session):
+    session.call("add", 1)
+    position = session.snapshot("count").last_push
+    session.close()
+    session.call("add", 1, open=True)
+    session.call("add", 1)
+    gap, push = islice(session.pushes(after=position), 2)
+    assert (gap.missed, push.value) == (0, 1)
 
 
 def test_unknown_session(connect, session_id):
@@ -57,4 +68,4 @@ def test_connection_ends_at_any_byte():
         events = [event for i in range(cut) for event in reader.feed(stream[i : i + 1])]
         after = int(reader.begin_connection().headers["Last-Event-ID"])
         events += reader.feed(b"".join(blocks[after - 3 :]))
-        assert events == [baton.Push(5, None, "é\u2028"), baton.Push(6, None, b"plain"), baton.Push(7, None, b"\xff")]
+        assert events == [baton.Push("5", None, "é\u2028"), baton.Push("6", None, b"plain"), baton.Push("7", None, b"\xff")]

@@ -60,12 +60,12 @@ export interface OpenOptions extends RequestOptions {
 }
 
 /**
- * A push, or the notice that `missed` pushes are no longer in the history. `missed` is 0 if the position was of
- * an earlier session with this id. `id` is a position for `after`.
+ * A push, or the notice that `missed` pushes are lost. `missed` is 0 if their number is not known: the position was of
+ * another session with this id, or from before a restore. `id` is an opaque position for `after`.
  */
 export type PushEvent =
-  | { type: 'push'; id: number; topic?: string; value?: any; text?: string; base64?: string }
-  | { type: 'gap'; id: number; missed: number }
+  | { type: 'push'; id: string; topic?: string; value?: any; text?: string; base64?: string }
+  | { type: 'gap'; id: string; missed: number }
 
 type AnyType = { types: { calls: any; queries: any } }
 type InputOf<H> = H extends { schema: { '~standard': { types?: { input: infer Input } | undefined } } } ? Input
@@ -131,16 +131,16 @@ export class Session<T extends AnyType = AnyType> {
    */
   async open(options: OpenOptions = {}): Promise<string> {
     const secret = options.secret ?? btoa(String.fromCharCode(...crypto.getRandomValues(new Uint8Array(32))))
-    const { value } = await this.#send('PUT', '', { ttl_s: options.ttlSeconds, shared: options.shared, identity: options.identity, secret }, options)
+    const { value } = await this.#send('PUT', '', { ttl_s: options.ttlSeconds, shared: options.shared, identity: options.identity, secret }, options, randomKey())
     if (!value.ticket) throw new BatonError('session_exists', `the session ${this.id} exists: resume it with its ticket, or choose another id`, { status: 200 })
     this.#bearer ??= value.ticket
     return value.ticket
   }
 
-  /** Deletes the session. It also succeeds if the session does not exist, as after a retry. */
+  /** Deletes the session, and succeeds if there is none. Its retries never delete a later session with the same id. */
   async close(options: RequestOptions = {}): Promise<void> {
     try {
-      await this.#send('DELETE', '', undefined, options)
+      await this.#send('DELETE', '', undefined, options, randomKey())
     } catch (error) {
       if (!hasCode(error, 'unknown_session', 'session_closed', 'session_expired')) throw error
     }
@@ -157,9 +157,9 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /** Like `query`, and also returns the last push that the state includes. Continue with `pushes({ after: lastPush })`. */
-  async snapshot<Name extends keyof Queries<T> & string>(method: Name, ...[input, options = {}]: Arguments<Queries<T>[Name], RequestOptions>): Promise<{ value: Reply<Queries<T>[Name]>; lastPush: number }> {
+  async snapshot<Name extends keyof Queries<T> & string>(method: Name, ...[input, options = {}]: Arguments<Queries<T>[Name], RequestOptions>): Promise<{ value: Reply<Queries<T>[Name]>; lastPush: string }> {
     const { value, headers } = await this.#send('POST', `/queries/${pathSegment(method)}`, input, options)
-    return { value, lastPush: Number(headers.get('baton-last-push')) }
+    return { value, lastPush: headers.get('baton-last-push')! }
   }
 
   /** Returns a token that only listens, and the URL for an EventSource. It lasts 900 seconds by default, and at most 3,600. */
@@ -169,11 +169,12 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Yields the pushes after the push `after`, each once and in order; without `after`, from the start of the
-   * iteration. It reconnects at any node, without a time limit. It ends when the session is closed or the
+   * Yields the pushes after a position, each once and in order. `after` is an event's `id`, a snapshot's `lastPush`,
+   * or 0 for the session's beginning. The default is the start of the iteration.
+   * It reconnects at any node, without a time limit. It ends when the session is closed or the
    * signal aborts, and throws a BatonError if the session expires or the access ends.
    */
-  async *pushes({ after, signal }: { after?: number; signal?: AbortSignal } = {}): AsyncGenerator<PushEvent, void> {
+  async *pushes({ after, signal }: { after?: string | 0; signal?: AbortSignal } = {}): AsyncGenerator<PushEvent, void> {
     const position = { after }
     for (let failures = 0; !signal?.aborted; failures++) {
       const node = this.#transport.node
@@ -222,7 +223,7 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   async #write(method: string, path: string, body: unknown, options: WriteOptions): Promise<any> {
-    const key = options.idempotencyKey ?? Array.from(crypto.getRandomValues(new Uint8Array(16)), b => b.toString(16).padStart(2, '0')).join('')
+    const key = options.idempotencyKey ?? randomKey()
     try {
       return (await this.#send(method, options.open ? `${path}?open` : path, body, options, key)).value
     } catch (error) {
@@ -370,7 +371,7 @@ const streamOpenTimeoutMs = 5000
 const streamSilenceMs = 25_000
 
 // Reads one stream of server-sent events (WHATWG HTML, section 9.2), and advances `position`.
-async function* readPushes(sessionURL: string, headers: Headers, position: { after: number | undefined }, signal: AbortSignal | undefined): AsyncGenerator<PushEvent, void> {
+async function* readPushes(sessionURL: string, headers: Headers, position: { after: string | 0 | undefined }, signal: AbortSignal | undefined): AsyncGenerator<PushEvent, void> {
   const stream = new AbortController()
   const abort = () => stream.abort()
   const within = <V>(ms: number, promise: Promise<V>) => {
@@ -380,7 +381,7 @@ async function* readPushes(sessionURL: string, headers: Headers, position: { aft
   signal?.throwIfAborted()
   signal?.addEventListener('abort', abort)
   try {
-    const query = position.after === undefined ? '' : `?after=${position.after}`
+    const query = position.after === undefined ? '' : `?after=${encodeURIComponent(position.after)}`
     const response = await within(streamOpenTimeoutMs, fetch(`${sessionURL}/pushes${query}`, { headers, signal: stream.signal, cache: 'no-store' }))
     if (!response.ok) throw await within(streamOpenTimeoutMs, readError(response))
     if (!response.body || !response.headers.get('content-type')?.startsWith('text/event-stream')) {
@@ -412,10 +413,10 @@ async function* readPushes(sessionURL: string, headers: Headers, position: { aft
   }
 }
 
-function parseEvent(block: string): { id?: number; event?: string; data: string } {
+function parseEvent(block: string): { id?: string; event?: string; data: string } {
   const fields: ReturnType<typeof parseEvent> = { data: '' }
   for (const line of block.split(/\r?\n/)) {
-    if (line.startsWith('id:')) fields.id = Number(line.slice(3))
+    if (line.startsWith('id:')) fields.id = line.slice(3).trim()
     else if (line.startsWith('event:')) fields.event = line.slice(6).trim()
     else if (line.startsWith('data:')) fields.data += line.slice(5) + '\n'
   }
@@ -426,6 +427,10 @@ function parseEvent(block: string): { id?: number; event?: string; data: string 
 function pathSegment(text: string): string {
   if (typeof text !== 'string' || /^\.{0,2}$/.test(text)) throw new TypeError(`invalid id, method or key ${JSON.stringify(text)}`)
   return encodeURIComponent(text)
+}
+
+function randomKey(): string {
+  return Array.from(crypto.getRandomValues(new Uint8Array(16)), b => b.toString(16).padStart(2, '0')).join('')
 }
 
 function rejectNonFinite(_key: string, value: unknown): unknown {

@@ -67,18 +67,27 @@ test('open repeats its secret, and a page then uses the ticket', async t => {
   assert.deepEqual([requests[2].headers.authorization, requests[2].headers['baton-credentials']], ['Bearer T', 'jwt'])
 })
 
+test('the retries of an open or a close have its key', async t => {
+  const { session, requests } = await script(t, [reset, json(201, { ticket: 'T' }), reset, json(204)])
+  await session.open()
+  await session.close()
+  const [open, , close] = requests.map(r => r.headers['idempotency-key'])
+  assert.ok(open && close && open !== close)
+  assert.deepEqual(requests.map(r => r.headers['idempotency-key']), [open, open, close, close])
+})
+
 test('pushes resume after the last whole event, and report gaps', async t => {
   const { session, requests } = await script(t, [
-    events('retry: 100\nid: 4\n\n: heartbeat\n\n'),
+    events('retry: 100\nid: 4-a-f\n\n: heartbeat\n\n'),
     reset,
-    events('id: 5\ndata: {"topic":"a","value":" é "}\n\nid: 6\ndata: {"top'),
-    events('event: gap\nid: 8\ndata: {"missed":3}\n\nevent: end\ndata: {"code":"session_closed"}\n\n'),
+    events('id: 5-a-f\ndata: {"topic":"a","value":" é "}\n\nid: 6\ndata: {"top'),
+    events('event: gap\nid: 8-a-f\ndata: {"missed":3}\n\nevent: end\ndata: {"code":"session_closed"}\n\n'),
     events('event: end\ndata: {"code":"revoked"}\n\n'),
   ])
   const received = []
   for await (const event of session.pushes()) received.push(event)
-  assert.deepEqual(received, [{ type: 'push', id: 5, topic: 'a', value: ' é ' }, { type: 'gap', id: 8, missed: 3 }])
-  assert.deepEqual(requests.map(r => r.url.split('?')[1]), [undefined, 'after=4', 'after=4', 'after=5'])
+  assert.deepEqual(received, [{ type: 'push', id: '5-a-f', topic: 'a', value: ' é ' }, { type: 'gap', id: '8-a-f', missed: 3 }])
+  assert.deepEqual(requests.map(r => r.url.split('?')[1]), [undefined, 'after=4-a-f', 'after=4-a-f', 'after=5-a-f'])
   await assert.rejects(session.pushes().next(), { code: 'revoked' })
 })
 

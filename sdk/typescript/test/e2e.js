@@ -135,7 +135,8 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     await assert.rejects(session.call('nothing'), { code: 'unknown_method' })
     await assert.rejects(session.query('add', 1), { code: 'not_read_only' })
     await assert.rejects(session.open(), { code: 'session_exists' })
-    assert.deepEqual(await session.snapshot('get'), { value: 2, lastPush: 1 })
+    const { value, lastPush } = await session.snapshot('get')
+    assert.deepEqual([value, parseInt(lastPush)], [2, 1])
 
     const page = connect({ nodes }).resume(ticket)
     assert.equal(await page.call('add', 1), 3)

@@ -13,7 +13,7 @@ import httpx
 from ._cluster import Cluster, Operation, Outcome
 from ._errors import BatonError, error_from_response
 from ._operations import SessionOperations
-from ._pushes import Gap, Push, PushReader, is_event_stream
+from ._pushes import Gap, Position, Push, PushReader, is_event_stream
 
 HTTP = TypeVar("HTTP", httpx.Client, httpx.AsyncClient)
 P = ParamSpec("P")
@@ -49,7 +49,7 @@ class _SessionBase(Generic[HTTP]):
         self._http: HTTP = http
         self._operations = SessionOperations(cluster, id)
 
-    def _new_reader(self, after: int | None) -> PushReader:
+    def _new_reader(self, after: Position | None) -> PushReader:
         return PushReader(self._operations.cluster, self._operations.path, after)
 
 
@@ -116,9 +116,10 @@ class Session(_SessionBase[httpx.Client]):
     incr = _blocking(SessionOperations.incr)
     cas = _blocking(SessionOperations.cas)
 
-    def pushes(self, after: int | None = None) -> Generator[Push | Gap, None, None]:
-        """Yields the pushes after the push with the id `after`, each once and in order, and a Gap for lost pushes.
+    def pushes(self, after: Position | None = None) -> Generator[Push | Gap, None, None]:
+        """Yields the pushes after a position, each once and in order, and a Gap for lost pushes.
 
+        `after` is the id of a Push or a Gap, the `last_push` of a snapshot, or 0 for the session's beginning.
         Without `after`, it begins with the first push after the iteration has connected. It reconnects
         at any node, without a time limit. It ends when the session is closed, and raises BatonError if
         the session is unknown or expires, or if the access ends.
@@ -155,7 +156,7 @@ class AsyncSession(_SessionBase[httpx.AsyncClient]):
     incr = _awaitable(SessionOperations.incr)
     cas = _awaitable(SessionOperations.cas)
 
-    async def pushes(self, after: int | None = None) -> AsyncGenerator[Push | Gap, None]:
+    async def pushes(self, after: Position | None = None) -> AsyncGenerator[Push | Gap, None]:
         """Is Session.pushes for `async for`. With contextlib.aclosing, a `break` closes the connection at once."""
         reader = self._new_reader(after)
         delay: float | None = 0

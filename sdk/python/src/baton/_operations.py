@@ -18,10 +18,10 @@ MISSING: Final = object()
 
 
 class Snapshot(NamedTuple):
-    """A query's reply, and the id of the last push that the queried state includes."""
+    """A query's reply, and the position after the last push that the queried state includes."""
 
     value: Any
-    last_push: int
+    last_push: str
 
 
 @dataclass(frozen=True)
@@ -60,16 +60,16 @@ class SessionOperations:
         """
         secret_text = base64.b64encode(secrets.token_bytes(32) if secret is None else secret).decode()
         body = _encode_options(ttl_s=ttl, shared=shared, identity=identity, secret=secret_text)
-        _, response = yield from self._send("PUT", "", body, timeout)
+        _, response = yield from self._send("PUT", "", body, timeout, secrets.token_hex(16))
         ticket: str | None = _decode(response).get("ticket")
         if not ticket:
             raise SessionExistsError("session_exists", "the id is in use: call the session, or choose another id")
         return ticket
 
     def close(self, *, timeout: float | None = None) -> Operation[None]:
-        """Deletes the session. It also succeeds if the session does not exist, as after a retry."""
+        """Deletes the session, and succeeds if there is none. Its retries never delete a later session with the same id."""
         try:
-            yield from self._send("DELETE", "", b"", timeout)
+            yield from self._send("DELETE", "", b"", timeout, secrets.token_hex(16))
         except UnknownSessionError:
             pass
 
@@ -92,7 +92,7 @@ class SessionOperations:
     def snapshot(self, method: str, input: Any = None, *, timeout: float | None = None) -> Operation[Snapshot]:
         """Is like query, and also returns `last_push`. Pass that to `pushes` to follow the state without a loss."""
         _, response = yield from self._send("POST", f"/queries/{_escape(method)}", _encode_input(input), timeout)
-        return Snapshot(_decode(response), int(response.headers["Baton-Last-Push"]))
+        return Snapshot(_decode(response), response.headers["Baton-Last-Push"])
 
     def listen_token(self, *, ttl: int | None = None, open: bool = False, timeout: float | None = None) -> Operation[ListenToken]:
         """Returns a token that only reads pushes, for `ttl` seconds: 900 by default, 3,600 at most."""

@@ -4,7 +4,7 @@ import base64
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Literal
 
 import httpx
 
@@ -14,13 +14,16 @@ from ._errors import BatonError, RetryableError, error_from_body, error_from_net
 # A node sends a heartbeat every 10 seconds, so a stream that is silent for this long is dead.
 _SILENCE_TIMEOUT = 15.0
 
+#: An opaque position in the pushes of one session, or 0 for the beginning of any session.
+Position = str | Literal[0]
+
 
 @dataclass(frozen=True)
 class Push:
     """A message from the session's handlers."""
 
-    #: The push's number, and a position for `after`.
-    id: int
+    #: An opaque position for `after`.
+    id: str
     #: None unless the push is typed.
     topic: str | None
     #: The decoded JSON, or bytes if the push is not JSON.
@@ -29,18 +32,18 @@ class Push:
 
 @dataclass(frozen=True)
 class Gap:
-    """Reports pushes that the history no longer has. Query the state again."""
+    """Reports pushes that are lost. Query the state again."""
 
-    #: A position for `after`.
-    id: int
-    #: The number of lost pushes. It is 0 if the position was of an earlier session with the same id.
+    #: An opaque position for `after`.
+    id: str
+    #: The number of lost pushes. It is 0 if the position was of another session with this id, or from before a restore.
     missed: int
 
 
 class PushReader:
     """Follows the pushes of one session over successive connections."""
 
-    def __init__(self, cluster: Cluster, session_path: str, after: int | None) -> None:
+    def __init__(self, cluster: Cluster, session_path: str, after: Position | None) -> None:
         self._cluster = cluster
         self._path = session_path
         self._after = after
@@ -94,10 +97,10 @@ class PushReader:
             raise error_from_body(data)
         if b"id" not in fields:
             return None
-        self._after = int(fields[b"id"])
+        self._after = position = fields[b"id"].decode()
         if name == b"gap":
-            return Gap(self._after, data["missed"])
-        return Push(self._after, data.get("topic"), _decode_value(data)) if name is None else None
+            return Gap(position, data["missed"])
+        return Push(position, data.get("topic"), _decode_value(data)) if name is None else None
 
 
 def is_event_stream(response: httpx.Response) -> bool:
