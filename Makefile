@@ -154,8 +154,8 @@ GRADE       ?= light whole
 CELLS       ?= 1,3,10,30
 
 .PHONY: sim-cells
-sim-cells: ## one cell grows to three and shrinks back in virtual time, with a fault after each step; SEEDS=…
-	BATON_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -v -timeout 1h -run 'TestCellsGrowAndShrink$$' ./test/sim
+sim-cells: ## one cell grows to three and shrinks back in virtual time, with a fault after each step, and a cell is restored; SEEDS=…
+	BATON_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -v -timeout 1h -run 'TestCellsGrowAndShrink$$|TestCellIsRestored' ./test/sim
 
 .PHONY: sim-scale
 sim-scale: ## idle cost and roster traffic of simulated clusters of CELLS=1,3,10,30 cells; minutes

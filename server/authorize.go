@@ -138,8 +138,10 @@ type authorizer struct {
 // admit authorizes the client whose stream begins with first. If ok is false, it has ended the stream.
 func (a *authorizer) admit(st *rpcnet.Stream, first *wire.ClientFrame) (who worker.Admission, ok bool) {
 	var err error
+	a.view(func(s *store.Store) { err = s.Cells().CheckServing() })
 	r := AuthRequest{Remote: st.Remote(), Transport: st.ALPN()}
 	switch open, attach := first.GetOpen(), first.GetAttach(); {
+	case err != nil:
 	case st.Relayed(): // the node that the client is connected to has authorized it
 		st.SetIdentity(attach.GetGrant().GetIdentity())
 		return worker.Admission{Grant: attach.GetGrant()}, true

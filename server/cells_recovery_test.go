@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -127,6 +128,13 @@ func TestOneCellIsRestoredAndRecovered(t *testing.T) {
 	must(t, err)
 	token, _, err := a.CreateAPIToken(c.ctx, admin.APITokenRequest{Name: "late", Life: time.Hour})
 	must(t, err)
+	backend := func(node int) apiClient {
+		return apiClient{t: t, addr: c.user[node]}.with("Authorization", "Bearer "+token)
+	}
+	positions := map[string]string{}
+	for _, s := range c.sessions {
+		positions[s.ID()] = backend(0).do("GET " + s.ID() + "/keys/n").header.Get("Baton-Last-Push")
+	}
 	c.closeAll(0, 1, 2)
 	if _, err := a.SaveSnapshot(c.ctx, &bytes.Buffer{}); err == nil || !strings.Contains(err.Error(), "no backup of cell first") {
 		t.Errorf("a backup without the first cell: %v", err)
@@ -145,9 +153,13 @@ func TestOneCellIsRestoredAndRecovered(t *testing.T) {
 		}
 	}
 	c.checkSessions(3, want)
-	for _, node := range []int{first, 3} { // the HTTP API reads the other cell's sessions
+	for _, node := range []int{first, 3} { // only the streams of restored sessions have a gap, at the nodes of both cells
 		for _, s := range c.sessions {
-			apiClient{t: t, addr: c.user[node]}.with("Authorization", "Bearer "+token).listen(s.ID() + "/pushes")
+			event := "event: position"
+			if wire.SlotOf(s.ID()) < wire.Slots/2 {
+				event = "event: gap"
+			}
+			eventStream{t, bufio.NewReader(backend(node).send("GET " + s.ID() + "/pushes?after=" + positions[s.ID()]).Body)}.expect(event)
 		}
 	}
 	revocations, err := c.nodes[first].Access().Revocations(c.ctx, admin.RevocationKey{})
@@ -209,6 +221,7 @@ func TestCellsAreRestoredDuringAHandoff(t *testing.T) {
 func TestAllCellsAreRestored(t *testing.T) {
 	target, joinFrom := backup.Folder(t.TempDir()), 0
 	c := startRecoveryTest(t, "s", func(_ int, cfg *server.Config) {
+		cfg.Web = &server.Web{}
 		if cfg.Join = cfg.Join[joinFrom:]; joinFrom == 0 {
 			cfg.Backups = &server.Backups{To: target, Every: time.Second, Keep: -1}
 		}
@@ -242,6 +255,7 @@ func TestAllCellsAreRestored(t *testing.T) {
 	if !c.isRecovering(first) || info.ClusterID == saved.ClusterID {
 		t.Fatalf("cluster %s has the faults %v", info.ClusterID, c.nodes[first].Faults())
 	}
+	apiClient{t: t, addr: c.user[first]}.with("Authorization", "Bearer unknown").expect("503 unavailable", "GET s0/keys/n")
 	second, _ := c.restore(archive, "c1", info.ClusterID)
 	c.checkSessions(second, func(string) int64 { return 2 })
 	if c.isRecovering(first) || c.isRecovering(second) {

@@ -93,7 +93,7 @@ func (k keySpace) propose(w *wire.KeyWrite, until time.Duration, done func(*wire
 		switch code {
 		case wire.Code_OK:
 			done(res[0].GetKeys(), nil)
-		case wire.Code_OVERLOADED, wire.Code_NOT_INITIALISED: // the write was not applied
+		case wire.Code_OVERLOADED, wire.Code_NOT_INITIALISED, wire.Code_RETRY: // the write was not applied
 			if k.clock.Now() > until {
 				done(nil, wire.Errorf(wire.Code_UNAVAILABLE, "the log had no room in time"))
 				return

@@ -11,7 +11,7 @@ import (
 )
 
 // The state of cells is small or short-lived, so it is kept as immutable protobuf messages. See
-// internal/cells/DESIGN.md for the protocol and for the invariants C1 to C9.
+// internal/cells/DESIGN.md for the protocol and for the invariants C1 to C12.
 
 // cellState is the part of the state that concerns cells.
 type cellState struct {
@@ -80,7 +80,10 @@ func (s *Store) publishRecord(change func(*wire.CellRecord)) {
 func (s *Store) updateLink(cell uint32, change func(*wire.CellLink)) {
 	next := &wire.CellLink{Cell: cell}
 	if old := s.cells.links[cell]; old != nil {
-		next = &wire.CellLink{Cell: cell, Expected: old.Expected, Sent: old.Sent, Batch: old.Batch, Received: old.Received, Receipts: old.Receipts, FencedUs: old.FencedUs}
+		next = &wire.CellLink{
+			Cell: cell, Expected: old.Expected, Sent: old.Sent, SentVersion: old.SentVersion, Batch: old.Batch,
+			Received: old.Received, Receipts: old.Receipts, Inboxes: old.Inboxes, FencedUs: old.FencedUs,
+		}
 	}
 	change(next)
 	s.removeLink(cell)

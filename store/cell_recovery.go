@@ -22,6 +22,15 @@ const purgeMax = 1024
 // Recovering reports whether this cell was recovered or restored, and does not serve yet.
 func (c Cells) Recovering() bool { return c.s.cells.row.GetRecovery() != nil }
 
+// CheckServing returns UNAVAILABLE while this cell is recovering. Each port checks it before it looks at a request's
+// credentials, because tokens, secrets and revocations are those of the backup until then (P7).
+func (c Cells) CheckServing() error {
+	if c.Recovering() {
+		return wire.Errorf(wire.Code_UNAVAILABLE, "cell %s is recovering, and serves nothing until it has reconciled with all other cells: retry", c.Row().GetRecord().GetName())
+	}
+	return nil
+}
+
 // Unreconciled reports whether this cell is recovering, and its slots are not decided yet.
 func (c Cells) Unreconciled() bool { return c.Recovering() && !c.Row().GetRecovery().GetReconciled() }
 
@@ -54,6 +63,7 @@ func (c Cells) waitsForRecovery(cmd *wire.Command) bool {
 	case *wire.Command_Revoke: // the first cell gets back its revocations of identities this way
 		return c.Recovering() && k.Revoke.GetSession() != ""
 	case *wire.Command_Open, *wire.Command_Assign, *wire.Command_Expire, *wire.Command_ReplaceSecret, *wire.Command_LiftRevocation,
+		*wire.Command_BindClose, *wire.Command_NoteAct, *wire.Command_KeyWrite,
 		*wire.Command_DispatchMessages, *wire.Command_AddCell, *wire.Command_SetCellState, *wire.Command_PauseHandoffs,
 		*wire.Command_RetireCell, *wire.Command_RemoveCell,
 		*wire.Command_RotateKeys, *wire.Command_CreateApiToken, *wire.Command_RevokeApiToken:
@@ -164,7 +174,7 @@ func (c Cells) Report(to uint32) *wire.CellReport {
 		},
 		Unreconciled: c.Unreconciled(), Highest: highest, ClockUs: c.OpenClockUS(), Imported: uint64(c.s.cells.imported.Len()),
 		Link:           &wire.CellLink{Sent: link.GetSent(), Received: link.GetReceived(), Receipts: link.GetReceipts()},
-		RevocationsSum: c.s.identityRevocations.sum,
+		RevocationsSum: c.s.identityRevocations.sum, BatchPending: len(link.GetBatch()) > 0,
 	}
 }
 
@@ -243,13 +253,16 @@ func (s *Store) applyReconcileCell(c *wire.ReconcileCell, res *wire.Result) {
 	s.updateCellRow(func(row *wire.CellRow) { row.Recovery.Reconciled = true })
 	s.publishRecord(func(r *wire.CellRecord) {
 		r.Version, r.Generation, r.Slots, r.Incoming, r.Retired = base, base, slots, incoming, retired && len(slots) == 0
+		if former := c.GetFormer(); former.GetVersion() > cells.Row().GetRecovery().GetVersion() {
+			r.Given, r.Received = former.GetGiven(), former.GetReceived()
+		}
 		if id == wire.FirstCell {
 			r.Cells = proto.CloneOf(list)
 			r.Cells.NextId += wire.CellsMax // a cell that no other cell knows counts as removed
 		}
 	})
 	s.dropRemovedCells()
-	for _, p := range c.GetReports() {
+	for _, p := range append(slices.Clone(c.GetReports()), own) { // the link to itself may bind messages that are to be purged
 		s.restartLink(p, running[p.GetRecord().GetId()], base)
 	}
 }
@@ -318,9 +331,7 @@ func (s *Store) restartLink(p *wire.CellReport, running *wire.Handoff, base uint
 		if running != nil && running.GetTarget() == s.cells.id() && !isSameHandoff(s.cells.record().GetIncoming(), running) {
 			l.Expected = running.GetGeneration() - 1 // the source repeats ExpectSlots, and sends its parcels again
 		}
-		if l.Received > theirs.GetSent() {
-			l.Received, l.Receipts = 0, nil
-		}
+		regainReceipts(l, p, s.cells.record())
 	})
 }
 
@@ -329,7 +340,7 @@ func (s *Store) applyPurgeSessions(_ *wire.PurgeSessions, res *wire.Result) {
 	case !s.Cells().Recovering():
 		res.Duplicate = true
 		return
-	case s.Cells().Unreconciled():
+	case s.Cells().Unreconciled(), !s.Cells().HasRevocationsOfRoster():
 		res.Code = wire.Code_RETRY
 		return
 	}

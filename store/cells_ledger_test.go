@@ -41,6 +41,7 @@ type route struct {
 type sessionEntry struct {
 	exists  bool
 	opens   int
+	opened  *wire.CellVersion // the record of the cell that has opened it, after the Open
 	revoked bool
 	// in is the cell that has the row, and parcelIn the cell whose parcel is not imported yet.
 	in, parcelIn *testCell
@@ -63,6 +64,7 @@ type messageEntry struct {
 	number int
 	// receiverOpens is the receiver's sessionEntry.opens if it existed when the message was sent.
 	receiverOpens   int
+	announced       bool // the sender's cell had the record under which that receiver was opened
 	handled, failed bool
 	finished        bool // it was handled without failure, returned or dropped
 }
@@ -78,7 +80,7 @@ func newLedger() ledger {
 	return l
 }
 
-// audit records the outcome of a command, and checks C1 to C9.
+// audit records the outcome of a command, and checks C1 to C9 and C11.
 func (w *world) audit(c *testCell, cmd *wire.Command, res *wire.Result, events []Event) error {
 	var errs []error
 	if e := w.sessions[cmd.Session()]; e != nil && res.Code == wire.Code_OK {
@@ -157,6 +159,7 @@ func (w *world) auditRow(c *testCell, id string, cmd *wire.Command) (err error) 
 	case cmd.GetOpen() != nil:
 		err = w.auditOpen(e, r)
 		now.opens, now.pushes = e.opens+1, nil
+		now.opened = &wire.CellVersion{Cell: c.id, Version: c.s.cells.record().GetVersion()}
 	default:
 		err = w.auditImport(c, e, &now, cmd.GetImportSessions())
 	}
@@ -253,7 +256,10 @@ func (w *world) auditWrite(c *testCell, e *sessionEntry, cmd *wire.Write) error 
 			return errors.New("a Write has sent its message twice")
 		}
 		receiver := w.sessions[m.To]
-		w.messages[string(m.Payload)] = &messageEntry{number: len(w.messages) + 1, receiverOpens: receiver.opens * asInt(receiver.exists)}
+		w.messages[string(m.Payload)] = &messageEntry{
+			number: len(w.messages) + 1, receiverOpens: receiver.opens * asInt(receiver.exists),
+			announced: c.s.Cells().Record(receiver.opened.GetCell()).GetVersion() >= receiver.opened.GetVersion(),
+		}
 	}
 	switch {
 	case cmd.Delivery != nil:
@@ -296,6 +302,9 @@ func (w *world) auditDelivery(e *sessionEntry, d *wire.Delivery) error {
 	if entry.handled || entry.finished || entry.number <= w.handled[r] {
 		return fmt.Errorf("C9: message %s is repeated, or out of order", m.Payload)
 	}
+	if entry.receiverOpens != 0 && entry.receiverOpens != e.opens {
+		return fmt.Errorf("C11: message %s has reached a later session", m.Payload)
+	}
 	w.handled[r], entry.handled = entry.number, true
 	entry.failed, entry.finished = d.Failure != wire.Code_OK, d.Failure == wire.Code_OK
 	w.seen["message"]++
@@ -308,7 +317,7 @@ func (w *world) auditFailure(m *wire.Message, firstEpoch uint64) error {
 	switch {
 	case entry.finished:
 		return fmt.Errorf("C9: message %s has two outcomes", m.Payload)
-	case !entry.failed && receiver.exists && receiver.opens == entry.receiverOpens:
+	case !entry.failed && receiver.exists && receiver.opens == entry.receiverOpens && entry.announced:
 		return fmt.Errorf("C9: message %s has failed, although its receiver exists", m.Payload)
 	case firstEpoch == 0 && sender.exists && sender.row.firstEpoch == m.FromEpoch:
 		return fmt.Errorf("C9: message %s is dropped, although its sender exists", m.Payload)

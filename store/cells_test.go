@@ -206,6 +206,7 @@ func TestDroppedReturnFailsNoOtherMessage(t *testing.T) {
 	r := w.from.s.Row("s0")
 	w.mustApply(w.from, &wire.CloseSession{Session: "s0", Epoch: r.Epoch, Owner: r.Owner})
 	w.openInSource("s0")
+	w.mustApply(w.to, &wire.CopyRoster{Records: []*wire.CellRecord{w.from.s.Cells().Record(w.from.id)}})
 	w.write("s1", &wire.Write{Delivery: &wire.Delivery{Id: w.to.s.Inbox("s1", 0, 1)[0].Id, Failure: wire.Code_INTERNAL}})
 	w.sendMessages("s1", "s0", 1)
 	if codes, want := w.carry(w.to, w.from, "s0"), []wire.Code{wire.Code_UNKNOWN_SESSION, wire.Code_OK}; !slices.Equal(codes, want) {

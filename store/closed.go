@@ -97,6 +97,7 @@ func (s *Store) sweepClosed() {
 		if !ok || c.untilUS >= s.EntryTimeUS() {
 			return
 		}
+		s.raiseVersionBeforeForgetting(c)
 		s.removeClosed(c)
 	}
 }

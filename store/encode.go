@@ -63,7 +63,9 @@ func (r *row) appendSession(b []byte) []byte {
 	b = appendUint(b, firstEpochField, r.firstEpoch)
 	b = appendUint(b, secretVersionField, r.secretVersion)
 	b = appendUint(b, stateVersionField, uint64(r.stateVersion))
-	return appendUint(b, recoveryField, uint64(r.recovery))
+	b = appendUint(b, recoveryField, uint64(r.recovery))
+	b = appendUint(b, slotGenerationField, r.opened.generation)
+	return appendUint(b, slotRecordField, r.opened.record)
 }
 
 func (a *alarm) appendProto(b []byte, field protowire.Number) []byte {
@@ -90,10 +92,12 @@ const (
 	runField      = 150
 	runLostField  = 151
 
-	firstEpochField    = 160
-	secretVersionField = 161
-	stateVersionField  = 200
-	recoveryField      = 600
+	firstEpochField     = 160
+	secretVersionField  = 161
+	stateVersionField   = 200
+	recoveryField       = 600
+	slotGenerationField = 601
+	slotRecordField     = 602
 )
 
 func (o owner) appendProto(b []byte, field protowire.Number) []byte {

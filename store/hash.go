@@ -239,6 +239,11 @@ func (h *hasher) hashRow(r *row) uint64 {
 		h.addUint64(5)
 		h.addUint64(uint64(r.stateVersion))
 	}
+	if r.opened != (slotVersion{}) {
+		h.addUint64(6)
+		h.addUint64(r.opened.generation)
+		h.addUint64(r.opened.record)
+	}
 	return h.sum()
 }
 
@@ -305,6 +310,8 @@ func (h *hasher) hashMessage(m *message) uint64 {
 	h.addUint64(uint64(m.failure))
 	h.addString(m.failureText)
 	h.addUint64(m.expiresUS)
+	h.addUint64(m.sent.generation)
+	h.addUint64(m.sent.record)
 	if m.traceparent != "" {
 		h.addString(m.traceparent)
 	}

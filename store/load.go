@@ -328,6 +328,7 @@ func loadRow(h *hasher, p *wire.SessionRow) (*row, error) {
 	r.run, r.runLost = p.GetRun(), p.GetRunLost()
 	r.firstEpoch, r.secretVersion = p.GetFirstEpoch(), p.GetSecretVersion()
 	r.stateVersion, r.recovery = p.GetStateVersion(), p.GetRecovery()
+	r.opened = slotVersion{p.GetSlotGeneration(), p.GetSlotRecord()}
 	for i, c := range p.GetState() {
 		if c.GetDelete() || (i > 0 && c.GetKey() <= p.GetState()[i-1].GetKey()) {
 			return nil, errContentf("state out of order")

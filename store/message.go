@@ -27,7 +27,9 @@ type message struct {
 	failureText string
 	expiresUS   uint64 // set in the announcement of an expiry, which has no sender
 	traceparent string
-	slot        uint32 // of inbox; set only in an outgoing message
+	// These are set only in an outgoing message.
+	slot uint32      // of inbox
+	sent slotVersion // of the receiver's slot at the sender's commit
 }
 
 func lessMessage(a, b *message) bool {
@@ -38,7 +40,7 @@ func messageOf(p *wire.Message) *message {
 	m := &message{
 		inbox: p.GetTo(), id: p.GetId(), from: p.GetFrom(), to: p.GetTo(), fromEpoch: p.GetFromEpoch(),
 		method: p.GetMethod(), payload: p.GetPayload(), failure: p.GetFailure(), failureText: p.GetFailureText(), expiresUS: p.GetExpiresUs(),
-		traceparent: p.GetTraceparent(),
+		traceparent: p.GetTraceparent(), sent: slotVersion{p.GetSlotGeneration(), p.GetSlotRecord()},
 	}
 	if m.failure != wire.Code_OK {
 		m.inbox = m.from
@@ -50,6 +52,7 @@ func (m *message) proto() *wire.Message {
 	return &wire.Message{
 		Id: m.id, From: m.from, FromEpoch: m.fromEpoch, To: m.to, Method: m.method, Payload: m.payload,
 		Failure: m.failure, FailureText: m.failureText, ExpiresUs: m.expiresUS, Traceparent: m.traceparent,
+		SlotGeneration: m.sent.generation, SlotRecord: m.sent.record,
 	}
 }
 
@@ -185,7 +188,7 @@ func (s *Store) removeMessage(m *message) {
 
 // enqueueMessage appends m to its inbox.
 func (s *Store) enqueueMessage(m message) {
-	m.id = s.allocateEpoch()
+	m.id, m.sent = s.allocateEpoch(), slotVersion{}
 	s.addMessage(&m)
 	s.emitEvent(Event{Kind: EventMessage, Session: m.inbox})
 }
@@ -201,6 +204,7 @@ func (s *Store) sendMessages(r *row, sends []*wire.Message) {
 		}
 		switch {
 		case missing == wire.Code_OTHER_CELL, s.cells.outgoing.sizes[queueKey{m.to, m.from}].count > 0: // it must not overtake
+			m.sent = s.cells.slotVersionOf(m.to)
 			s.enqueueOutgoing(m)
 		case exists:
 			s.enqueueMessage(m)

@@ -154,7 +154,9 @@ func (s *Store) applyDispatchMessages(c *wire.DispatchMessages, res *wire.Result
 		res.Code = wire.Code_RETRY
 	default:
 		batch := s.chooseBatch(c.GetInboxes())
-		s.updateLink(c.GetCell(), func(l *wire.CellLink) { l.Sent, l.Batch = c.GetNumber(), batch })
+		s.updateLink(c.GetCell(), func(l *wire.CellLink) {
+			l.Sent, l.SentVersion, l.Batch = c.GetNumber(), s.cells.record().GetVersion(), batch
+		})
 	}
 }
 
@@ -201,7 +203,11 @@ func (s *Store) applyDeliverMessages(c *wire.DeliverMessages, res *wire.Result) 
 	case c.GetNumber() == link.GetReceived():
 		res.Duplicate, res.Receipts = true, link.GetReceipts()
 		return
+	case !s.hasRosterOf([]*wire.CellVersion{{Cell: c.GetSource(), Version: c.GetSourceVersion()}}):
+		res.Code = wire.Code_RETRY
+		return
 	}
+	var inboxes []uint64
 	refused := map[string]*wire.Receipt{} // a message must not overtake a refused one
 	for _, p := range c.GetMessages() {
 		m := messageOf(p)
@@ -211,10 +217,14 @@ func (s *Store) applyDeliverMessages(c *wire.DeliverMessages, res *wire.Result) 
 		}
 		if code := receipt.GetCode(); code != wire.Code_OK && !isFinalFailure(code) {
 			refused[m.inbox] = receipt
+		} else if code == wire.Code_OK {
+			inboxes = append(inboxes, wire.SessionHash(m.inbox))
 		}
 		res.Receipts = append(res.Receipts, receipt)
 	}
-	s.updateLink(c.GetSource(), func(l *wire.CellLink) { l.Received, l.Receipts = c.GetNumber(), res.Receipts })
+	s.updateLink(c.GetSource(), func(l *wire.CellLink) {
+		l.Received, l.Receipts, l.Inboxes = c.GetNumber(), res.Receipts, slices.Compact(inboxes)
+	})
 }
 
 // isFinalFailure reports whether a receipt's code means that the message's receiver does not exist.
@@ -235,6 +245,8 @@ func (s *Store) acceptMessage(m message) *wire.Receipt {
 		if r.firstEpoch != m.fromEpoch {
 			return &wire.Receipt{Code: wire.Code_UNKNOWN_SESSION}
 		}
+	case m.sent.isBefore(r.opened):
+		return &wire.Receipt{Code: wire.Code_UNKNOWN_SESSION}
 	case !s.messages.sizes.hasRoom(m.from, m.to, queueSize{1, len(m.payload)}, nil):
 		return &wire.Receipt{Code: wire.Code_INBOX_FULL}
 	case s.wouldExceedBudget(messageCharge(m.payload)):
@@ -261,7 +273,7 @@ func (s *Store) applySettleMessages(c *wire.SettleMessages, res *wire.Result) {
 			s.removeOutgoing(m)
 		case isFinalFailure(code):
 			s.removeOutgoing(m)
-			s.returnMessage(s.firstValidWorker(), *m, code, "the receiver does not exist")
+			s.returnMessage(s.firstValidWorker(), *m, code, "the receiver does not exist, or its id was opened later")
 		}
 	}
 	s.updateLink(c.GetCell(), func(l *wire.CellLink) { l.Batch = nil })
@@ -314,7 +326,7 @@ func (c Cells) PendingBatch(cell uint32) *wire.DeliverMessages {
 	if len(link.GetBatch()) == 0 {
 		return nil
 	}
-	d := &wire.DeliverMessages{Source: c.ID(), Number: link.GetSent()}
+	d := &wire.DeliverMessages{Source: c.ID(), Number: link.GetSent(), SourceVersion: link.GetSentVersion()}
 	for _, ref := range link.GetBatch() {
 		m, _ := c.s.cells.outgoing.byInbox.Get(outgoingKey(ref.GetInbox(), ref.GetId()))
 		d.Messages = append(d.Messages, m.proto())

@@ -121,7 +121,7 @@ func (r *row) pack(b []byte, n *names) []byte {
 	}
 	for _, v := range [...]uint64{
 		shared, r.ttlUS, r.openDeadlineUS, r.epoch, r.attachHigh, r.expiresUS, r.pushNext, r.change, r.migration, r.run, r.runLost,
-		r.firstEpoch, r.secretVersion, uint64(r.stateVersion), uint64(r.recovery),
+		r.firstEpoch, r.secretVersion, uint64(r.stateVersion), uint64(r.recovery), r.opened.generation, r.opened.record,
 	} {
 		b = binary.AppendUvarint(b, v)
 	}
@@ -330,7 +330,7 @@ func (r *row) unpack(u unpacker) {
 	r.migration = u.uint()
 	r.run, r.runLost = u.uint(), u.uint()
 	r.firstEpoch, r.secretVersion, r.stateVersion = u.uint(), u.uint(), uint32(u.uint())
-	r.recovery = uint32(u.uint())
+	r.recovery, r.opened = uint32(u.uint()), slotVersion{u.uint(), u.uint()}
 	r.state = resizeSlice(r.state, u.uint())
 	for i := range r.state {
 		e := &r.state[i]

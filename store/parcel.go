@@ -49,6 +49,7 @@ func (s *Store) exportSession(r *row, to owner, idle, followed bool) wire.Code {
 	}
 	s.removeWithMessages(r)
 	s.addParcel(p)
+	s.publishReceipts(r.id)
 	return wire.Code_OK
 }
 

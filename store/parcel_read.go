@@ -77,7 +77,7 @@ func (c Cells) ScanSessions(h *wire.Handoff, after string) (found []Summary, las
 func (c Cells) ScanRecords(h *wire.Handoff, after uint64) (found []*wire.IdempotencyRecord, last uint64) {
 	n := 0
 	c.s.records.byPosition.Ascend(after+1, func(position uint64, v *record) bool {
-		if h.Contains(uint32(v.sessionHash%wire.Slots)) {
+		if h.Contains(uint32(v.sessionHash % wire.Slots)) {
 			found = append(found, c.recordToSend(v))
 		}
 		if n++; n == scanMax {

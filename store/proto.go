@@ -29,6 +29,8 @@ func (r *row) proto() *wire.SessionRow {
 		SecretVersion:  r.secretVersion,
 		StateVersion:   r.stateVersion,
 		Recovery:       r.recovery,
+		SlotGeneration: r.opened.generation,
+		SlotRecord:     r.opened.record,
 	}
 	for _, a := range r.attachments {
 		p.Attachments = append(p.Attachments, &wire.Attachment{Number: a.number, Client: []byte(a.client)})

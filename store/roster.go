@@ -15,6 +15,8 @@ type roster struct {
 	workers map[string]foreignWorker
 	// claims holds the newest claim on each slot, including this cell's. It is nil while there is one cell.
 	claims *[wire.Slots]claim
+	// given holds the generation of the newest handoff of each slot that its source has finished. It is nil like claims.
+	given *[wire.Slots]uint64
 }
 
 type foreignWorker struct {
@@ -39,10 +41,16 @@ func (r *roster) claimOn(slot uint32) claim {
 // rebuildClaims derives claims from the records and from own, this cell's record.
 func (r *roster) rebuildClaims(own *wire.CellRecord) {
 	if r.claims == nil {
-		r.claims = new([wire.Slots]claim)
+		r.claims, r.given = new([wire.Slots]claim), new([wire.Slots]uint64)
 	}
 	clear(r.claims[:])
+	clear(r.given[:])
 	add := func(record *wire.CellRecord) {
+		for _, run := range record.GetGiven() {
+			for slot := run.GetFirst(); slot < run.GetFirst()+run.GetCount(); slot++ {
+				r.given[slot] = max(r.given[slot], run.GetGeneration())
+			}
+		}
 		for _, run := range record.GetSlots() {
 			for slot := run.GetFirst(); slot < run.GetFirst()+run.GetCount(); slot++ {
 				if old := &r.claims[slot]; !old.known || old.generation < run.GetGeneration() {
@@ -59,7 +67,7 @@ func (r *roster) rebuildClaims(own *wire.CellRecord) {
 
 // isValidRecord reports whether all slots that a record names exist, and its settings are valid.
 func isValidRecord(r *wire.CellRecord) bool {
-	return !slices.ContainsFunc(r.GetSlots(), func(run *wire.SlotRange) bool { return !isValidRun(run.GetFirst(), run.GetCount()) }) &&
+	return !slices.ContainsFunc(slices.Concat(r.GetSlots(), r.GetGiven()), func(run *wire.SlotRange) bool { return !isValidRun(run.GetFirst(), run.GetCount()) }) &&
 		(r.GetOutgoing() == nil || isValidHandoff(r.GetOutgoing())) && (r.GetIncoming() == nil || isValidHandoff(r.GetIncoming())) &&
 		isValidSettings(r.GetSettings())
 }

@@ -125,7 +125,8 @@ type row struct {
 	// firstEpoch is the epoch in which the session was opened, and secretVersion how often its
 	// secret was replaced.
 	firstEpoch, secretVersion uint64
-	recovery                  uint32 // see wire.Life
+	recovery                  uint32      // see wire.Life
+	opened                    slotVersion // of its slot at its Open
 
 	// Cached totals of the fields above, for cheap limit checks.
 	stateBytes  int // size of state and alarms

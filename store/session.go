@@ -59,6 +59,11 @@ const reasonOpened = "opened"
 
 func (s *Store) applyOpen(c *wire.OpenSession, res *wire.Result) {
 	id := c.GetSession()
+	defer func() {
+		if res.Code == wire.Code_OK || res.Code == wire.Code_SESSION_EXISTS {
+			res.RecordVersion = s.cells.record().GetVersion()
+		}
+	}()
 	if r := s.row(id); r != nil && string(r.nonce) == string(c.GetNonce()) {
 		res.Duplicate = true
 		res.Before, res.After = r.change, r.change
@@ -90,6 +95,7 @@ func (s *Store) applyOpen(c *wire.OpenSession, res *wire.Result) {
 	r.openDeadlineUS = c.GetDeadlineUs()
 	r.expiresUS = saturatingAdd(s.timeUS, r.ttlUS) // a new session counts as detached (S8)
 	r.chargeBytes(len(id) + len(r.identity) + len(r.address))
+	r.opened = s.slotVersionForOpen(id)
 	s.skipToOwnFirstEpoch()
 	s.assignOwner(r, ownerOf(c.GetOwner()), ownerChange{reason: reasonOpened, by: truncateNote(c.GetBy())})
 	r.firstEpoch, r.recovery, r.stateVersion = r.epoch, s.currentRecovery(), s.worker(r.owner.worker).stateVersion

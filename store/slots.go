@@ -209,7 +209,10 @@ func (s *Store) applyForgetSlots(c *wire.ForgetSlots, res *wire.Result) {
 		}
 	}
 	s.updateCellRow(func(row *wire.CellRow) { row.Ceded, row.HoldUntilUs = nil, 0 })
-	s.publishRecord(func(r *wire.CellRecord) { r.Outgoing, r.Slots = nil, withoutSlots(r.Slots, h) })
+	s.publishRecord(func(r *wire.CellRecord) {
+		r.Outgoing, r.Slots = nil, withoutSlots(r.Slots, h)
+		r.Given = append(withoutSlots(r.Given, h), &wire.SlotRange{First: h.GetFirst(), Count: h.GetCount(), Generation: h.GetGeneration()})
+	})
 }
 
 func (s *Store) clearImported() {

@@ -106,8 +106,13 @@ func (p *Pool) findToken(hash []byte) (t *wire.APIToken) {
 func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	text, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	hash := wire.HashAPIToken(text)
+	var unavailable error
+	p.cfg.View(func(st *store.Store) { unavailable = st.Cells().CheckServing() })
 	token := p.findToken(hash)
 	switch {
+	case unavailable != nil:
+		refuse(w, http.StatusServiceUnavailable, wire.Code_UNAVAILABLE, wire.AsError(unavailable).Message)
+		return
 	case token == nil:
 		refuse(w, http.StatusUnauthorized, wire.Code_TOKEN_UNKNOWN, "the token is unknown, revoked or not of the role app: create one with `baton token create NAME --role app`")
 		return

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -53,8 +54,9 @@ type Config struct {
 // Client sends requests to a cell, whichever of its nodes serves them. A request may be sent to several nodes
 // in turn, so it must be idempotent.
 type Client struct {
-	cfg   Config
-	first uint64 // selects the node of each cell that is tried first
+	cfg       Config
+	first     uint64        // selects the node of each cell that is tried first
+	announced atomic.Uint64 // see AwaitAnnounced
 
 	mu       sync.Mutex
 	contacts map[uint32]*contact
@@ -315,8 +317,11 @@ func (c *Client) commit(ctx context.Context, cell uint32, cmd *wire.Command) (*w
 
 // Follow finds the cell that answers for a session. It calls try with the likeliest cell, which may be this node's, and
 // again with the cell next for as long as try reports that the session is elsewhere. It returns the first error of try,
-// or RETRY if the session is between two cells.
+// or RETRY if the session is between two cells, or this cell is recovering.
 func (c *Client) Follow(session string, try func(cell uint32) (next uint32, elsewhere bool, err error)) error {
+	if err := c.checkServing(); err != nil {
+		return err
+	}
 	var cell uint32
 	var leaving *wire.Handoff
 	c.read(func(cells store.Cells) {
@@ -335,6 +340,14 @@ func (c *Client) Follow(session string, try func(cell uint32) (next uint32, else
 		cell = next
 	}
 	return wire.Errorf(wire.Code_RETRY, "session %q is moving to another cell: retry", session)
+}
+
+// checkServing returns RETRY while this cell is recovering. Its nodes then use no other cell for their users.
+func (c *Client) checkServing() (err error) {
+	if c.read(func(cells store.Cells) { err = cells.CheckServing() }); err != nil {
+		return wire.Errorf(wire.Code_RETRY, "%s", wire.AsError(err).Message)
+	}
+	return nil
 }
 
 // ProposeForSession commits a command that names a session in the cell that answers for that session. The

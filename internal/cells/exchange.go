@@ -35,14 +35,16 @@ type exchange struct {
 	wake            signal
 	requests, bytes atomic.Uint64
 
-	mu    sync.Mutex
-	cells map[uint32]*exchangeState
+	mu      sync.Mutex
+	cells   map[uint32]*exchangeState
+	visited chan struct{} // closed and replaced after each exchange
 }
 
 // exchangeState is the leader's progress with one other cell.
 type exchangeState struct {
 	accepted uint64 // version of this cell's record that the other cell has
 	busy     bool
+	late     bool // serveAnnounce has waited in vain for the running exchange
 	retryAt  time.Duration
 	err      error // of the last exchange
 	failures int   // of the last exchanges, in a row
@@ -52,8 +54,9 @@ type exchangeState struct {
 const failuresToWarn = 2
 
 func newExchange(c *Client) *exchange {
-	e := &exchange{client: c, wake: newSignal()}
+	e := &exchange{client: c, wake: newSignal(), visited: make(chan struct{})}
 	RegisterOnLeader(c, methodRoster, e.serve)
+	RegisterOnLeader(c, methodAnnounce, e.serveAnnounce)
 	return e
 }
 
@@ -118,12 +121,16 @@ func (e *exchange) visit(ctx context.Context, cell uint32, state *exchangeState,
 	}
 	e.mu.Lock()
 	before := state.failures
-	state.busy, state.err, state.failures = false, err, 0
+	state.busy, state.late, state.err, state.failures = false, false, err, 0
+	close(e.visited)
+	e.visited = make(chan struct{})
 	if err != nil {
 		state.failures = before + 1
 		state.retryAt = e.client.cfg.Clock.Now() + compareEvery
-	} else if behind {
-		state.accepted = own.GetVersion()
+	} else {
+		if behind {
+			state.accepted = own.GetVersion()
+		}
 		e.wake.notify() // the record may have changed meanwhile
 	}
 	e.mu.Unlock()

@@ -32,6 +32,9 @@ func RegisterOnLane[Req any, P interface {
 // Try sends a request to one node of a cell, once. wait is how long the method may delay its response on purpose.
 // If the node fails, Try returns RETRY, the request may still take effect, and later requests go to another node.
 func (l *Lane) Try(ctx context.Context, cell uint32, method string, wait time.Duration, req, resp proto.Message) error {
+	if err := l.checkServing(); err != nil {
+		return err
+	}
 	body, err := proto.Marshal(req)
 	if err != nil {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the request to %q cannot be encoded: %v", method, err)

@@ -23,8 +23,8 @@ type Leader struct {
 // NewLeader returns a Leader, and serves the calls that the leaders of other cells make.
 func NewLeader(c *Client, director Director) *Leader {
 	e := newExchange(c)
-	m := newMover(c, e, director)
-	return &Leader{exchange: e, mover: m, reconciler: newReconciler(m), courier: &courier{client: c, wake: newSignal()}, settings: newSettingsCopier(c)}
+	m, settings := newMover(c, e, director), newSettingsCopier(c)
+	return &Leader{exchange: e, mover: m, reconciler: newReconciler(m, settings), courier: &courier{client: c, wake: newSignal()}, settings: settings}
 }
 
 // Run runs until ctx ends. Call it while this node leads.

@@ -28,10 +28,11 @@ const (
 // reconciler drives the recovery of this cell, and serves the recovery of other cells. See "Recovery" in DESIGN.md.
 type reconciler struct {
 	*mover
+	settings *settingsCopier
 }
 
-func newReconciler(m *mover) reconciler {
-	r := reconciler{m}
+func newReconciler(m *mover, settings *settingsCopier) reconciler {
+	r := reconciler{m, settings}
 	peer.RegisterFunc(m.client.cfg.Services, methodFind, r.serveFind)
 	RegisterOnLeader(m.client, methodSurvey, r.serveSurvey)
 	return r
@@ -60,7 +61,7 @@ func (r reconciler) run(ctx context.Context) {
 		if unreconciled {
 			err = r.reconcile(ctx)
 		} else {
-			_, err = r.client.commit(ctx, r.client.ID(), &wire.Command{Kind: &wire.Command_PurgeSessions{PurgeSessions: &wire.PurgeSessions{}}})
+			err = r.purge(ctx)
 		}
 		if err == nil || ctx.Err() != nil {
 			continue
@@ -72,6 +73,23 @@ func (r reconciler) run(ctx context.Context) {
 		_ = env.Sleep(ctx, r.client.cfg.Clock, pause)
 		pause = min(2*pause, retryMax)
 	}
+}
+
+// purge commits one PurgeSessions. Any of them may end the recovery, so each follows a copy of the first cell's
+// present keys, tokens and revocations (P7).
+func (r reconciler) purge(ctx context.Context) error {
+	if r.client.ID() != wire.FirstCell {
+		first := &wire.CellRecord{}
+		if err := r.client.Call(ctx, wire.FirstCell, methodReadSettings, &wire.Tick{}, first); err != nil {
+			r.findCells(ctx) // the first cell may be recovering too
+			return err
+		}
+		if _, err := r.settings.serveAdopt(ctx, first); err != nil {
+			return err
+		}
+	}
+	_, err := r.client.commit(ctx, r.client.ID(), &wire.Command{Kind: &wire.Command_PurgeSessions{PurgeSessions: &wire.PurgeSessions{}}})
+	return err
 }
 
 // reconcile tries once to commit ReconcileCell.

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -15,14 +16,18 @@ import (
 const refusal = `{"code":"not_authorised","message":"this is no valid token for the dashboard: baton token create NAME --role dashboard"}` + "\n"
 
 // RequireToken passes a request to next if its header Authorization has an API token with the role
-// dashboard, and otherwise responds with 401. find returns the token with a hash, or nil. It is called
-// for each request, also of strangers, so it must only read this node's memory.
-func RequireToken(next http.Handler, find func(hash []byte) *wire.APIToken, log *slog.Logger) http.Handler {
+// dashboard, and otherwise responds with 401. find returns the token with a hash, or nil, or an error if it cannot
+// tell at present. It is called for each request, also of strangers, so it must only read this node's memory.
+func RequireToken(next http.Handler, find func(hash []byte) (*wire.APIToken, error), log *slog.Logger) http.Handler {
 	warnings := rate.Sometimes{Interval: time.Minute}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		text, presented := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 		if presented {
-			if find(wire.HashAPIToken(text)).GetRole() == wire.TokenRole_TOKEN_ROLE_DASHBOARD {
+			switch token, err := find(wire.HashAPIToken(text)); {
+			case err != nil:
+				peer.WriteError(w, err)
+				return
+			case token.GetRole() == wire.TokenRole_TOKEN_ROLE_DASHBOARD:
 				next.ServeHTTP(w, r)
 				return
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
 )
 
 // addRoutes binds each method of the admin API to its handler.
@@ -24,13 +25,13 @@ func (o *Operator) addRoutes() {
 	addClusterRoute(o, admin.MethodTop, o.cfg.Journals.Top, all.top)
 	addClusterRoute(o, admin.MethodReport, o.cfg.Journals.Report, all.report)
 	addRoute(o, admin.MethodLimits, o.getLimits)
-	addFirstCellRoute(o, admin.MethodSetLimits, o.setLimits)
+	addFirstCellRoute(o, admin.MethodSetLimits, whenServing(o, o.setLimits))
 	addUpgradeRoutes(o)
 	addClusterRoute(o, admin.MethodDecideTimeJump, o.decideTimeJump, requireCell(o, admin.MethodDecideTimeJump))
 	o.routes[admin.MethodDebug.Path] = jsonRoute(o.cfg.Local.Debug) // also while the node is starting
 	o.routes[admin.MethodBackup.Path] = o.serveBackup
 
-	addClusterRoute(o, admin.MethodSessions, o.listSessions, all.listSessions(admin.MethodSessions))
+	addClusterRoute(o, admin.MethodSessions, whenServing(o, o.listSessions), all.listSessions(admin.MethodSessions))
 	addClusterRoute(o, admin.MethodUnownedSessions, o.listUnowned, all.listSessions(admin.MethodUnownedSessions))
 	addSessionRoute(o, admin.MethodSession, o.showSession, sessionOfRef)
 	addSessionRoute(o, admin.MethodExplain, o.explainSession, sessionOfRef)
@@ -39,8 +40,8 @@ func (o *Operator) addRoutes() {
 	addRoute(o, admin.MethodReplaceSecret, access.ReplaceSecret)
 
 	addRoute(o, admin.MethodClients, access.Clients)
-	addRoute(o, admin.MethodDisconnect, access.Disconnect)
-	addRoute(o, admin.MethodRevocations, access.Revocations)
+	addRoute(o, admin.MethodDisconnect, whenServing(o, access.Disconnect))
+	addRoute(o, admin.MethodRevocations, whenServing(o, access.Revocations))
 	addRoute(o, admin.MethodLiftRevocation, access.LiftRevocation)
 	addClusterRoute(o, admin.MethodConnections, o.listConnections, all.listConnections)
 	addNodeRoute(o, admin.MethodMigrateConnection, o.migrateConnection, func(r admin.ConnMoveReq) string { return r.Node })
@@ -67,16 +68,16 @@ func (o *Operator) addRoutes() {
 	addRoute(o, admin.MethodKeys, asHandler(keys.Describe))
 	addFirstCellRoute(o, admin.MethodRotateKeys, keys.Rotate)
 	addRoute(o, admin.MethodWebHashes, o.webHashes)
-	addRoute(o, admin.MethodCreateOpenToken, keys.CreateOpenToken)
+	addRoute(o, admin.MethodCreateOpenToken, whenServing(o, keys.CreateOpenToken))
 	addFirstCellRoute(o, admin.MethodJoinTokens, asHandler(func(context.Context) []admin.JoinTokenInfo { return keys.JoinTokens() }))
 	addFirstCellRoute(o, admin.MethodCreateJoinToken, keys.CreateJoinToken)
 	addFirstCellRoute(o, admin.MethodRevokeJoinToken, keys.RevokeJoinToken)
 
 	tokens := apiTokens{cfg: &o.cfg}
 	callCatchUp.Register(o.cfg.Services, tokens.catchUp)
-	addRoute(o, admin.MethodAPITokens, tokens.list)
-	addFirstCellRoute(o, admin.MethodCreateAPIToken, tokens.create)
-	addFirstCellRoute(o, admin.MethodRevokeAPIToken, tokens.revoke)
+	addRoute(o, admin.MethodAPITokens, whenServing(o, tokens.list))
+	addFirstCellRoute(o, admin.MethodCreateAPIToken, whenServing(o, tokens.create))
+	addFirstCellRoute(o, admin.MethodRevokeAPIToken, whenServing(o, tokens.revoke))
 }
 
 func sessionOfRef(r admin.SessionRef) string { return r.ID }
@@ -156,6 +157,16 @@ func jsonRoute[Req, Resp any](fn handler[Req, Resp]) route {
 func whenReady[Req, Resp any](o *Operator, fn handler[Req, Resp]) handler[Req, Resp] {
 	return func(ctx context.Context, req Req) (resp Resp, err error) {
 		if err := o.cfg.Local.Ready(); err != nil {
+			return resp, err
+		}
+		return fn(ctx, req)
+	}
+}
+
+// whenServing makes fn fail while this node's cell is recovering, because the state that it uses is that of a backup.
+func whenServing[Req, Resp any](o *Operator, fn handler[Req, Resp]) handler[Req, Resp] {
+	return func(ctx context.Context, req Req) (resp Resp, err error) {
+		if o.cells.read(func(cells store.Cells) { err = cells.CheckServing() }); err != nil {
 			return resp, err
 		}
 		return fn(ctx, req)

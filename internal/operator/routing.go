@@ -52,7 +52,7 @@ func addNodeRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn hand
 // If that session is in another cell, fn must fail with OTHER_CELL or UNKNOWN_SESSION, and have no effect.
 func addSessionRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp], session func(Req) string) {
 	addRouteVia(o, m, func(ctx context.Context, req Req) (Resp, error) {
-		resp, err := fn(ctx, req)
+		resp, err := whenServing(o, fn)(ctx, req)
 		if wire.CodeOf(err) == wire.Code_UNKNOWN_SESSION {
 			if cell, here := o.cells.ofSession(session(req)); !here {
 				err = wire.Errorf(wire.Code_OTHER_CELL, "session %q belongs to cell %s", session(req), o.cfg.Cells.Name(cell))

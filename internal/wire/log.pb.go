@@ -1826,7 +1826,9 @@ type Result struct {
 	// AddCell: the new cell. Any command refused with OTHER_CELL: the cell to try next.
 	Cell uint32 `protobuf:"varint,500,opt,name=cell,proto3" json:"cell,omitempty"`
 	// DeliverMessages: one receipt for each message.
-	Receipts      []*Receipt `protobuf:"bytes,501,rep,name=receipts,proto3" json:"receipts,omitempty"`
+	Receipts []*Receipt `protobuf:"bytes,501,rep,name=receipts,proto3" json:"receipts,omitempty"`
+	// Open, if the session exists afterwards: the version of the cell's record. 0 in a cluster of one cell.
+	RecordVersion uint64 `protobuf:"varint,600,opt,name=record_version,json=recordVersion,proto3" json:"record_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1973,6 +1975,13 @@ func (x *Result) GetReceipts() []*Receipt {
 		return x.Receipts
 	}
 	return nil
+}
+
+func (x *Result) GetRecordVersion() uint64 {
+	if x != nil {
+		return x.RecordVersion
+	}
+	return 0
 }
 
 // Location is the result of Locate: the session's owner according to the log.
@@ -3705,10 +3714,14 @@ type Message struct {
 	FailureText string                 `protobuf:"bytes,8,opt,name=failure_text,json=failureText,proto3" json:"failure_text,omitempty"`
 	// expires_us is set in the message that announces an expiry; see Expire. Its delivery ends the
 	// session if the session's TTL still ends at this log time.
-	ExpiresUs     uint64 `protobuf:"varint,9,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`
-	Traceparent   string `protobuf:"bytes,10,opt,name=traceparent,proto3" json:"traceparent,omitempty"` // the span of the sender's handler (W3C Trace Context), if it is sampled
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ExpiresUs   uint64 `protobuf:"varint,9,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`
+	Traceparent string `protobuf:"bytes,10,opt,name=traceparent,proto3" json:"traceparent,omitempty"` // the span of the sender's handler (W3C Trace Context), if it is sampled
+	// In a message that waits to leave its cell: the version of the receiver's slot at the sender's commit. A session
+	// that was opened under a later version is not the receiver.
+	SlotGeneration uint64 `protobuf:"varint,600,opt,name=slot_generation,json=slotGeneration,proto3" json:"slot_generation,omitempty"`
+	SlotRecord     uint64 `protobuf:"varint,601,opt,name=slot_record,json=slotRecord,proto3" json:"slot_record,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Message) Reset() {
@@ -3804,6 +3817,20 @@ func (x *Message) GetTraceparent() string {
 		return x.Traceparent
 	}
 	return ""
+}
+
+func (x *Message) GetSlotGeneration() uint64 {
+	if x != nil {
+		return x.SlotGeneration
+	}
+	return 0
+}
+
+func (x *Message) GetSlotRecord() uint64 {
+	if x != nil {
+		return x.SlotRecord
+	}
+	return 0
 }
 
 // Presence is the payload of a session's presence alarm: the members whose join hook has run,
@@ -8737,6 +8764,9 @@ type SessionRow struct {
 	SecretVersion  uint64                 `protobuf:"varint,161,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"` // how often the secret was replaced
 	StateVersion   uint32                 `protobuf:"varint,200,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"`    // of the first owner, or of the last owner that upgraded the state
 	Recovery       uint32                 `protobuf:"varint,600,opt,name=recovery,proto3" json:"recovery,omitempty"`                                // see Life
+	// The version of its slot at its Open, as in Message.
+	SlotGeneration uint64 `protobuf:"varint,601,opt,name=slot_generation,json=slotGeneration,proto3" json:"slot_generation,omitempty"`
+	SlotRecord     uint64 `protobuf:"varint,602,opt,name=slot_record,json=slotRecord,proto3" json:"slot_record,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -8958,6 +8988,20 @@ func (x *SessionRow) GetStateVersion() uint32 {
 func (x *SessionRow) GetRecovery() uint32 {
 	if x != nil {
 		return x.Recovery
+	}
+	return 0
+}
+
+func (x *SessionRow) GetSlotGeneration() uint64 {
+	if x != nil {
+		return x.SlotGeneration
+	}
+	return 0
+}
+
+func (x *SessionRow) GetSlotRecord() uint64 {
+	if x != nil {
+		return x.SlotRecord
 	}
 	return 0
 }
@@ -10270,7 +10314,9 @@ type CellRecord struct {
 	Cells        *CellList              `protobuf:"bytes,9,opt,name=cells,proto3" json:"cells,omitempty"`                                          // only in the first cell's record
 	UnixOffsetUs int64                  `protobuf:"zigzag64,540,opt,name=unix_offset_us,json=unixOffsetUs,proto3" json:"unix_offset_us,omitempty"` // likewise: Unix time minus log time, at the record's last change
 	// The number of the cell's last recovery, or 0. It is the Unix time of that recovery, unless a higher number was needed.
-	RecoveredUs uint64 `protobuf:"varint,570,opt,name=recovered_us,json=recoveredUs,proto3" json:"recovered_us,omitempty"`
+	RecoveredUs uint64       `protobuf:"varint,570,opt,name=recovered_us,json=recoveredUs,proto3" json:"recovered_us,omitempty"`
+	Given       []*SlotRange `protobuf:"bytes,600,rep,name=given,proto3" json:"given,omitempty"`       // slots that the cell has handed off, each with the generation of the last such handoff
+	Received    []*CellLink  `protobuf:"bytes,601,rep,name=received,proto3" json:"received,omitempty"` // batches that have reached sessions which then left; only cell, received and receipts
 	// A CellRow omits the following fields, because they derive from other tables.
 	Workers       []*WorkerRow `protobuf:"bytes,20,rep,name=workers,proto3" json:"workers,omitempty"` // by id
 	FeatureLevel  uint32       `protobuf:"varint,21,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
@@ -10381,6 +10427,20 @@ func (x *CellRecord) GetRecoveredUs() uint64 {
 		return x.RecoveredUs
 	}
 	return 0
+}
+
+func (x *CellRecord) GetGiven() []*SlotRange {
+	if x != nil {
+		return x.Given
+	}
+	return nil
+}
+
+func (x *CellRecord) GetReceived() []*CellLink {
+	if x != nil {
+		return x.Received
+	}
+	return nil
 }
 
 func (x *CellRecord) GetWorkers() []*WorkerRow {
@@ -10580,6 +10640,7 @@ type CellRow struct {
 	Ceded              *OwnSlots              `protobuf:"bytes,5,opt,name=ceded,proto3" json:"ceded,omitempty"`                                                        // from CedeSlots to ForgetSlots: the command for the target
 	RevocationsVersion uint64                 `protobuf:"varint,540,opt,name=revocations_version,json=revocationsVersion,proto3" json:"revocations_version,omitempty"` // as in the last CopyRoster with revocations
 	Recovery           *CellRecovery          `protobuf:"bytes,570,opt,name=recovery,proto3" json:"recovery,omitempty"`                                                // present while the cell is recovering
+	ClosedCoveredUs    uint64                 `protobuf:"varint,600,opt,name=closed_covered_us,json=closedCoveredUs,proto3" json:"closed_covered_us,omitempty"`        // the record's version has risen since the end of each Closed with a lower until_us
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -10658,6 +10719,13 @@ func (x *CellRow) GetRecovery() *CellRecovery {
 	return nil
 }
 
+func (x *CellRow) GetClosedCoveredUs() uint64 {
+	if x != nil {
+		return x.ClosedCoveredUs
+	}
+	return 0
+}
+
 // CellRecovery is the progress of a cell's recovery.
 type CellRecovery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10716,14 +10784,17 @@ func (x *CellRecovery) GetPurgedTo() string {
 
 // CellLink is a cell's state towards one other cell, or towards itself.
 type CellLink struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cell          uint32                 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
-	Expected      uint64                 `protobuf:"varint,2,opt,name=expected,proto3" json:"expected,omitempty"`                   // generation of the last ExpectSlots with that cell as the source
-	Sent          uint64                 `protobuf:"varint,3,opt,name=sent,proto3" json:"sent,omitempty"`                           // number of the last batch of messages for that cell
-	Batch         []*MessageRef          `protobuf:"bytes,4,rep,name=batch,proto3" json:"batch,omitempty"`                          // that batch, until it is settled
-	Received      uint64                 `protobuf:"varint,5,opt,name=received,proto3" json:"received,omitempty"`                   // number of the last batch from that cell
-	Receipts      []*Receipt             `protobuf:"bytes,6,rep,name=receipts,proto3" json:"receipts,omitempty"`                    // of that batch
-	FencedUs      uint64                 `protobuf:"varint,570,opt,name=fenced_us,json=fencedUs,proto3" json:"fenced_us,omitempty"` // as in the last FenceCell of that cell
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Cell     uint32                 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
+	Expected uint64                 `protobuf:"varint,2,opt,name=expected,proto3" json:"expected,omitempty"`                   // generation of the last ExpectSlots with that cell as the source
+	Sent     uint64                 `protobuf:"varint,3,opt,name=sent,proto3" json:"sent,omitempty"`                           // number of the last batch of messages for that cell
+	Batch    []*MessageRef          `protobuf:"bytes,4,rep,name=batch,proto3" json:"batch,omitempty"`                          // that batch, until it is settled
+	Received uint64                 `protobuf:"varint,5,opt,name=received,proto3" json:"received,omitempty"`                   // number of the last batch from that cell
+	Receipts []*Receipt             `protobuf:"bytes,6,rep,name=receipts,proto3" json:"receipts,omitempty"`                    // of that batch
+	FencedUs uint64                 `protobuf:"varint,570,opt,name=fenced_us,json=fencedUs,proto3" json:"fenced_us,omitempty"` // as in the last FenceCell of that cell
+	// SessionHash of the inboxes that have accepted messages of the received batch, until CellRecord.received has that batch.
+	Inboxes       []uint64 `protobuf:"varint,600,rep,name=inboxes,proto3" json:"inboxes,omitempty"`
+	SentVersion   uint64   `protobuf:"varint,601,opt,name=sent_version,json=sentVersion,proto3" json:"sent_version,omitempty"` // of this cell's record at the last DispatchMessages
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10798,6 +10869,20 @@ func (x *CellLink) GetReceipts() []*Receipt {
 func (x *CellLink) GetFencedUs() uint64 {
 	if x != nil {
 		return x.FencedUs
+	}
+	return 0
+}
+
+func (x *CellLink) GetInboxes() []uint64 {
+	if x != nil {
+		return x.Inboxes
+	}
+	return nil
+}
+
+func (x *CellLink) GetSentVersion() uint64 {
+	if x != nil {
+		return x.SentVersion
 	}
 	return 0
 }
@@ -11822,12 +11907,13 @@ func (x *DispatchMessages) GetInboxes() []string {
 }
 
 // DeliverMessages adds a batch to the inboxes, once. A repeat returns the same receipts. An older batch is
-// refused with REPLY_GONE.
+// refused with REPLY_GONE. A new batch is refused with RETRY until the roster has source_version.
 type DeliverMessages struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Source        uint32                 `protobuf:"varint,1,opt,name=source,proto3" json:"source,omitempty"`
 	Number        uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
 	Messages      []*Message             `protobuf:"bytes,3,rep,name=messages,proto3" json:"messages,omitempty"`
+	SourceVersion uint64                 `protobuf:"varint,600,opt,name=source_version,json=sourceVersion,proto3" json:"source_version,omitempty"` // of the source's record, so that an answer reaches the sender of each message
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11876,6 +11962,13 @@ func (x *DeliverMessages) GetMessages() []*Message {
 		return x.Messages
 	}
 	return nil
+}
+
+func (x *DeliverMessages) GetSourceVersion() uint64 {
+	if x != nil {
+		return x.SourceVersion
+	}
+	return 0
 }
 
 // SettleMessages applies the receipts of a batch in the sender's cell. It is a duplicate if that batch is
@@ -11995,6 +12088,7 @@ type CellReport struct {
 	ClockUs        uint64                 `protobuf:"varint,5,opt,name=clock_us,json=clockUs,proto3" json:"clock_us,omitempty"`                      // its open clock
 	Imported       uint64                 `protobuf:"varint,6,opt,name=imported,proto3" json:"imported,omitempty"`                                   // the sessions that its incoming handoff has brought
 	RevocationsSum uint64                 `protobuf:"varint,7,opt,name=revocations_sum,json=revocationsSum,proto3" json:"revocations_sum,omitempty"` // as in Settings
+	BatchPending   bool                   `protobuf:"varint,600,opt,name=batch_pending,json=batchPending,proto3" json:"batch_pending,omitempty"`     // the batch link.sent is not settled
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -12073,6 +12167,13 @@ func (x *CellReport) GetRevocationsSum() uint64 {
 	return 0
 }
 
+func (x *CellReport) GetBatchPending() bool {
+	if x != nil {
+		return x.BatchPending
+	}
+	return false
+}
+
 // ReconcileCell decides the slots of a recovering cell, and raises its counters. Refusals, with the cell that they concern
 // in Result.cell: BAD_REQUEST; RETRY if a cell's report is missing or of a former log; SESSIONS_LEFT while an unreconciled
 // cell has a lower id, or is the source of any cell's incoming handoff.
@@ -12124,7 +12225,7 @@ func (x *ReconcileCell) GetFormer() *CellRecord {
 }
 
 // PurgeSessions drops the next sessions of a reconciled cell that lie outside its slots. The last one ends the recovery.
-// It is refused with RETRY before ReconcileCell.
+// It is refused with RETRY before ReconcileCell, and while the cell lacks revocations of the first cell.
 type PurgeSessions struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -12290,7 +12391,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0epurge_sessions\x18\xbc\x04 \x01(\v2\x1c.baton.wire.v1.PurgeSessionsH\x00R\rpurgeSessions\x12:\n" +
 	"\n" +
 	"bind_close\x18\xd8\x04 \x01(\v2\x18.baton.wire.v1.BindCloseH\x00R\tbindCloseB\x06\n" +
-	"\x04kind\"\xdf\x04\n" +
+	"\x04kind\"\x87\x05\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x16\n" +
@@ -12309,7 +12410,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\atime_us\x18i \x01(\x04R\x06timeUs\x12-\n" +
 	"\x04keys\x18\x90\x03 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x04keys\x12\x13\n" +
 	"\x04cell\x18\xf4\x03 \x01(\rR\x04cell\x123\n" +
-	"\breceipts\x18\xf5\x03 \x03(\v2\x16.baton.wire.v1.ReceiptR\breceipts\"\xf0\x02\n" +
+	"\breceipts\x18\xf5\x03 \x03(\v2\x16.baton.wire.v1.ReceiptR\breceipts\x12&\n" +
+	"\x0erecord_version\x18\xd8\x04 \x01(\x04R\rrecordVersion\"\xf0\x02\n" +
 	"\bLocation\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -12469,7 +12571,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04base\x18\x89\x01 \x01(\x04R\x04base\x12\x13\n" +
 	"\x04seen\x18\x8a\x01 \x01(\x04R\x04seen\x12\x19\n" +
 	"\aupgrade\x18\xc8\x01 \x01(\bR\aupgrade\x12\x19\n" +
-	"\arefused\x18\xbc\x05 \x01(\bR\arefused\"\xa1\x02\n" +
+	"\arefused\x18\xbc\x05 \x01(\bR\arefused\"\xed\x02\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x1d\n" +
@@ -12483,7 +12585,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"expires_us\x18\t \x01(\x04R\texpiresUs\x12 \n" +
 	"\vtraceparent\x18\n" +
-	" \x01(\tR\vtraceparent\"z\n" +
+	" \x01(\tR\vtraceparent\x12(\n" +
+	"\x0fslot_generation\x18\xd8\x04 \x01(\x04R\x0eslotGeneration\x12 \n" +
+	"\vslot_record\x18\xd9\x04 \x01(\x04R\n" +
+	"slotRecord\"z\n" +
 	"\bPresence\x128\n" +
 	"\amembers\x18\x01 \x03(\v2\x1e.baton.wire.v1.Presence.MemberR\amembers\x1a4\n" +
 	"\x06Member\x12\x0e\n" +
@@ -12944,7 +13049,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
 	"\bpause_us\x18\t \x01(\x04R\apauseUs\x12#\n" +
 	"\rprocess_ended\x18\n" +
-	" \x01(\bR\fprocessEnded\"\xc7\a\n" +
+	" \x01(\bR\fprocessEnded\"\x93\b\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -12980,7 +13085,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"firstEpoch\x12&\n" +
 	"\x0esecret_version\x18\xa1\x01 \x01(\x04R\rsecretVersion\x12$\n" +
 	"\rstate_version\x18\xc8\x01 \x01(\rR\fstateVersion\x12\x1b\n" +
-	"\brecovery\x18\xd8\x04 \x01(\rR\brecovery\"\x8c\x05\n" +
+	"\brecovery\x18\xd8\x04 \x01(\rR\brecovery\x12(\n" +
+	"\x0fslot_generation\x18\xd9\x04 \x01(\x04R\x0eslotGeneration\x12 \n" +
+	"\vslot_record\x18\xda\x04 \x01(\x04R\n" +
+	"slotRecord\"\x8c\x05\n" +
 	"\tMigration\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +
@@ -13104,7 +13212,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bCellList\x123\n" +
 	"\amembers\x18\x01 \x03(\v2\x19.baton.wire.v1.CellMemberR\amembers\x12\x17\n" +
 	"\anext_id\x18\x02 \x01(\rR\x06nextId\x12\x16\n" +
-	"\x06paused\x18\x03 \x01(\bR\x06paused\"\xdd\x04\n" +
+	"\x06paused\x18\x03 \x01(\bR\x06paused\"\xc4\x05\n" +
 	"\n" +
 	"CellRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x18\n" +
@@ -13119,7 +13227,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\aretired\x18\b \x01(\bR\aretired\x12-\n" +
 	"\x05cells\x18\t \x01(\v2\x17.baton.wire.v1.CellListR\x05cells\x12%\n" +
 	"\x0eunix_offset_us\x18\x9c\x04 \x01(\x12R\funixOffsetUs\x12\"\n" +
-	"\frecovered_us\x18\xba\x04 \x01(\x04R\vrecoveredUs\x122\n" +
+	"\frecovered_us\x18\xba\x04 \x01(\x04R\vrecoveredUs\x12/\n" +
+	"\x05given\x18\xd8\x04 \x03(\v2\x18.baton.wire.v1.SlotRangeR\x05given\x124\n" +
+	"\breceived\x18\xd9\x04 \x03(\v2\x17.baton.wire.v1.CellLinkR\breceived\x122\n" +
 	"\aworkers\x18\x14 \x03(\v2\x18.baton.wire.v1.WorkerRowR\aworkers\x12#\n" +
 	"\rfeature_level\x18\x15 \x01(\rR\ffeatureLevel\x12\x1e\n" +
 	"\breleased\x18\x16 \x03(\rB\x02\x10\x00R\breleased\x12\x16\n" +
@@ -13140,7 +13250,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0fRevocationRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\x04R\x04last\x12;\n" +
-	"\vrevocations\x18\x03 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"\xba\x02\n" +
+	"\vrevocations\x18\x03 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"\xe7\x02\n" +
 	"\aCellRow\x121\n" +
 	"\x06record\x18\x01 \x01(\v2\x19.baton.wire.v1.CellRecordR\x06record\x12\x15\n" +
 	"\x06log_id\x18\x02 \x01(\fR\x05logId\x12&\n" +
@@ -13148,13 +13258,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rhold_until_us\x18\x04 \x01(\x04R\vholdUntilUs\x12-\n" +
 	"\x05ceded\x18\x05 \x01(\v2\x17.baton.wire.v1.OwnSlotsR\x05ceded\x120\n" +
 	"\x13revocations_version\x18\x9c\x04 \x01(\x04R\x12revocationsVersion\x128\n" +
-	"\brecovery\x18\xba\x04 \x01(\v2\x1b.baton.wire.v1.CellRecoveryR\brecovery\"e\n" +
+	"\brecovery\x18\xba\x04 \x01(\v2\x1b.baton.wire.v1.CellRecoveryR\brecovery\x12+\n" +
+	"\x11closed_covered_us\x18\xd8\x04 \x01(\x04R\x0fclosedCoveredUs\"e\n" +
 	"\fCellRecovery\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1e\n" +
 	"\n" +
 	"reconciled\x18\x02 \x01(\bR\n" +
 	"reconciled\x12\x1b\n" +
-	"\tpurged_to\x18\x03 \x01(\tR\bpurgedTo\"\xed\x01\n" +
+	"\tpurged_to\x18\x03 \x01(\tR\bpurgedTo\"\xb0\x02\n" +
 	"\bCellLink\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x1a\n" +
 	"\bexpected\x18\x02 \x01(\x04R\bexpected\x12\x12\n" +
@@ -13162,7 +13273,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05batch\x18\x04 \x03(\v2\x19.baton.wire.v1.MessageRefR\x05batch\x12\x1a\n" +
 	"\breceived\x18\x05 \x01(\x04R\breceived\x122\n" +
 	"\breceipts\x18\x06 \x03(\v2\x16.baton.wire.v1.ReceiptR\breceipts\x12\x1c\n" +
-	"\tfenced_us\x18\xba\x04 \x01(\x04R\bfencedUs\"2\n" +
+	"\tfenced_us\x18\xba\x04 \x01(\x04R\bfencedUs\x12\x1d\n" +
+	"\ainboxes\x18\xd8\x04 \x03(\x04B\x02\x10\x00R\ainboxes\x12\"\n" +
+	"\fsent_version\x18\xd9\x04 \x01(\x04R\vsentVersion\"2\n" +
 	"\n" +
 	"MessageRef\x12\x14\n" +
 	"\x05inbox\x18\x01 \x01(\tR\x05inbox\x12\x0e\n" +
@@ -13238,18 +13351,19 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x10DispatchMessages\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x18\n" +
-	"\ainboxes\x18\x03 \x03(\tR\ainboxes\"u\n" +
+	"\ainboxes\x18\x03 \x03(\tR\ainboxes\"\x9d\x01\n" +
 	"\x0fDeliverMessages\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\rR\x06source\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x122\n" +
-	"\bmessages\x18\x03 \x03(\v2\x16.baton.wire.v1.MessageR\bmessages\"p\n" +
+	"\bmessages\x18\x03 \x03(\v2\x16.baton.wire.v1.MessageR\bmessages\x12&\n" +
+	"\x0esource_version\x18\xd8\x04 \x01(\x04R\rsourceVersion\"p\n" +
 	"\x0eSettleMessages\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x122\n" +
 	"\breceipts\x18\x03 \x03(\v2\x16.baton.wire.v1.ReceiptR\breceipts\"B\n" +
 	"\tFenceCell\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\rR\x04cell\x12!\n" +
-	"\frecovered_us\x18\x02 \x01(\x04R\vrecoveredUs\"\x8a\x02\n" +
+	"\frecovered_us\x18\x02 \x01(\x04R\vrecoveredUs\"\xb0\x02\n" +
 	"\n" +
 	"CellReport\x121\n" +
 	"\x06record\x18\x01 \x01(\v2\x19.baton.wire.v1.CellRecordR\x06record\x12\"\n" +
@@ -13258,7 +13372,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\ahighest\x18\x04 \x01(\x04R\ahighest\x12\x19\n" +
 	"\bclock_us\x18\x05 \x01(\x04R\aclockUs\x12\x1a\n" +
 	"\bimported\x18\x06 \x01(\x04R\bimported\x12'\n" +
-	"\x0frevocations_sum\x18\a \x01(\x04R\x0erevocationsSum\"w\n" +
+	"\x0frevocations_sum\x18\a \x01(\x04R\x0erevocationsSum\x12$\n" +
+	"\rbatch_pending\x18\xd8\x04 \x01(\bR\fbatchPending\"w\n" +
 	"\rReconcileCell\x123\n" +
 	"\areports\x18\x01 \x03(\v2\x19.baton.wire.v1.CellReportR\areports\x121\n" +
 	"\x06former\x18\x02 \x01(\v2\x19.baton.wire.v1.CellRecordR\x06former\"\x0f\n" +
@@ -13722,51 +13837,53 @@ var file_wire_log_proto_depIdxs = []int32{
 	113, // 204: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
 	113, // 205: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
 	115, // 206: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	97,  // 207: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	117, // 208: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	96,  // 209: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	82,  // 210: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	78,  // 211: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	78,  // 212: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	79,  // 213: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	108, // 214: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	116, // 215: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	137, // 216: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	120, // 217: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	122, // 218: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	123, // 219: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	147, // 220: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	103, // 221: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
-	34,  // 222: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	34,  // 223: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	108, // 224: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	15,  // 225: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	101, // 226: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
-	10,  // 227: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	116, // 228: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	118, // 229: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	113, // 230: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	113, // 231: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	113, // 232: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	125, // 233: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	124, // 234: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	31,  // 235: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
-	107, // 236: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
-	108, // 237: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	113, // 238: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	113, // 239: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	113, // 240: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	34,  // 241: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	123, // 242: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	116, // 243: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	121, // 244: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	143, // 245: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	116, // 246: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	247, // [247:247] is the sub-list for method output_type
-	247, // [247:247] is the sub-list for method input_type
-	247, // [247:247] is the sub-list for extension type_name
-	247, // [247:247] is the sub-list for extension extendee
-	0,   // [0:247] is the sub-list for field type_name
+	112, // 207: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	121, // 208: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	97,  // 209: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	117, // 210: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	96,  // 211: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	82,  // 212: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	78,  // 213: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	78,  // 214: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	79,  // 215: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	108, // 216: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	116, // 217: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	137, // 218: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	120, // 219: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	122, // 220: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	123, // 221: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	147, // 222: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	103, // 223: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
+	34,  // 224: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	34,  // 225: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	108, // 226: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	15,  // 227: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	101, // 228: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
+	10,  // 229: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	116, // 230: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	118, // 231: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	113, // 232: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	113, // 233: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	113, // 234: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	125, // 235: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	124, // 236: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	31,  // 237: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
+	107, // 238: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
+	108, // 239: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	113, // 240: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	113, // 241: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	113, // 242: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	34,  // 243: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	123, // 244: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	116, // 245: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	121, // 246: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	143, // 247: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	116, // 248: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	249, // [249:249] is the sub-list for method output_type
+	249, // [249:249] is the sub-list for method input_type
+	249, // [249:249] is the sub-list for extension type_name
+	249, // [249:249] is the sub-list for extension extendee
+	0,   // [0:249] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }

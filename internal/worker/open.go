@@ -149,11 +149,20 @@ func (w *Worker) checkOpen(f *wire.OpenReq) error {
 	return nil
 }
 
-// openHere gives an Open an owner, and a deadline unless it has its open token's, and proposes it in
+// openHere commits an Open in this cell, and returns when messages from other cells can reach the session (C11).
+func (w *Worker) openHere(ctx context.Context, o *wire.OpenSession, forwarded bool) (*wire.Result, error) {
+	res, err := w.proposeOpen(ctx, o, forwarded)
+	if version := res.GetRecordVersion(); version != 0 && w.cfg.Cells != nil {
+		w.cfg.Cells.AwaitAnnounced(ctx, version)
+	}
+	return res, err
+}
+
+// proposeOpen gives an Open an owner, and a deadline unless it has its open token's, and proposes it in
 // this cell. The open clock that this node knows may be old: in an idle cluster only the next
 // entry advances it. An Open that the log refuses as too late is therefore
 // proposed once more, with the time that the refusal carries.
-func (w *Worker) openHere(ctx context.Context, o *wire.OpenSession, forwarded bool) (*wire.Result, error) {
+func (w *Worker) proposeOpen(ctx context.Context, o *wire.OpenSession, forwarded bool) (*wire.Result, error) {
 	o = proto.CloneOf(o)
 	o.Owner = w.chooseFirstOwner(o.GetSession(), forwarded)
 	if o.GetDeadlineUs() != 0 {

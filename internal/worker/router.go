@@ -32,6 +32,7 @@ const (
 type Cells interface {
 	Follow(session string, try func(cell uint32) (next uint32, elsewhere bool, err error)) error
 	Call(ctx context.Context, cell uint32, method string, req, resp proto.Message) error
+	AwaitAnnounced(ctx context.Context, version uint64)
 }
 
 // Router finds and opens sessions in the cell that answers for them, and does so for other cells. Errors that

@@ -2,7 +2,7 @@ package mutants
 
 func init() { All = append(All, cellRecovery...) }
 
-// cellRecovery takes out the rules of invariant C10 in internal/cells/DESIGN.md.
+// cellRecovery takes out the rules of the invariants C10 and C12 in internal/cells/DESIGN.md.
 var cellRecovery = []Mutant{
 	{
 		Name: "c10-keeps-given-slots", Fault: "a restored cell keeps slots that it gave away", Package: "store",
@@ -19,5 +19,17 @@ var cellRecovery = []Mutant{
 	{
 		Name: "c10-old-batch-numbers", Fault: "a restored cell's messages are taken for repeats", Package: "store",
 		Edits: []Edit{{"store/cell_recovery.go", "l.Sent, l.Batch, l.Expected = base,", "l.Sent, l.Batch, l.Expected = l.Sent,"}},
+	},
+	{
+		Name: "c10-serves-clients", Fault: "a recovering cell judges clients by its backup", Package: "test/sim", Tests: "TestCellIsRestored",
+		Edits: []Edit{{"server/authorize.go", "err = s.Cells().CheckServing()", "_ = s"}, {"internal/cells/client.go", "err = cells.CheckServing()", "_ = cells"}},
+	},
+	{
+		Name: "c10-old-revocations", Fault: "a restored cell serves before it has the revocations since its backup", Package: "store", Tests: "TestRecoveryWaitsForRevocations",
+		Edits: []Edit{{"store/cell_recovery.go", ", !s.Cells().HasRevocationsOfRoster():", ":"}},
+	},
+	{
+		Name: "c12-receipts-stay", Fault: "a message between two healthy cells runs twice after a third is restored", Package: "test/sim", Tests: "TestCellIsRestored",
+		Edits: []Edit{{"store/parcel.go", "\ts.publishReceipts(r.id)\n", ""}},
 	},
 }

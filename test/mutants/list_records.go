@@ -18,7 +18,7 @@ var records = []Mutant{
 	},
 	{
 		Name: "digest-not-compared", Fault: "a key that is used with another input gets the first reply", Package: "store", Tests: "TestKeyTakesEffectOnce",
-		Edits: []Edit{{"store/idempotency.go", "if v.digest != k.GetDigest() {", "if false {"}},
+		Edits: []Edit{{"store/idempotency.go", "case v.digest != k.GetDigest():", "case false:"}},
 	},
 	{
 		Name: "record-forgotten-early", Fault: "a jump of log time shortens the life of idempotency records", Package: "store", Tests: "TestRecordIsKeptForItsLife",

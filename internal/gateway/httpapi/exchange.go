@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
 )
 
 // firstReadBytes is the initial buffer for a body of unknown length.
@@ -45,6 +46,11 @@ func (x *exchange) serve() (err error) {
 		if err != nil {
 			x.paceStranger()
 		}
+		return err
+	}
+	if x.api.cfg.Views.local.View(func(st *store.Store) { err = st.Cells().CheckServing() }); err != nil {
+		x.paceStranger()
+		x.w.Header().Set("Retry-After", "1")
 		return err
 	}
 	x.ctx, x.cancel = context.WithTimeout(tracing.WithParent(x.r.Context(), x.r.Header.Get("Traceparent")), x.timeout)

@@ -172,10 +172,12 @@ func (s *Service) serveKeyQueries(ctx context.Context, from peer.Caller, req *wi
 	return &wire.KeyQueryResp{Answers: answers}, nil
 }
 
-// AnswerQueriesAsLeader answers from this node's state, if it leads.
+// AnswerQueriesAsLeader answers from this node's state, if it leads and its cell is not recovering.
 func (s *Service) AnswerQueriesAsLeader(ctx context.Context, queries []*wire.KeyQuery, asker string, theirs uint64) []*wire.KeyAnswer {
 	r := s.group.LeaderTerm()
-	if r == nil || s.keyWrites.waitForWrites(ctx, queries) != nil {
+	var recovering bool
+	s.cfg.View(func(st *store.Store) { recovering = st.Cells().Recovering() })
+	if r == nil || recovering || s.keyWrites.waitForWrites(ctx, queries) != nil {
 		return nil
 	}
 	if !s.group.CheckAndRenewLease(r) && !s.group.ConfirmRead(ctx, r, asker, theirs) {
@@ -213,5 +215,9 @@ func (s *Service) ReadIfLeased(fn func(s *store.Store, clockUS uint64)) {
 	// The leader applies an entry before it responds, so the state has all writes
 	// acknowledged before the lease was checked.
 	clock := r.LogTimeUS(s.cfg.Clock)
-	s.cfg.View(func(st *store.Store) { fn(st, clock+st.JumpedUS()) })
+	s.cfg.View(func(st *store.Store) {
+		if !st.Cells().Recovering() {
+			fn(st, clock+st.JumpedUS())
+		}
+	})
 }
