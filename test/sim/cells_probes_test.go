@@ -57,8 +57,8 @@ func (p *cellProbes) install(w *world, mux *server.Mux) {
 			p.carried.Add(1)
 		}
 	})
-	// tally records a caller's rising numbers. A handler may run without being committed, so it keeps a fault in the state.
-	mux.Handle("tally", func(tx *server.Tx, call []byte) ([]byte, error) {
+	// count-up records a caller's rising numbers. A handler may run without being committed, so it keeps a fault in the state.
+	mux.Handle("count-up", func(tx *server.Tx, call []byte) ([]byte, error) {
 		caller, number, _ := strings.Cut(string(call), " ")
 		if last, _ := tx.Get(caller); number <= string(last) {
 			return nil, tx.Put("twice", call)
@@ -127,7 +127,7 @@ func (p *cellProbes) callFrom(m *machine, rng *rand.Rand) {
 			node, starts = now, starts+1
 		}
 		id := p.watched[rng.IntN(len(p.watched)/2)]
-		_, err := node.Call(p.c.within(callTime), id, "tally", fmt.Appendf(nil, "%s/%d %08d", m.name, starts, number))
+		_, err := node.Call(p.c.within(callTime), id, "count-up", fmt.Appendf(nil, "%s/%d %08d", m.name, starts, number))
 		p.calls.Add(1)
 		p.checkNotGone(id, err)
 	}

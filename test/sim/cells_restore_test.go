@@ -293,7 +293,8 @@ func TestMessagesAndReusedIDs(t *testing.T) {
 			_, _, err := node.OpenSession(s.c.within(patience), server.SessionOptions{ID: m.receivers[0].id})
 			must(t, err)
 		}
-		(&handoffNemesis{w: s.world}).delayBetweenCells(50 * time.Millisecond)
+		(&handoffNemesis{w: s.world}).delayBetweenCells(20 * time.Millisecond)
+		time.Sleep(5 * time.Second) // all cells have the records of the last handoff
 		reopen()
 		s.cutOff("b", true)
 		m.pay()
