@@ -65,13 +65,13 @@ func newNode(w *world, index int, parts muxparts.Parts) (*node, error) {
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	log := w.logger.With("node", name)
 	n.tasks = task.NewRunner(task.Config{
-		Tasks: parts.Tasks, View: w.log.View, ClusterID: clusterID, Clock: w.clock, Log: log,
+		Tasks: parts.Tasks, View: w.log.View, Clock: w.clock, Log: log,
 		Call: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 			return n.backend.Call(ctx, session, method, payload)
 		},
 	})
 	n.worker = worker.New(worker.Config{
-		ID: name, Self: n.info, ClusterID: clusterID, Log: n, View: w.log.View, Peers: peers{w}, App: crashingApp{parts.App, n},
+		ID: name, Self: n.info, ClusterID: w.clusterID, Log: n, View: w.log.View, Peers: peers{w}, App: crashingApp{parts.App, n},
 		Clock: w.clock, Rand: rand.Reader, Seals: seals{}, Logger: log, LogTime: w.log.timeUS, Tasks: n.tasks,
 		HandlerTimeout: server.HandlerTimeoutDefault, StallAfter: 10 * 365 * 24 * time.Hour, // this log never stalls
 		WaitApplied: func(context.Context, uint64) error { return nil },
@@ -99,7 +99,7 @@ func (n *node) serveClients() error {
 	n.server, err = rpcnet.NewServer(rpcnet.ServerConfig{
 		Packet: packet, Network: &w.network, TLS: &tls.Config{NextProtos: []string{rpcnet.ALPNUser}}, Clock: w.clock, Log: w.logger,
 		Hello: func() *wire.HelloOK {
-			return &wire.HelloOK{Version: wire.Version, ClusterId: clusterID(), Self: n.info()}
+			return &wire.HelloOK{Version: wire.Version, ClusterId: w.id, Self: n.info()}
 		},
 		Serve: func(st *rpcnet.Stream, first *wire.ClientFrame) {
 			st.MarkAuthenticated()

@@ -18,10 +18,9 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-func clusterID() []byte { return []byte("batontest-------") }
-
 // world holds the parts of a cluster. One director runs beside the nodes, and never crashes.
 type world struct {
+	id       []byte
 	newMux   func() *server.Mux
 	clock    *nodeClock
 	logger   *slog.Logger
@@ -38,21 +37,23 @@ type world struct {
 }
 
 func newWorld(newMux func() *server.Mux, output io.Writer) *world {
-	w := &world{newMux: newMux, logger: slog.New(slog.NewTextHandler(output, &slog.HandlerOptions{Level: slog.LevelWarn}))}
+	w := &world{id: []byte(rand.Text()[:wire.IDBytes]), newMux: newMux, logger: slog.New(slog.NewTextHandler(output, &slog.HandlerOptions{Level: slog.LevelWarn}))}
 	w.clock = &nodeClock{bubbleClock: bubbleClock{time.Now()}, activity: make(chan struct{}, 1)}
 	w.log = newMemLog(w.clock, w.observe, &w.jobs)
 	w.director = director.NewDirector(director.DirectorConfig{
-		View: w.log.View, Propose: w.log.Propose, NowUS: w.log.timeUS, Clock: w.clock, Rand: rand.Reader, ClusterID: clusterID, Self: "director",
+		View: w.log.View, Propose: w.log.Propose, NowUS: w.log.timeUS, Clock: w.clock, Rand: rand.Reader, ClusterID: w.clusterID, Self: "director",
 		Alive: func(id string) (alive, known bool) { return !w.hasCrashed(id), true },
 		Call:  directorCalls{w}, Fencing: fencing{w}, ExpiryHook: muxparts.Of(newMux()).App.Hooks().Expiry,
 	})
-	_, _ = w.log.commit(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: clusterID(), FeatureLevel: wire.FeatureLevel}}})
+	_, _ = w.log.commit(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: w.id, FeatureLevel: wire.FeatureLevel}}})
 	ctx, cancel := context.WithCancel(context.Background())
 	w.cancel = cancel
 	w.jobs.Go(func() { w.director.Run(ctx) })
 	w.jobs.Go(func() { w.clock.pausePollsWhileIdle(ctx, w.log.untilDeadline) })
 	return w
 }
+
+func (w *world) clusterID() []byte { return w.id }
 
 // startNode starts node i, for the first time or after a crash.
 func (w *world) startNode(i int) error {

@@ -138,7 +138,7 @@ func (s *Survivor) load(dir string, logs raft.LogStore, snaps raft.SnapshotStore
 }
 
 // indexLeap is added to the log index of a cell that stays in its cluster. It exceeds the number of lost entries, so
-// that no position is used again: idempotency keys of alarms derive from positions.
+// that no position is used again: the tokens of attempts derive from positions.
 const indexLeap = 1 << 32
 
 // planRecovery fills in the fields of b for the new cluster. The caller has set its

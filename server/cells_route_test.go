@@ -27,7 +27,7 @@ type routeTest struct {
 	began, ended chan string   // the sessions of attempts
 	finish       chan struct{} // closed to let attempts return
 	results      chan int      // the numbers of the attempts whose results were applied
-	alarmSeqs    chan uint64
+	alarms       chan struct{}
 }
 
 func (r *routeTest) newMux() *server.Mux {
@@ -58,7 +58,7 @@ func (r *routeTest) newMux() *server.Mux {
 	m.Handle("remind", func(tx *server.Tx, _ []byte) ([]byte, error) {
 		return nil, tx.SetAlarm("a", time.Now().Add(2*time.Second), nil)
 	})
-	m.OnAlarm(func(tx *server.Tx, _ string, _ []byte) error { r.alarmSeqs <- tx.Fence().Seq; return nil })
+	m.OnAlarm(func(*server.Tx, string, []byte) error { r.alarms <- struct{}{}; return nil })
 	m.HandleStream("mirror", func(st *server.ServerStream) error { _, err := io.Copy(st, st); return err })
 	return m
 }
@@ -115,7 +115,7 @@ func TestAnyNodeServesAnyCell(t *testing.T) {
 	t.Parallel()
 	r := &routeTest{
 		ctx: testContext(t), began: make(chan string, 16), ended: make(chan string, 16), finish: make(chan struct{}),
-		results: make(chan int, 16), alarmSeqs: make(chan uint64, 16),
+		results: make(chan int, 16), alarms: make(chan struct{}, 16),
 	}
 	r.testCluster = startCells(t, 2, r.newMux)
 	if !t.Run("handoffs", r.testHandoffs) {
@@ -156,7 +156,7 @@ func (r *routeTest) testHandoffs(t *testing.T) {
 	listener.OnPush(func(p baton.Push) { pushes <- string(p.Payload) })
 	relayed, err := r.dial(t, 0, baton.ClientConfig{RelayOnly: true}).Open(ctx, baton.OpenOptions{ID: r.newID(1)})
 	must(t, err)
-	reminded, err := relayed.Call(ctx, "remind", nil)
+	_, err = relayed.Call(ctx, "remind", nil)
 	must(t, err)
 
 	var wg sync.WaitGroup
@@ -207,9 +207,7 @@ func (r *routeTest) testHandoffs(t *testing.T) {
 	if attempt := receiveFrom(r, t, "the task has a result", r.results); attempt != 1 || len(r.began) > 0 {
 		t.Errorf("the result is of attempt %d, and %d more attempts began", attempt, len(r.began))
 	}
-	if seq := receiveFrom(r, t, "the alarm runs", r.alarmSeqs); seq != reminded.Change {
-		t.Errorf("the alarm has the seq %d, want %d, as in its former cell", seq, reminded.Change)
-	}
+	receiveFrom(r, t, "the alarm runs", r.alarms)
 }
 
 func (r *routeTest) testClients(t *testing.T) {

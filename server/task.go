@@ -183,8 +183,8 @@ func (t *TaskCtx) Key() string { return t.attempt.Key }
 func (t *TaskCtx) Attempt() int { return int(t.attempt.Number) }
 
 // IdempotencyKey returns 32 hexadecimal digits that are the same for all attempts of this task, and
-// for no other task. Pass it to services that deduplicate requests.
-func (t *TaskCtx) IdempotencyKey() string { return t.attempt.IdempotencyKey() }
+// for no other task; see [Fence.IdempotencyKey]. Pass it to services that deduplicate requests.
+func (t *TaskCtx) IdempotencyKey() string { return t.attempt.Fence().IdempotencyKey() }
 
 // Emit pushes v, up to 64 KiB of JSON, to the session's clients as a [baton.Output]. It returns before
 // the push is committed, and blocks only while 64 values are waiting. Values arrive once and in
@@ -221,8 +221,7 @@ func (m *Mux) taskDefinitions() map[string]*task.Definition {
 	all := map[string]*task.Definition{}
 	for name, def := range m.tasks {
 		all[name] = &task.Definition{TaskPolicy: def.policy, Run: func(a *task.Attempt) ([]byte, error) {
-			fence := Fence{Session: a.Session, Epoch: a.Epoch, Client: "task " + a.Ref.GetAlarm(), Seq: a.ID, Identity: a.Identity}
-			return m.invoke(Request{Kind: KindTask, Method: name, Payload: append([]byte(nil), a.Input...), Fence: fence, task: &TaskCtx{a, a}})
+			return m.invoke(Request{Kind: KindTask, Method: name, Payload: append([]byte(nil), a.Input...), Fence: Fence(a.Fence()), task: &TaskCtx{a, a}})
 		}}
 	}
 	return all

@@ -10,17 +10,23 @@ import (
 
 // Fence identifies a request to external systems. Session and Epoch are a
 // fencing token, since the epoch rises with each change of owner. Session,
-// Client and Seq are an idempotency key.
+// Client and Seq name the request's cause; see [Fence.IdempotencyKey].
 type Fence struct {
 	Session string
 	Epoch   uint64
-	Client  string // the client instance's id, 16 bytes; longer for an alarm or a calling node
+	Client  string // the client instance's id, 16 bytes; other text if no client library is calling
 	Seq     uint64
 	// Identity is the Name of the client's [Identity]. If there is no calling
 	// client, as in [Mux.OnFreeze], it is the name of the client that opened the
 	// session.
 	Identity string
 }
+
+// IdempotencyKey returns 32 hexadecimal digits for a service that deduplicates requests. The key is the same
+// in every run of a handler for one cause: after a retry, a crash, a move, a recovery or a restore. It differs
+// between causes. A cause is a call, a message, one occurrence of an alarm, a task, a task's result, or
+// the event of a hook. Work that a restore has lost, and that begins again, is a new cause.
+func (f Fence) IdempotencyKey() string { return worker.Fence(f).IdempotencyKey() }
 
 // Tx is a [Handler]'s view of its session: the committed state, with the writes
 // of the same client's earlier calls. The handler's writes commit together with

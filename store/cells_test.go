@@ -214,16 +214,29 @@ func TestDroppedReturnFailsNoOtherMessage(t *testing.T) {
 	}
 }
 
+func TestMessageKeepsItsCause(t *testing.T) {
+	w := newTwoCells(t, "s0", "s1")
+	w.sendMessages("s0", "s1", 1)
+	cause := w.from.s.Inbox("s1", 0, 1)[0].Cause
+	w.move("s1")
+	moved := w.to.s.Inbox("s1", 0, 1)[0]
+	w.write("s1", &wire.Write{Delivery: &wire.Delivery{Id: moved.Id, Failure: wire.Code_INTERNAL}})
+	w.carry(w.to, w.from, "s0")
+	if returned := w.from.s.Inbox("s0", 0, 1)[0]; cause == 0 || moved.Cause != cause || returned.Cause != cause {
+		t.Errorf("the cause is %x, then %x in the other cell, and %x after the return", cause, moved.Cause, returned.Cause)
+	}
+}
+
 func TestImportConvertsTheTimeInAnAlarmsState(t *testing.T) {
 	w := newTwoCells(t, "s0")
-	state, err := proto.Marshal(&wire.AlarmState{Failures: 2, ScheduledUs: w.from.s.timeUS + second, Traceparent: "span"})
+	state, err := proto.Marshal(&wire.AlarmState{Failures: 2, ScheduledUs: w.from.s.timeUS + second, Cause: 7, Traceparent: "span"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	w.write("s0", &wire.Write{Alarms: []*wire.AlarmChange{{Name: "a", AfterUs: ttl, State: state}}})
-	origin, got := wire.UniquePosition(w.from.id, w.from.s.position), &wire.AlarmState{}
+	got := &wire.AlarmState{}
 	w.move("s0")
-	want := &wire.AlarmState{Failures: 2, ScheduledUs: w.to.s.timeUS + second, Origin: origin, Traceparent: "span"}
+	want := &wire.AlarmState{Failures: 2, ScheduledUs: w.to.s.timeUS + second, Cause: 7, Traceparent: "span"}
 	if err := proto.Unmarshal(w.to.s.Row("s0").Alarms[0].State, got); err != nil || !proto.Equal(got, want) {
 		t.Fatalf("got %v (%v), want %v", got, err, want)
 	}

@@ -312,6 +312,7 @@ func (h *hasher) hashMessage(m *message) uint64 {
 	h.addUint64(m.expiresUS)
 	h.addUint64(m.sent.generation)
 	h.addUint64(m.sent.record)
+	h.addUint64(m.cause)
 	if m.traceparent != "" {
 		h.addString(m.traceparent)
 	}

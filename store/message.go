@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/tidwall/btree"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -27,6 +28,7 @@ type message struct {
 	failureText string
 	expiresUS   uint64 // set in the announcement of an expiry, which has no sender
 	traceparent string
+	cause       uint64
 	// These are set only in an outgoing message.
 	slot uint32      // of inbox
 	sent slotVersion // of the receiver's slot at the sender's commit
@@ -40,7 +42,7 @@ func messageOf(p *wire.Message) *message {
 	m := &message{
 		inbox: p.GetTo(), id: p.GetId(), from: p.GetFrom(), to: p.GetTo(), fromEpoch: p.GetFromEpoch(),
 		method: p.GetMethod(), payload: p.GetPayload(), failure: p.GetFailure(), failureText: p.GetFailureText(), expiresUS: p.GetExpiresUs(),
-		traceparent: p.GetTraceparent(), sent: slotVersion{p.GetSlotGeneration(), p.GetSlotRecord()},
+		traceparent: p.GetTraceparent(), cause: p.GetCause(), sent: slotVersion{p.GetSlotGeneration(), p.GetSlotRecord()},
 	}
 	if m.failure != wire.Code_OK {
 		m.inbox = m.from
@@ -51,7 +53,7 @@ func messageOf(p *wire.Message) *message {
 func (m *message) proto() *wire.Message {
 	return &wire.Message{
 		Id: m.id, From: m.from, FromEpoch: m.fromEpoch, To: m.to, Method: m.method, Payload: m.payload,
-		Failure: m.failure, FailureText: m.failureText, ExpiresUs: m.expiresUS, Traceparent: m.traceparent,
+		Failure: m.failure, FailureText: m.failureText, ExpiresUs: m.expiresUS, Traceparent: m.traceparent, Cause: m.cause,
 		SlotGeneration: m.sent.generation, SlotRecord: m.sent.record,
 	}
 }
@@ -186,9 +188,23 @@ func (s *Store) removeMessage(m *message) {
 	s.messages.sizes.resize(m.queueKeys(), m, -1)
 }
 
+// numberMessage gives m its place in a queue and, in its first queue, its cause.
+func (s *Store) numberMessage(m *message) {
+	if m.id = s.allocateEpoch(); m.cause == 0 {
+		m.cause = messageCause(s.clusterID, s.cells.row.GetLogId(), m.id)
+	}
+}
+
+// messageCause returns the cause of a new message. Other cells, and other restores of the same backup, use the same
+// message ids. Their cluster id or their log id differs, and both are random.
+func messageCause(clusterID, logID []byte, id uint64) uint64 {
+	return xxhash.Sum64(slices.Concat(clusterID, logID)) + id
+}
+
 // enqueueMessage appends m to its inbox.
 func (s *Store) enqueueMessage(m message) {
-	m.id, m.sent = s.allocateEpoch(), slotVersion{}
+	m.sent = slotVersion{}
+	s.numberMessage(&m)
 	s.addMessage(&m)
 	s.emitEvent(Event{Kind: EventMessage, Session: m.inbox})
 }

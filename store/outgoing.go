@@ -114,7 +114,7 @@ func (s *Store) sendsToBackloggedCell(sends []*wire.Message) bool {
 }
 
 func (s *Store) enqueueOutgoing(m message) {
-	m.id = s.allocateEpoch()
+	s.numberMessage(&m)
 	s.addOutgoing(&m)
 	s.emitEvent(Event{Kind: EventOutgoingMessage})
 }

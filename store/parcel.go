@@ -176,7 +176,7 @@ func (s *Store) importSession(r *row, p *wire.Parcel, c *wire.ImportSessions) {
 func (s *Store) addParcelContent(r *row, p *wire.Parcel, c *wire.ImportSessions) {
 	s.epochs = max(s.epochs, p.GetEpochs())
 	shift := timeShift{from: p.GetTimeUs(), to: s.timeUS}
-	r.rebase(&s.h, shift, c.GetHandoff().GetSource(), s.position)
+	r.rebase(&s.h, shift, s.position)
 	if to := ownerOf(p.GetTarget()); (c.GetLive() || p.GetIdle()) && s.isValidOwner(to) && s.canRead(to, r) {
 		s.giveToTarget(r, to, ownerChange{reason: reasonOtherCell, migration: s.position}, c.GetWarm())
 	} else {
@@ -233,15 +233,15 @@ func (t timeShift) apply(us uint64) uint64 {
 	return max(t.to-min(t.to, t.from-us), 2)
 }
 
-// rebase converts the times and positions of a row from the log of the cell source. position is the current command's.
-func (r *row) rebase(h *hasher, shift timeShift, source uint32, position uint64) {
+// rebase converts the times and positions of a row from the log of another cell. position is the current command's.
+func (r *row) rebase(h *hasher, shift timeShift, position uint64) {
 	r.change, r.migration = position, 0
 	if r.expiresUS != 0 {
 		r.expiresUS = shift.apply(r.expiresUS)
 	}
 	for _, a := range slices.Clone(r.alarms) {
 		r.dropAlarm(a.name)
-		a.dueUS, a.set, a.state = shift.apply(a.dueUS), position, rebaseAlarmState(a.state, shift, wire.UniquePosition(source, a.set))
+		a.dueUS, a.set, a.state = shift.apply(a.dueUS), position, rebaseAlarmState(a.state, shift)
 		r.addAlarm(h, a)
 	}
 	// Only the order of attachments matters, and all positions of this log are above their number.
@@ -262,23 +262,16 @@ func (r *row) rebase(h *hasher, shift timeShift, source uint32, position uint64)
 	}
 }
 
-// The numbers of the fields of wire.AlarmState that refer to a log.
-const (
-	scheduledField = 4
-	originField    = 5
-)
+// scheduledField is the number of the only field of wire.AlarmState that refers to a log.
+const scheduledField = 4
 
-// rebaseAlarmState converts the log time in an encoded wire.AlarmState, and adds origin unless the state has one, so
-// that the alarm keeps its idempotency key. It copies all other bytes, because the state is hashed and protobuf has no
-// canonical encoding.
-func rebaseAlarmState(state []byte, shift timeShift, origin uint64) (shifted []byte) {
+// rebaseAlarmState converts the log time in an encoded wire.AlarmState. It copies all other bytes, because the state is
+// hashed and protobuf has no canonical encoding.
+func rebaseAlarmState(state []byte, shift timeShift) (shifted []byte) {
 	for rest := state; len(rest) > 0; {
 		field, kind, n := protowire.ConsumeField(rest)
 		if n < 0 {
 			return state
-		}
-		if field == originField {
-			origin = 0
 		}
 		if field == scheduledField && kind == protowire.VarintType {
 			us, _ := protowire.ConsumeVarint(rest[protowire.SizeTag(field):])
@@ -288,5 +281,5 @@ func rebaseAlarmState(state []byte, shift timeShift, origin uint64) (shifted []b
 		}
 		rest = rest[n:]
 	}
-	return appendUint(shifted, originField, origin)
+	return shifted
 }

@@ -19,6 +19,7 @@ func (w *twin) inbox(session string) (list []*wire.Message) {
 func (w *twin) exchange(r *wire.SessionRow, c *wire.Write) {
 	for _, m := range c.Sends {
 		m.Id, m.From, m.FromEpoch = w.epoch(), r.Id, r.FirstEpoch
+		m.Cause = messageCause(w.cluster.ClusterId, nil, m.Id)
 		if w.sessions[m.To] == nil {
 			m.Failure, m.FailureText = w.gone(m.To), "the receiver does not exist"
 		}
@@ -41,7 +42,8 @@ func (w *twin) announceExpiry(r *wire.SessionRow) bool {
 		return false
 	}
 	r.ExpiresUs = w.cluster.TimeUs + 60_000_000
-	w.messages = append(w.messages, &wire.Message{Id: w.epoch(), To: r.Id, ExpiresUs: r.ExpiresUs})
+	id := w.epoch()
+	w.messages = append(w.messages, &wire.Message{Id: id, To: r.Id, ExpiresUs: r.ExpiresUs, Cause: messageCause(w.cluster.ClusterId, nil, id)})
 	return true
 }
 
@@ -51,7 +53,7 @@ func (w *twin) removeMessage(m *wire.Message, failure wire.Code, text string) {
 	if failure != wire.Code_OK && m.Failure == wire.Code_OK && m.From != "" && w.sessions[m.From].GetFirstEpoch() == m.FromEpoch {
 		w.messages = append(w.messages, &wire.Message{
 			Id: w.epoch(), From: m.From, FromEpoch: m.FromEpoch, To: m.To, Method: m.Method, Payload: m.Payload, Failure: failure, FailureText: text,
-			Traceparent: m.Traceparent,
+			Traceparent: m.Traceparent, Cause: m.Cause,
 		})
 	}
 }

@@ -1,9 +1,6 @@
 package app
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
-	"encoding/hex"
 	"encoding/json"
 	"strings"
 
@@ -29,7 +26,7 @@ func (r *run) execute() ([]byte, error) {
 	}
 	f, req := r.view.Fence(), r.req
 	req.Type, req.Session, req.Input, req.Version = "run", f.Session, orNull(req.Input), r.view.Label()
-	req.Identity, req.Epoch, req.Request = f.Identity, f.Epoch, requestKey(f)
+	req.Identity, req.Epoch, req.Request = f.Identity, f.Epoch, f.IdempotencyKey()
 	for {
 		losses := r.pool.suspects.count(req.Request)
 		if losses >= lossesMax {
@@ -57,12 +54,6 @@ func (r *run) execute() ([]byte, error) {
 			return r.pool.countResult(r.apply(app.conn, m))
 		}
 	}
-}
-
-// requestKey returns 32 hexadecimal digits that are the same each time that a request runs.
-func requestKey(f worker.Fence) string {
-	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, f.Seq), f.Session+"\x00"+f.Client...))
-	return hex.EncodeToString(sum[:16])
 }
 
 func (r *run) failAsCrashed() error {

@@ -25,7 +25,7 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 	_, name, _ := strings.Cut(a.Name, ":")
 	req := &request{
 		Type: "task", Session: a.Session, Name: name, Key: a.Key, Input: orNull(a.Input), Identity: a.Identity, Epoch: a.Epoch,
-		Request: a.IdempotencyKey(), Attempt: a.Number, Checkpoint: a.Checkpoint, Traceparent: tracing.FromContext(a),
+		Request: a.Fence().IdempotencyKey(), Attempt: a.Number, Checkpoint: a.Checkpoint, Traceparent: tracing.FromContext(a),
 	}
 	for {
 		app, err := p.await(a, a.Session, kindTask, name)

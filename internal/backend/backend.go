@@ -5,6 +5,7 @@ package backend
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/hex"
 	"io"
 	"log/slog"
@@ -49,15 +50,18 @@ type Config struct {
 // Caller sends one node's requests to sessions. Its methods retry until their context ends
 // (DEADLINE_EXCEEDED) or the node stops (SHUTTING_DOWN).
 type Caller struct {
-	cfg    Config
-	ctx    context.Context // ends when the node stops
-	jobs   gopool.Pool
-	seq    atomic.Uint64 // the last number that a call or query got
-	queues callQueues
+	cfg      Config
+	ctx      context.Context // ends when the node stops
+	jobs     gopool.Pool
+	seq      atomic.Uint64 // the last number that a call or query got
+	queues   callQueues
+	instance string // see wire.CallReq
 }
 
 // New returns a Caller that works until ctx ends.
-func New(ctx context.Context, cfg Config) *Caller { return &Caller{cfg: cfg, ctx: ctx} }
+func New(ctx context.Context, cfg Config) *Caller {
+	return &Caller{cfg: cfg, ctx: ctx, instance: rand.Text()}
+}
 
 // Wait returns when the Caller's goroutines have ended. The context of New must have ended.
 func (c *Caller) Wait() { c.jobs.Wait() }
@@ -93,7 +97,7 @@ func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
 		}
 		query := &wire.NodeCall{Seq: seq, Method: req.Method, Payload: req.Payload, TimeoutUs: timeoutUS(ctx), Again: again, Caller: req.Caller, Traceparent: tracing.FromContext(ctx)}
 		again = true
-		resp, err = c.send(ctx, loc, &wire.CallReq{Session: session, Incarnation: c.cfg.Worker.Incarnation(), Query: query})
+		resp, err = c.send(ctx, loc, &wire.CallReq{Session: session, Incarnation: c.cfg.Worker.Incarnation(), Instance: c.instance, Query: query})
 		if err == nil && resp.GetReplies()[0].GetCode() == wire.Code_NO_APP {
 			_, err = outcome(resp.GetReplies()[0])
 		}

@@ -205,7 +205,7 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 	var resp *wire.CallResp
 	loc, err := c.find(c.ctx, session)
 	life := loc.Life()
-	req := &wire.CallReq{Session: session, Incarnation: calls[0].incarnation, FirstEpoch: life.FirstEpoch, Recovery: life.Recovery}
+	req := &wire.CallReq{Session: session, Incarnation: calls[0].incarnation, Instance: c.instance, FirstEpoch: life.FirstEpoch, Recovery: life.Recovery}
 	if err == nil {
 		switch n := slices.IndexFunc(calls, func(cl *call) bool { return cl.life != wire.Life{} && cl.life != life }); {
 		case n == 0:

@@ -2,9 +2,6 @@ package task
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"fmt"
 	"sync"
 	"time"
 
@@ -33,12 +30,6 @@ type Attempt struct {
 	context.Context
 	worker.TaskAttempt
 	reporter *reporter
-}
-
-// IdempotencyKey returns 32 hexadecimal digits that are the same for all attempts of this task.
-func (a *Attempt) IdempotencyKey() string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%x %q %q %d", a.reporter.cfg.ClusterID(), a.Session, a.Ref.GetAlarm(), a.ID))
-	return hex.EncodeToString(sum[:16])
 }
 
 // Emit queues an output, which must be valid JSON. It blocks while the queue is full.

@@ -55,11 +55,10 @@ type Config struct {
 	// Call runs a method on a session once, with retries, at its current owner.
 	Call func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
 	// HasEnded is worker.Router.HasAttemptEnded. It is called only if there are several cells.
-	HasEnded  func(context.Context, worker.TaskAttempt) bool
-	View      func(func(*store.Store))
-	ClusterID func() []byte
-	Clock     env.Clock
-	Log       *slog.Logger
+	HasEnded func(context.Context, worker.TaskAttempt) bool
+	View     func(func(*store.Store))
+	Clock    env.Clock
+	Log      *slog.Logger
 }
 
 // Stats counts a node's attempts by their outcome.

@@ -3720,8 +3720,11 @@ type Message struct {
 	// that was opened under a later version is not the receiver.
 	SlotGeneration uint64 `protobuf:"varint,600,opt,name=slot_generation,json=slotGeneration,proto3" json:"slot_generation,omitempty"`
 	SlotRecord     uint64 `protobuf:"varint,601,opt,name=slot_record,json=slotRecord,proto3" json:"slot_record,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// cause is the number from which the idempotency keys of the message's handlers derive. Unlike id, it
+	// stays the same in every queue and cell.
+	Cause         uint64 `protobuf:"fixed64,650,opt,name=cause,proto3" json:"cause,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Message) Reset() {
@@ -3829,6 +3832,13 @@ func (x *Message) GetSlotGeneration() uint64 {
 func (x *Message) GetSlotRecord() uint64 {
 	if x != nil {
 		return x.SlotRecord
+	}
+	return 0
+}
+
+func (x *Message) GetCause() uint64 {
+	if x != nil {
+		return x.Cause
 	}
 	return 0
 }
@@ -4029,18 +4039,19 @@ func (x *AttemptRef) GetToken() uint64 {
 
 // AlarmState is the owner's record of an alarm or task. The store treats it as bytes.
 type AlarmState struct {
-	state             protoimpl.MessageState `protogen:"open.v1"`
-	Failures          uint32                 `protobuf:"varint,1,opt,name=failures,proto3" json:"failures,omitempty"`                          // consecutive failed runs of the alarm's handler, or of a task's result handler
-	Failure           *Reply                 `protobuf:"bytes,2,opt,name=failure,proto3" json:"failure,omitempty"`                             // set after the last permitted run: the failure hook runs next
-	EveryUs           uint64                 `protobuf:"varint,3,opt,name=every_us,json=everyUs,proto3" json:"every_us,omitempty"`             // period of a recurring alarm
-	ScheduledUs       uint64                 `protobuf:"varint,4,opt,name=scheduled_us,json=scheduledUs,proto3" json:"scheduled_us,omitempty"` // log time for which a recurring alarm was due, while it is retried
-	Origin            uint64                 `protobuf:"varint,5,opt,name=origin,proto3" json:"origin,omitempty"`                              // if the alarm was set in another cell: the UniquePosition of that Write
-	TaskId            uint64                 `protobuf:"varint,10,opt,name=task_id,json=taskId,proto3" json:"task_id,omitempty"`               // UniquePosition of the Write that started the task; 0 before its first attempt
-	Attempts          uint32                 `protobuf:"varint,11,opt,name=attempts,proto3" json:"attempts,omitempty"`                         // attempts that have begun
-	Checkpoint        []byte                 `protobuf:"bytes,12,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
-	CheckpointOutputs uint64                 `protobuf:"varint,13,opt,name=checkpoint_outputs,json=checkpointOutputs,proto3" json:"checkpoint_outputs,omitempty"` // outputs that were sent before the checkpoint
-	Result            *Reply                 `protobuf:"bytes,14,opt,name=result,proto3" json:"result,omitempty"`                                                 // set when the task has ended: its result handler runs next
-	Traceparent       string                 `protobuf:"bytes,15,opt,name=traceparent,proto3" json:"traceparent,omitempty"`                                       // the span of the handler that started the task, as in Message
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Failures    uint32                 `protobuf:"varint,1,opt,name=failures,proto3" json:"failures,omitempty"`                          // consecutive failed runs of the alarm's handler, or of a task's result handler
+	Failure     *Reply                 `protobuf:"bytes,2,opt,name=failure,proto3" json:"failure,omitempty"`                             // set after the last permitted run: the failure hook runs next
+	EveryUs     uint64                 `protobuf:"varint,3,opt,name=every_us,json=everyUs,proto3" json:"every_us,omitempty"`             // period of a recurring alarm
+	ScheduledUs uint64                 `protobuf:"varint,4,opt,name=scheduled_us,json=scheduledUs,proto3" json:"scheduled_us,omitempty"` // log time for which a recurring alarm was due, while it is retried
+	// cause is a random number from which the idempotency keys of the alarm's or task's handlers derive. Retries
+	// keep it. Each occurrence of a recurring alarm has its own.
+	Cause             uint64 `protobuf:"fixed64,5,opt,name=cause,proto3" json:"cause,omitempty"`
+	Attempts          uint32 `protobuf:"varint,11,opt,name=attempts,proto3" json:"attempts,omitempty"` // attempts that have begun
+	Checkpoint        []byte `protobuf:"bytes,12,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
+	CheckpointOutputs uint64 `protobuf:"varint,13,opt,name=checkpoint_outputs,json=checkpointOutputs,proto3" json:"checkpoint_outputs,omitempty"` // outputs that were sent before the checkpoint
+	Result            *Reply `protobuf:"bytes,14,opt,name=result,proto3" json:"result,omitempty"`                                                 // set when the task has ended: its result handler runs next
+	Traceparent       string `protobuf:"bytes,15,opt,name=traceparent,proto3" json:"traceparent,omitempty"`                                       // the span of the handler that started the task, as in Message
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -4098,16 +4109,9 @@ func (x *AlarmState) GetScheduledUs() uint64 {
 	return 0
 }
 
-func (x *AlarmState) GetOrigin() uint64 {
+func (x *AlarmState) GetCause() uint64 {
 	if x != nil {
-		return x.Origin
-	}
-	return 0
-}
-
-func (x *AlarmState) GetTaskId() uint64 {
-	if x != nil {
-		return x.TaskId
+		return x.Cause
 	}
 	return 0
 }
@@ -12258,9 +12262,12 @@ func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
 }
 
 type Presence_Member struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Identity      string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Identity string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`
+	// cause is not 0 while the member's join or leave hook is pending. It is a random number, as in AlarmState.
+	Cause         uint64 `protobuf:"fixed64,3,opt,name=cause,proto3" json:"cause,omitempty"`
+	Joining       bool   `protobuf:"varint,4,opt,name=joining,proto3" json:"joining,omitempty"` // the pending hook is the join hook
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12302,6 +12309,20 @@ func (x *Presence_Member) GetIdentity() string {
 		return x.Identity
 	}
 	return ""
+}
+
+func (x *Presence_Member) GetCause() uint64 {
+	if x != nil {
+		return x.Cause
+	}
+	return 0
+}
+
+func (x *Presence_Member) GetJoining() bool {
+	if x != nil {
+		return x.Joining
+	}
+	return false
 }
 
 var File_wire_log_proto protoreflect.FileDescriptor
@@ -12571,7 +12592,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04base\x18\x89\x01 \x01(\x04R\x04base\x12\x13\n" +
 	"\x04seen\x18\x8a\x01 \x01(\x04R\x04seen\x12\x19\n" +
 	"\aupgrade\x18\xc8\x01 \x01(\bR\aupgrade\x12\x19\n" +
-	"\arefused\x18\xbc\x05 \x01(\bR\arefused\"\xed\x02\n" +
+	"\arefused\x18\xbc\x05 \x01(\bR\arefused\"\x84\x03\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x1d\n" +
@@ -12588,12 +12609,15 @@ const file_wire_log_proto_rawDesc = "" +
 	" \x01(\tR\vtraceparent\x12(\n" +
 	"\x0fslot_generation\x18\xd8\x04 \x01(\x04R\x0eslotGeneration\x12 \n" +
 	"\vslot_record\x18\xd9\x04 \x01(\x04R\n" +
-	"slotRecord\"z\n" +
+	"slotRecord\x12\x15\n" +
+	"\x05cause\x18\x8a\x05 \x01(\x06R\x05cause\"\xaa\x01\n" +
 	"\bPresence\x128\n" +
-	"\amembers\x18\x01 \x03(\v2\x1e.baton.wire.v1.Presence.MemberR\amembers\x1a4\n" +
+	"\amembers\x18\x01 \x03(\v2\x1e.baton.wire.v1.Presence.MemberR\amembers\x1ad\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
-	"\bidentity\x18\x02 \x01(\tR\bidentity\"l\n" +
+	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x14\n" +
+	"\x05cause\x18\x03 \x01(\x06R\x05cause\x12\x18\n" +
+	"\ajoining\x18\x04 \x01(\bR\ajoining\"l\n" +
 	"\bDelivery\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12-\n" +
 	"\afailure\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\afailure\x12!\n" +
@@ -12604,16 +12628,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"AttemptRef\x12\x14\n" +
 	"\x05alarm\x18\x01 \x01(\tR\x05alarm\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"\x82\x03\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"\xe7\x02\n" +
 	"\n" +
 	"AlarmState\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12.\n" +
 	"\afailure\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\afailure\x12\x19\n" +
 	"\bevery_us\x18\x03 \x01(\x04R\aeveryUs\x12!\n" +
-	"\fscheduled_us\x18\x04 \x01(\x04R\vscheduledUs\x12\x16\n" +
-	"\x06origin\x18\x05 \x01(\x04R\x06origin\x12\x17\n" +
-	"\atask_id\x18\n" +
-	" \x01(\x04R\x06taskId\x12\x1a\n" +
+	"\fscheduled_us\x18\x04 \x01(\x04R\vscheduledUs\x12\x14\n" +
+	"\x05cause\x18\x05 \x01(\x06R\x05cause\x12\x1a\n" +
 	"\battempts\x18\v \x01(\rR\battempts\x12\x1e\n" +
 	"\n" +
 	"checkpoint\x18\f \x01(\fR\n" +

@@ -4064,8 +4064,11 @@ type CallReq struct {
 	Query *NodeCall   `protobuf:"bytes,4,opt,name=query,proto3" json:"query,omitempty"`
 	Close bool        `protobuf:"varint,5,opt,name=close,proto3" json:"close,omitempty"`
 	// The life that the calls or the close are meant for. The owner of any other life refuses them.
-	FirstEpoch    uint64 `protobuf:"varint,6,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
-	Recovery      uint32 `protobuf:"varint,7,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	FirstEpoch uint64 `protobuf:"varint,6,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
+	Recovery   uint32 `protobuf:"varint,7,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	// instance is a random id of the calling process, for the handlers' idempotency keys. An incarnation would not do: it
+	// can change during a call, and two restores of one backup use the same incarnations.
+	Instance      string `protobuf:"bytes,650,opt,name=instance,proto3" json:"instance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4142,6 +4145,13 @@ func (x *CallReq) GetRecovery() uint32 {
 		return x.Recovery
 	}
 	return 0
+}
+
+func (x *CallReq) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
 }
 
 // NodeCall is a call or a query of a node.
@@ -4754,7 +4764,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\aprepare\x18\x01 \x01(\rR\aprepare\"5\n" +
 	"\tLevelResp\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\tR\x04node\"\xf6\x01\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\"\x93\x02\n" +
 	"\aCallReq\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12-\n" +
@@ -4763,7 +4773,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x05close\x18\x05 \x01(\bR\x05close\x12\x1f\n" +
 	"\vfirst_epoch\x18\x06 \x01(\x04R\n" +
 	"firstEpoch\x12\x1a\n" +
-	"\brecovery\x18\a \x01(\rR\brecovery\"\x8b\x02\n" +
+	"\brecovery\x18\a \x01(\rR\brecovery\x12\x1b\n" +
+	"\binstance\x18\x8a\x05 \x01(\tR\binstance\"\x8b\x02\n" +
 	"\bNodeCall\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +

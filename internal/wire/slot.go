@@ -42,8 +42,8 @@ func SessionHash(session string) uint64 {
 	return xxhash.Sum64String(session)/Slots*Slots | 1<<63 | uint64(SlotOf(session))
 }
 
-// UniquePosition returns a number for a position in a cell's log that no position of another cell has, for use in
-// idempotency keys. In the first cell it is the position. The cells' ranges begin at multiples of 2^64 divided by
+// UniquePosition returns a number for a position in a cell's log that no position of another cell has, for the
+// tokens of attempts. In the first cell it is the position. The cells' ranges begin at multiples of 2^64 divided by
 // the golden ratio, which lie far apart (Knuth, The Art of Computer Programming, volume 3, section 6.4).
 func UniquePosition(cell uint32, position uint64) uint64 {
 	return position + uint64(cell)*0x9e3779b97f4a7c15

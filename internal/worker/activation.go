@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"github.com/cespare/xxhash/v2"
 	"github.com/tidwall/btree"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -33,6 +34,7 @@ type activation struct {
 	ttlUS         uint64 // the session's TTL in microseconds; 0 for a shared session
 	life          wire.Life
 	secretVersion uint64 // copied from the row when the activation was built
+	opening       uint64 // differs between sessions of the same id, also where their first epochs are equal
 	opener        string // identity of the client that opened the session
 
 	stateVersion uint32 // of state
@@ -77,7 +79,7 @@ type window struct {
 func newActivation(row *wire.SessionRow, position uint64) *activation {
 	a := &activation{
 		epoch:  row.GetEpoch(),
-		opener: row.GetIdentity(),
+		opener: row.GetIdentity(), opening: xxhash.Sum64(row.GetOpenNonce()) + row.GetFirstEpoch(),
 
 		stateVersion: row.GetStateVersion(), label: newLabel(),
 

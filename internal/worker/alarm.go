@@ -2,7 +2,6 @@ package worker
 
 import (
 	"bytes"
-	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -69,7 +68,7 @@ func (tx *Tx) setAlarm(name string, after, every time.Duration, payload []byte) 
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the period of an alarm is at least %v, not %v", AlarmPeriodMin, every)
 	}
 	return tx.changeAlarm(&wire.AlarmChange{
-		Name: name, AfterUs: microseconds(after), Payload: bytes.Clone(payload), State: encodeAlarmState(&wire.AlarmState{EveryUs: microseconds(every)}),
+		Name: name, AfterUs: microseconds(after), Payload: bytes.Clone(payload), State: encodeAlarmState(&wire.AlarmState{EveryUs: microseconds(every), Cause: newCause()}),
 	})
 }
 
@@ -126,7 +125,6 @@ func findAlarm(alarms []*wire.Alarm, name string) *wire.Alarm {
 
 // encodeAlarmState cannot fail: the only text in a state has passed through truncateText.
 func encodeAlarmState(state *wire.AlarmState) []byte {
-	state.Origin = 0 // the alarm is set again, so its next run has another idempotency key
 	b, _ := proto.Marshal(state)
 	return b
 }
@@ -187,8 +185,7 @@ func (s *session) takeAlarmOrSetTimer() *batch {
 	t.retryAt = s.w.cfg.Clock.Now() + max(t.pause, alarmRetry)
 	s.alarmTimer.recordAttempt(a, t)
 	state := decodeAlarmState(a)
-	seq := cmp.Or(state.GetOrigin(), wire.UniquePosition(s.w.router.ownCell(), a.GetSet()))
-	r := &request{origin: FromAlarm, method: a.GetName(), seq: seq, payload: a.GetPayload(), again: a.GetDueUs() < s.act.since, outcome: t.outcome}
+	r := &request{origin: FromAlarm, method: a.GetName(), seq: state.GetCause(), payload: a.GetPayload(), again: a.GetDueUs() < s.act.since, outcome: t.outcome}
 	return &batch{s: s, act: s.act, reqs: []*request{r}, source: &alarmRun{alarm: a, state: state}}
 }
 

@@ -44,9 +44,11 @@ func (run *alarmRun) runHandlers(b *batch) {
 // runHandler runs the alarm's handler, the task's result handler, or the failure hook of either.
 func (run *alarmRun) runHandler(b *batch) *wire.Write {
 	r, name := b.reqs[0], run.alarm.GetName()
+	client := "alarm "
 	r.traceparent = run.state.GetTraceparent()
 	switch task, key, isTask := parseTaskAlarm(name); {
 	case run.state.GetFailure() != nil:
+		client = "failure of "
 		r.origin, r.event = FromAlarmFailure, &event{err: replyError(run.state.GetFailure())}
 		if !b.s.w.app.Hooks().AlarmFailure { // another build has recorded the failure
 			r.outcome = &wire.Reply{}
@@ -57,7 +59,7 @@ func (run *alarmRun) runHandler(b *batch) *wire.Write {
 	}
 	over := newOverlay(b.act, 1)
 	over.alarms = []*wire.AlarmChange{{Name: name, Cancel: true}} // a result handler may start its task again
-	w := b.invokeHandler(r, over, "alarm "+name, b.act.opener)
+	w := b.invokeHandler(r, over, client+name, b.act.opener)
 	if w == nil {
 		return nil
 	}
@@ -110,7 +112,7 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 	}
 	// Keep the phase, and skip the periods that have passed.
 	late := w.cfg.LogTime() - min(w.cfg.LogTime(), state.GetScheduledUs())
-	next.DueUs, next.State = state.GetScheduledUs()+(late/every+1)*every, encodeAlarmState(&wire.AlarmState{EveryUs: every})
+	next.DueUs, next.State = state.GetScheduledUs()+(late/every+1)*every, encodeAlarmState(&wire.AlarmState{EveryUs: every, Cause: newCause()})
 	return next
 }
 

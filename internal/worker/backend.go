@@ -143,11 +143,12 @@ func (b Backend) Serve(ctx context.Context, from string, f *wire.CallReq) (*wire
 		return &wire.CallResp{Refusal: refusalOf(errNotOwner), Untouched: true}, nil
 	}
 	caller := &wire.Owner{Worker: from, Incarnation: f.GetIncarnation()}
+	client := "node " + f.GetInstance()
 	switch {
 	case len(f.GetCalls()) > 0:
-		return b.serveCalls(ctx, sum, f.Life(), caller, f.GetCalls())
+		return b.serveCalls(ctx, sum, f.Life(), caller, client, f.GetCalls())
 	case f.GetQuery() != nil:
-		q := nodeQuery{w: w, sum: sum, client: store.NodeWindowName(caller), req: b.newRequest(sum.ID, f.GetQuery())}
+		q := nodeQuery{w: w, sum: sum, client: client, req: b.newRequest(sum.ID, f.GetQuery())}
 		return q.serve(ctx)
 	}
 	return &wire.CallResp{}, b.serveClose(ctx, sum.ID, f.Life())
@@ -160,7 +161,7 @@ func (w *Worker) isOwner(o *wire.Owner) bool {
 
 func (b Backend) newRequest(session string, c *wire.NodeCall) *request {
 	r := &request{origin: FromNode, seq: c.GetSeq(), again: c.GetAgain(), method: c.GetMethod(), payload: c.GetPayload(), internal: true, traceparent: c.GetTraceparent()}
-	r.resent, r.firstSeq = c.GetAgain(), c.GetFirstSeq()
+	r.resent, r.cause = c.GetAgain(), c.GetFirstSeq()
 	if c.GetCaller() != nil {
 		r.setExternalCaller(session, c)
 	}
@@ -170,8 +171,8 @@ func (b Backend) newRequest(session string, c *wire.NodeCall) *request {
 	return r
 }
 
-func (b Backend) serveCalls(ctx context.Context, sum store.Summary, life wire.Life, caller *wire.Owner, calls []*wire.NodeCall) (*wire.CallResp, error) {
-	l := &callList{life: life, caller: caller, window: store.NodeWindowName(caller), done: make(chan struct{})}
+func (b Backend) serveCalls(ctx context.Context, sum store.Summary, life wire.Life, caller *wire.Owner, client string, calls []*wire.NodeCall) (*wire.CallResp, error) {
+	l := &callList{life: life, caller: caller, client: client, window: store.NodeWindowName(caller), done: make(chan struct{})}
 	for _, c := range calls {
 		r := b.newRequest(sum.ID, c)
 		r.ack = calls[0].GetSeq()

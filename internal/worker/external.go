@@ -1,7 +1,7 @@
 package worker
 
 import (
-	"encoding/binary"
+	"fmt"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -104,8 +104,9 @@ func (b *batch) prepareExternalCall(r *request) {
 }
 
 // adjustFence gives the handler the caller's identity and, for a call with a key, a client and seq
-// that are the same through every node.
-func (x *externalCall) adjustFence(f *Fence) {
+// that are the same through every node. Like the key's record, they hold in a later session of the same id
+// only for a back end.
+func (x *externalCall) adjustFence(f *Fence, act *activation) {
 	if x == nil {
 		return
 	}
@@ -113,10 +114,10 @@ func (x *externalCall) adjustFence(f *Fence) {
 		f.Identity = x.caller.GetGrant().GetIdentity()
 	}
 	if k := x.keyed; k != nil {
-		var client [wire.IDBytes]byte
-		binary.BigEndian.PutUint64(client[:], k.GetKeyHigh())
-		binary.BigEndian.PutUint64(client[8:], k.GetKeyLow())
-		f.Client, f.Seq = string(client[:]), 1
+		f.Client, f.Seq = fmt.Sprintf("key %016x%016x", k.GetKeyHigh(), k.GetKeyLow()), 1
+		if !x.caller.GetBackend() {
+			f.Seq = act.opening
+		}
 	}
 }
 

@@ -21,9 +21,9 @@ const errorBytesMax = 4 << 10
 func (b *batch) invokeHandler(r *request, over *overlay, client, identity string) *wire.Write {
 	r.notRun = nil
 	tx := &Tx{w: b.s.w, batch: b, internal: r.internal, over: over, caller: &r.caller, fence: Fence{
-		Session: b.s.id, Epoch: b.act.epoch, Client: client, Seq: cmp.Or(r.firstSeq, r.seq), Identity: identity,
+		Session: b.s.id, Epoch: b.act.epoch, Client: client, Seq: cmp.Or(r.cause, r.seq), Identity: identity,
 	}}
-	r.external.adjustFence(&tx.fence)
+	r.external.adjustFence(&tx.fence, b.act)
 	span := b.s.w.startSpan(spanKinds[r.origin], r, &tx.fence)
 	span.startHandler(r)
 	reply := r.outcome

@@ -106,7 +106,7 @@ func (s *session) takeMessageBatch() *batch {
 // newMessageRequest returns the request that runs a message's handler or hook. expiring reports
 // whether the announcement of an expiry still holds.
 func (w *Worker) newMessageRequest(m *wire.Message, expiring bool) *request {
-	r := &request{origin: FromMessage, internal: true, seq: m.GetId(), method: m.GetMethod(), payload: m.GetPayload(), event: &event{peer: m.GetFrom()}, traceparent: m.GetTraceparent()}
+	r := &request{origin: FromMessage, internal: true, seq: m.GetId(), cause: m.GetCause(), method: m.GetMethod(), payload: m.GetPayload(), event: &event{peer: m.GetFrom()}, traceparent: m.GetTraceparent()}
 	switch {
 	case m.GetExpiresUs() != 0:
 		r.origin, r.method = FromExpiry, "OnExpiry"
@@ -125,7 +125,11 @@ func (w *Worker) newMessageRequest(m *wire.Message, expiring bool) *request {
 func (d *delivery) runHandlers(b *batch) {
 	over := newOverlay(b.act, len(b.reqs))
 	for i, r := range b.reqs {
-		w := b.invokeHandler(r, over, "message from "+d.messages[i].GetFrom(), b.act.opener)
+		client := "message from "
+		if r.origin == FromUndeliverable { // a session may send to itself
+			client = "message to "
+		}
+		w := b.invokeHandler(r, over, client+r.event.peer, b.act.opener)
 		if w == nil {
 			if r.notRun != nil {
 				b.s.mu.Lock()

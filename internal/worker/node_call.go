@@ -24,6 +24,7 @@ const (
 type callList struct {
 	life   wire.Life // that the calls are meant for
 	caller *wire.Owner
+	client string // of the handlers' Fence
 	window string // name of the caller's dedup window
 	reqs   []*request
 
@@ -147,12 +148,12 @@ func (b *batch) runNodeCalls() {
 		if b.prepareExternalCall(r); r.refusal != nil {
 			r.outcome = r.refusal
 		}
-		w := b.invokeHandler(r, over, l.window, b.act.opener)
+		w := b.invokeHandler(r, over, l.client, b.act.opener)
 		if w == nil && r.resent && wire.CodeOf(r.notRun) == wire.Code_NO_APP {
 			// After NO_APP the node gives the call a new seq, so no other copy of this seq may take effect.
 			r.refuse(wire.CodeOf(r.notRun), errorMessage(r.notRun))
 			r.outcome = r.refusal
-			w = b.invokeHandler(r, over, l.window, b.act.opener)
+			w = b.invokeHandler(r, over, l.client, b.act.opener)
 		}
 		if w == nil {
 			b.refuseCallsFrom(i)

@@ -119,7 +119,7 @@ func (q nodeQuery) bindToActivation(ctx context.Context) (*read, error) {
 func (q nodeQuery) run(rd *read) *wire.CallResp {
 	reply := &wire.Reply{Seq: q.req.seq}
 	if x := q.req.external; x != nil {
-		x.adjustFence(&rd.view.fence)
+		x.adjustFence(&rd.view.fence, rd.act)
 		rd.refusal = cmp.Or(q.w.access.checkExternalCaller(q.sum.ID, rd.act, q.req, wire.Permission_PERMISSION_LISTEN), rd.refusal)
 	}
 	began := q.w.cfg.Clock.Now()

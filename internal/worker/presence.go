@@ -14,6 +14,7 @@ import (
 // If the application has a join or a leave hook, a session records its members in the payload of
 // presenceAlarm. The owner compares that record with the attached clients, and commits each hook
 // together with the record's change. So joins and leaves alternate for each member, whatever crashes.
+// An earlier commit marks the hook as pending in the record, so that all runs of the hook have one cause.
 // The alarm never runs, but it is always due: a session with members is activated by every new owner,
 // and does not expire before their leave hooks have run.
 
@@ -40,17 +41,18 @@ type presence struct {
 	// missing holds the recorded members that have not attached in this epoch. It is nil before the
 	// first comparison.
 	missing *missingMembers
-	// refusal is the outcome of the hook that refused names, whose writes the log will not accept.
-	refused hookRun
+	// refusal is the outcome of the hook with the cause refused, whose writes the log will not accept.
+	refused uint64
 	refusal *wire.Reply
 	room    roomWait
 	retryAt time.Duration // by the worker's clock
 }
 
-// hookRun names a join or a leave.
-type hookRun struct {
-	origin Origin
-	member Member
+// memberEntry is a wire.Presence_Member.
+type memberEntry struct {
+	Member
+	cause   uint64
+	joining bool
 }
 
 type missingMembers struct {
@@ -105,34 +107,45 @@ func (v *View) Members() []Member {
 
 func (h Hooks) tracksMembers() bool { return h.Join || h.Leave }
 
-// decodeMembers cannot fail: only recordMembers writes the payload.
+// decodeMembers returns the members whose join hook has run, and whose leave hook has not.
 func decodeMembers(a *wire.Alarm) (members []Member) {
-	record := &wire.Presence{}
-	_ = proto.Unmarshal(a.GetPayload(), record)
-	for _, m := range record.GetMembers() {
-		members = append(members, Member{ID: m.GetId(), Identity: m.GetIdentity()})
+	for _, e := range decodeMemberEntries(a) {
+		if !e.joining {
+			members = append(members, e.Member)
+		}
 	}
 	return members
 }
 
-// recordMembers returns the change that replaces the session's record of its members.
-func recordMembers(members []Member) *wire.AlarmChange {
+// decodeMemberEntries cannot fail: only recordMembers writes the payload.
+func decodeMemberEntries(a *wire.Alarm) (entries []memberEntry) {
 	record := &wire.Presence{}
-	for _, m := range members {
-		record.Members = append(record.Members, &wire.Presence_Member{Id: m.ID, Identity: m.Identity})
+	_ = proto.Unmarshal(a.GetPayload(), record)
+	for _, m := range record.GetMembers() {
+		entries = append(entries, memberEntry{Member{ID: m.GetId(), Identity: m.GetIdentity()}, m.GetCause(), m.GetJoining()})
 	}
-	payload, _ := proto.Marshal(record) // identities are valid UTF-8
-	return &wire.AlarmChange{Name: presenceAlarm, DueUs: presenceDueUS, Payload: payload, Cancel: len(members) == 0}
+	return entries
 }
 
-// takePresenceBatch returns a batch for the next join or leave hook, or nil. s.mu is held.
+// recordMembers returns the change that replaces the session's record of its members.
+func recordMembers(entries []memberEntry) *wire.AlarmChange {
+	record := &wire.Presence{}
+	for _, e := range entries {
+		record.Members = append(record.Members, &wire.Presence_Member{Id: e.ID, Identity: e.Identity, Cause: e.cause, Joining: e.joining})
+	}
+	payload, _ := proto.Marshal(record) // identities are valid UTF-8
+	return &wire.AlarmChange{Name: presenceAlarm, DueUs: presenceDueUS, Payload: payload, Cancel: len(entries) == 0}
+}
+
+// takePresenceBatch returns a batch that runs the next pending hook or marks hooks as pending, or nil. s.mu is held.
 func (s *session) takePresenceBatch() *batch {
 	if s.act == nil || !s.act.presence.changed {
 		return nil
 	}
 	p, hooks, now := &s.act.presence, s.w.app.Hooks(), s.w.cfg.Clock.Now()
-	recorded := decodeMembers(findAlarm(s.act.alarms, presenceAlarm))
-	if p.changed = false; !hooks.tracksMembers() && len(recorded) == 0 {
+	record := findAlarm(s.act.alarms, presenceAlarm)
+	entries := decodeMemberEntries(record)
+	if p.changed = false; !hooks.tracksMembers() && len(entries) == 0 {
 		return nil
 	}
 	var attached []Member
@@ -140,23 +153,42 @@ func (s *session) takePresenceBatch() *batch {
 		attached = s.act.attachedMembers()
 	}
 	if p.missing == nil {
-		p.missing = &missingMembers{slices.Clone(recorded), now + ReturnGrace}
-		if len(recorded) > 0 {
+		p.missing = &missingMembers{until: now + ReturnGrace}
+		for _, e := range entries {
+			p.missing.members = append(p.missing.members, e.Member)
+		}
+		if len(entries) > 0 {
 			s.comparePresenceAfter(ReturnGrace)
 		}
 	}
 	p.missing.members = slices.DeleteFunc(p.missing.members, func(m Member) bool { return now >= p.missing.until || slices.Contains(attached, m) })
-	for i, m := range recorded {
-		if !slices.Contains(attached, m) && !slices.Contains(p.missing.members, m) && now >= p.retryAt {
-			return s.newPresenceBatch(FromLeave, hooks.Leave, m, slices.Delete(recorded, i, i+1))
+	for _, joining := range [...]bool{false, true} {
+		for i, e := range entries {
+			// Nothing waits while its member is attached, because the member's calls must follow the join.
+			if mayWait := !joining && !slices.Contains(attached, e.Member); e.cause != 0 && e.joining == joining && (!mayWait || now >= p.retryAt) {
+				return s.newHookBatch(entries, i, mayWait, record.GetSet() < s.act.first)
+			}
+		}
+	}
+	if entries, changed := p.markPendingHooks(entries, attached, now); changed {
+		return s.newPresenceBatch(&request{origin: FromJoin, method: "members", outcome: &wire.Reply{}, event: &event{}}, &presenceChange{record: recordMembers(entries)})
+	}
+	return nil
+}
+
+// markPendingHooks gives a cause to each leave and join that the record lacks, and reports whether there was any.
+func (p *presence) markPendingHooks(entries []memberEntry, attached []Member, now time.Duration) (_ []memberEntry, changed bool) {
+	for i, e := range entries {
+		if e.cause == 0 && !slices.Contains(attached, e.Member) && !slices.Contains(p.missing.members, e.Member) && now >= p.retryAt {
+			entries[i].cause, changed = newCause(), true
 		}
 	}
 	for _, m := range attached {
-		if i, found := slices.BinarySearchFunc(recorded, m, compareMembers); !found {
-			return s.newPresenceBatch(FromJoin, hooks.Join, m, slices.Insert(recorded, i, m))
+		if i, found := slices.BinarySearchFunc(entries, m, func(e memberEntry, m Member) int { return compareMembers(e.Member, m) }); !found {
+			entries, changed = slices.Insert(entries, i, memberEntry{m, newCause(), true}), true
 		}
 	}
-	return nil
+	return entries, changed
 }
 
 // comparePresenceAfter has the session compare its members with the record again after d.
@@ -171,25 +203,32 @@ func (s *session) comparePresenceAfter(d time.Duration) {
 	})
 }
 
-// presenceChange is one run of a join or leave hook. It implements batchSource.
+// presenceChange is one change of the record, with its hook if it has one. It implements batchSource.
 type presenceChange struct {
-	record *wire.AlarmChange // with the member added or removed
-	reply  *wire.Reply
+	record  *wire.AlarmChange // after the change
+	mayWait bool              // the hook may wait until the log has room for its writes
+	reply   *wire.Reply
 }
 
-func (s *session) newPresenceBatch(origin Origin, hasHook bool, m Member, members []Member) *batch {
-	r := &request{origin: origin, method: "OnJoin", seq: s.act.change, event: &event{member: m}, again: true}
-	if p := &s.act.presence; p.refused == (hookRun{origin, m}) {
+// newHookBatch returns the batch of the pending hook of entries[i]. again is set if an earlier owner may have run it.
+func (s *session) newHookBatch(entries []memberEntry, i int, mayWait, again bool) *batch {
+	e, hooks := entries[i], s.w.app.Hooks()
+	r := &request{origin: FromJoin, method: "OnJoin", cause: e.cause, event: &event{member: e.Member}, again: again}
+	if entries[i] = (memberEntry{Member: e.Member}); !e.joining {
+		r.origin, r.method, entries = FromLeave, "OnLeave", slices.Delete(entries, i, i+1)
+	}
+	switch p := &s.act.presence; {
+	case e.joining && !hooks.Join, !e.joining && !hooks.Leave:
+		r.outcome = &wire.Reply{}
+	case p.refused == e.cause:
 		r.outcome = p.refusal
 	}
-	if origin == FromLeave {
-		r.method = "OnLeave"
-	}
-	if !hasHook {
-		r.outcome = &wire.Reply{}
-	}
-	s.act.presence.changed = true
-	return &batch{s: s, act: s.act, reqs: []*request{r}, source: &presenceChange{record: recordMembers(members)}}
+	return s.newPresenceBatch(r, &presenceChange{record: recordMembers(entries), mayWait: mayWait})
+}
+
+func (s *session) newPresenceBatch(r *request, c *presenceChange) *batch {
+	r.seq, s.act.presence.changed = s.act.change, true
+	return &batch{s: s, act: s.act, reqs: []*request{r}, source: c}
 }
 
 func (c *presenceChange) runHandlers(b *batch) {
@@ -224,11 +263,10 @@ func (c *presenceChange) handleResults(b *batch, res []*wire.Result, err error) 
 			s.sendAllPushes()
 		}
 	case code == wire.Code_SEQ_MISMATCH: // the activation is rebuilt, and the hook runs again
-	case err == nil && r.outcome == nil && (r.origin == FromJoin || !p.room.shouldWait(code, s.w.cfg.Clock.Now())):
-		// A join never waits, because the member's calls must follow it.
-		p.refused, p.refusal = hookRun{r.origin, r.event.member}, &wire.Reply{Code: code, Message: refusalMessage(code)}
+	case err == nil && r.outcome == nil && (!c.mayWait || !p.room.shouldWait(code, s.w.cfg.Clock.Now())):
+		p.refused, p.refusal = r.cause, &wire.Reply{Code: code, Message: refusalMessage(code)}
 	default: // the session's other work continues meanwhile
-		p.retryAt, p.changed = s.w.cfg.Clock.Now()+alarmRetry, r.origin == FromLeave
+		p.retryAt, p.changed = s.w.cfg.Clock.Now()+alarmRetry, c.mayWait
 		s.comparePresenceAfter(alarmRetry)
 	}
 }

@@ -48,11 +48,7 @@ func handlerRunningAtCrash(row *wire.SessionRow) uint64 {
 // must not run again, and otherwise nil.
 func (b *batch) recordOrRefuseRerun(tx *Tx, r *request) *wire.Reply {
 	if r.again && b.act.lostTwice && !b.s.w.app.runsRemotely(r) {
-		run := tx.fence
-		if r.origin == FromJoin || r.origin == FromLeave {
-			run.Seq = uint64(r.origin) // a hook's seq differs at each owner
-		}
-		if err := b.s.w.recordOrRefuseRerun(tx.Context(), b.act, r.method, run); err != nil {
+		if err := b.s.w.recordOrRefuseRerun(tx.Context(), b.act, r.method, tx.fence); err != nil {
 			return &wire.Reply{Seq: r.seq, Code: err.Code, Message: err.Message}
 		}
 	}

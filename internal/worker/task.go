@@ -2,7 +2,6 @@ package worker
 
 import (
 	"bytes"
-	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -62,13 +61,18 @@ type TaskAttempt struct {
 	Traceparent        string // of the handler that started the task, or empty
 	Identity           string // of the client that opened the session
 	Epoch              uint64 // in which the attempt began
-	ID                 uint64 // the same for all attempts of a task: it identifies the Write that started it
+	Cause              uint64 // see wire.AlarmState
 	Number             uint32 // from 1
 	Ref                *wire.AttemptRef
 	Runner             *wire.Owner
 	Index              uint64 // of the log entry that began the attempt
 	Input, Checkpoint  []byte // must not be modified
 	Outputs            uint64 // the number of outputs before Checkpoint
+}
+
+// Fence returns the attempt's fence. All attempts of a task have the same idempotency key.
+func (a *TaskAttempt) Fence() Fence {
+	return Fence{Session: a.Session, Epoch: a.Epoch, Client: "task " + a.Ref.GetAlarm(), Seq: a.Cause, Identity: a.Identity}
 }
 
 // TaskProgress is the committed state of a task whose result handler has not run yet.
@@ -100,7 +104,8 @@ func (tx *Tx) StartTask(name, key string, input []byte) error {
 	case tx.findAlarm(taskAlarm(name, key)) != nil:
 		return wire.Errorf(wire.Code_TASK_RUNNING, "the session already has the task %q with the key %q: wait for its result, or cancel it", name, key)
 	}
-	return tx.changeAlarm(&wire.AlarmChange{Name: taskAlarm(name, key), Payload: bytes.Clone(input), State: encodeAlarmState(&wire.AlarmState{Traceparent: tx.traceparent()})})
+	state := encodeAlarmState(&wire.AlarmState{Cause: newCause(), Traceparent: tx.traceparent()})
+	return tx.changeAlarm(&wire.AlarmChange{Name: taskAlarm(name, key), Payload: bytes.Clone(input), State: state})
 }
 
 // CancelTask removes a task, and reports whether the session had it. Its result handler does not run.
@@ -183,23 +188,23 @@ func (run *alarmRun) advanceTask(b *batch) *wire.Write {
 		failure = ErrorReply(wire.Errorf(wire.Code_TASK_LOST, "attempt %d, the last, timed out or its node was lost", state.GetAttempts()))
 	}
 	if failure != nil {
-		next.State, run.committed = encodeAlarmState(&wire.AlarmState{Attempts: state.GetAttempts(), Result: failure, Traceparent: state.GetTraceparent()}), countLoss
+		state.Result, state.Checkpoint, state.CheckpointOutputs = failure, nil, 0
+		next.State, run.committed = encodeAlarmState(state), countLoss
 		return write
 	}
 	if !w.cfg.Tasks.HasRoom() {
 		return nil
 	}
-	state.TaskId = cmp.Or(state.GetTaskId(), b.reqs[0].seq)
 	state.Attempts++
 	next.State, next.AfterUs = encodeAlarmState(state), microseconds(policy.Timeout+reportGrace)
-	next.Attempt = &wire.Attempt{Runner: b.act.owner, Token: b.reqs[0].seq}
+	next.Attempt = &wire.Attempt{Runner: b.act.owner, Token: wire.UniquePosition(w.router.ownCell(), run.alarm.GetSet())}
 	if state.GetAttempts() > 1 {
 		write.Pushes = [][]byte{topic.EncodeOutput(name, topic.Output{Key: key, Attempt: int(state.GetAttempts()), Index: state.GetCheckpointOutputs(), Discard: true})}
 	}
 	run.committed = func(res *wire.Result) {
 		countLoss(res)
 		w.cfg.Tasks.Start(TaskAttempt{
-			Session: b.s.id, Name: name, Key: key, Policy: *policy, Traceparent: state.GetTraceparent(), Identity: b.act.opener, Epoch: b.act.epoch, ID: state.GetTaskId(), Number: state.GetAttempts(),
+			Session: b.s.id, Name: name, Key: key, Policy: *policy, Traceparent: state.GetTraceparent(), Identity: b.act.opener, Epoch: b.act.epoch, Cause: state.GetCause(), Number: state.GetAttempts(),
 			Ref: &wire.AttemptRef{Alarm: next.GetName(), Token: next.GetAttempt().GetToken()}, Runner: b.act.owner, Index: res.GetPosition() >> store.PositionBits,
 			Input: run.alarm.GetPayload(), Checkpoint: state.GetCheckpoint(), Outputs: state.GetCheckpointOutputs(),
 		})

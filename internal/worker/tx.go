@@ -15,19 +15,6 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Fence names one request for other systems: (Session, Epoch) as a fencing
-// token, rising with every change of owner, and (Session, Client, Seq) as an
-// idempotency key.
-type Fence struct {
-	Session string
-	Epoch   uint64
-	Client  string // the client instance, 16 bytes
-	Seq     uint64
-	// Identity is the client's identity, from the application's authorization. If
-	// no client is calling, it is the identity that opened the session.
-	Identity string
-}
-
 // overlay buffers a batch's writes on top of the committed state.
 type overlay struct {
 	base  *btree.Map[string, []byte]

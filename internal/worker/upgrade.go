@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
@@ -46,7 +47,6 @@ func (u *upgrade) reset() {
 // takeBatch returns the batch of the hook. Between attempts it returns a batch that refuses calls, or nil.
 func (u *upgrade) takeBatch(s *session) *batch {
 	if u.timer == nil {
-		// The seq is the same at each owner, so that a hook that crashes its nodes is noticed; see rerun.go.
 		r := &request{origin: FromUpgrade, method: "upgrade", seq: uint64(s.w.stateVersion), again: true}
 		if !s.w.app.Hooks().Upgrade {
 			r.outcome = &wire.Reply{}
@@ -64,7 +64,7 @@ func (u *upgrade) takeBatch(s *session) *batch {
 }
 
 func (u *upgrade) runHandlers(b *batch) {
-	w := b.invokeHandler(b.reqs[0], newOverlay(b.act, 1), "upgrade", b.act.opener)
+	w := b.invokeHandler(b.reqs[0], newOverlay(b.act, 1), fmt.Sprintf("upgrade %016x", b.act.opening), b.act.opener)
 	if w == nil {
 		// Without a pause the actor would try again at once while the node stops.
 		w = &wire.Write{Reply: ErrorReply(errNotServed)}

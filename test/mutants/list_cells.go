@@ -93,7 +93,7 @@ var cellRules = []Mutant{
 	},
 	{
 		Name: "c6-replies-stay-behind", Fault: "a parcel lacks the deduplication windows of nodes", Package: "store", Tests: randomCells,
-		Edits: []Edit{{"store/parcel.go", "\tr.rebase(&s.h, shift, c.GetHandoff().GetSource(), s.position)\n", "\tr.rebase(&s.h, shift, c.GetHandoff().GetSource(), s.position)\n\tfor _, w := range slices.Clone(r.windows) {\n\t\tif strings.HasPrefix(w.client, callerPrefix) {\n\t\t\tr.dropWindow(w.client)\n\t\t}\n\t}\n"}},
+		Edits: []Edit{{"store/parcel.go", "\tr.rebase(&s.h, shift, s.position)\n", "\tr.rebase(&s.h, shift, s.position)\n\tfor _, w := range slices.Clone(r.windows) {\n\t\tif strings.HasPrefix(w.client, callerPrefix) {\n\t\t\tr.dropWindow(w.client)\n\t\t}\n\t}\n"}},
 	},
 	{
 		Name: "c6-inbox-stays-behind", Fault: "a parcel lacks the inbox", Package: "store", Tests: randomCells,

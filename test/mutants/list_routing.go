@@ -11,7 +11,7 @@ var routingRules = []Mutant{
 		Edits: []Edit{{"internal/task/runner.go", "here && !st.IsCurrentAttempt(", "!st.IsCurrentAttempt("}},
 	},
 	{
-		Name: "route-alarm-changes-key", Fault: "an alarm gets another idempotency key in another cell", Package: "server", Tests: anyNodeServes,
-		Edits: []Edit{{"store/parcel.go", "return appendUint(shifted, originField, origin)", "return shifted"}},
+		Name: "route-alarm-changes-key", Fault: "an alarm gets another idempotency key in another cell", Package: "store", Tests: "TestImportConvertsTheTimeInAnAlarmsState",
+		Edits: []Edit{{"store/parcel.go", "\t\t} else {\n\t\t\tshifted = append", "\t\t} else if kind != protowire.Fixed64Type {\n\t\t\tshifted = append"}},
 	},
 }

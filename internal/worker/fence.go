@@ -1,0 +1,42 @@
+package worker
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"math/rand/v2"
+)
+
+// Fence names one request for other systems. (Session, Epoch) is a fencing token, which rises with every
+// change of owner. (Session, Client, Seq) names the request's cause: it is the same in all runs for that
+// cause, and differs between causes (P3).
+//
+// So Client and Seq never derive from a position, an epoch or an incarnation alone. Those change with a retry or a move
+// to another cell, and repeat when a backup is restored twice.
+//
+//	cause                        Client               Seq
+//	a client's request           its random instance  the client's number
+//	a node's call                its random instance  the node's first number for the call
+//	a call with a key            a hash of the key    1, or activation.opening for a ticket
+//	an alarm, task or result     kind and name        wire.AlarmState.Cause
+//	a message or an expiry       kind and peer        wire.Message.Cause
+//	a join or a leave            the member           wire.Presence_Member.Cause
+//	an upgrade                   activation.opening   the new state version
+type Fence struct {
+	Session string
+	Epoch   uint64
+	Client  string
+	Seq     uint64
+	// Identity is the client's identity, from the application's authorization. If
+	// no client is calling, it is the identity that opened the session.
+	Identity string
+}
+
+// IdempotencyKey returns the request's cause as 32 hexadecimal digits.
+func (f Fence) IdempotencyKey() string {
+	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, f.Seq), f.Session+"\x00"+f.Client...))
+	return hex.EncodeToString(sum[:16])
+}
+
+// newCause returns the number of a new cause, which is not 0. It must be committed before any handler gets it.
+func newCause() uint64 { return max(rand.Uint64(), 1) }

@@ -1,0 +1,173 @@
+package application
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/server"
+)
+
+// keyLog records the idempotency key of each run, by the kind of request.
+type keyLog struct {
+	mu   sync.Mutex
+	keys map[server.RequestKind][]string
+	// hang is the kind of request whose next run lasts until its node crashes.
+	hang  server.RequestKind
+	ended bool // the test is over, and its clients leave
+}
+
+func (l *keyLog) middleware(next server.Invoker) server.Invoker {
+	return func(r server.Request) ([]byte, error) {
+		l.mu.Lock()
+		if l.keys == nil {
+			l.keys = map[server.RequestKind][]string{}
+		}
+		if !l.ended {
+			l.keys[r.Kind] = append(l.keys[r.Kind], r.Fence.IdempotencyKey())
+		}
+		hang := l.hang == r.Kind
+		if hang {
+			l.hang = ""
+		}
+		l.mu.Unlock()
+		if hang {
+			<-r.Context().Done()
+			return nil, r.Context().Err()
+		}
+		return next(r)
+	}
+}
+
+// causes returns the runs of a kind as letters: the same letter for the same key.
+func (l *keyLog) causes(kind server.RequestKind) (letters string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var seen []string
+	for _, key := range l.keys[kind] {
+		if !slices.Contains(seen, key) {
+			seen = append(seen, key)
+		}
+		letters += string(rune('a' + slices.Index(seen, key)))
+	}
+	return letters
+}
+
+func (l *keyLog) hangNext(kind server.RequestKind) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.hang = kind
+}
+
+// runEveryCause makes each kind of handler run in the session "s".
+func runEveryCause(t *testing.T, l *keyLog, crashIn server.RequestKind) {
+	var work server.TypedTask[none]
+	run(t, func(mux *server.Mux) {
+		mux.Use(l.middleware)
+		registerPresence(mux)
+		work = server.Task(mux, "work", func(*server.TaskCtx, none) (none, error) { return none{}, nil }, func(*server.Tx, none, error) error { return nil })
+		mux.OnAlarm(func(*server.Tx, string, []byte) error { return server.Permanent(errors.New("no")) })
+		mux.OnAlarmFailure(func(*server.Tx, string, []byte, error) error { return nil })
+		mux.Handle("refuse", func(*server.Tx, []byte) ([]byte, error) { return nil, errors.New("no") })
+		mux.OnUndeliverable(func(*server.Tx, server.Message, error) error { return nil })
+	}, func(t *testing.T, a *app) {
+		s := a.open("s")
+		start := a.action(func(tx *server.Tx) error {
+			return errors.Join(work.Start(tx, none{}), setAlarm(0)(tx), tx.Send("s", "refuse", nil))
+		})
+		step := func(do func()) {
+			done := make(chan struct{})
+			go func() { defer close(done); do() }()
+			a.Settle()
+			l.mu.Lock()
+			hangs := crashIn != "" && l.hang == ""
+			l.mu.Unlock()
+			if hangs {
+				crashIn = ""
+				a.CrashOwner("s")
+			}
+			a.Advance(time.Minute)
+			<-done
+		}
+		backend := a.Backend().Session("s")
+		l.hangNext(crashIn)
+		for range 2 {
+			var bob *baton.Session
+			step(func() { bob, _ = a.Client("bob").Resume(t.Context(), "s", s.Secret()) })
+			step(func() { _ = bob.Detach(t.Context()) })
+			step(func() { _, _ = runAction.Call(t.Context(), s, start) })
+			step(func() { _, _ = runAction.Call(t.Context(), backend, start) })
+		}
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.ended = true
+	})
+}
+
+func TestKeysOutlastCrashes(t *testing.T) {
+	for kind, want := range map[server.RequestKind]string{
+		server.KindCall: "aab", server.KindNodeCall: "aab", server.KindJoin: "abbc", server.KindLeave: "aab",
+		server.KindAlarm: "aabcd", server.KindAlarmFailure: "aabcd", server.KindTask: "aabcd", server.KindTaskResult: "aabcd",
+		server.KindMessage: "aabcd", server.KindUndeliverable: "aabcd",
+	} {
+		t.Run(string(kind), func(t *testing.T) {
+			l := &keyLog{}
+			runEveryCause(t, l, kind)
+			if got := l.causes(kind); got != want {
+				t.Errorf("the runs have the keys %s, want %s", got, want)
+			}
+		})
+	}
+}
+
+// Two clusters that do the same use the same positions, epochs and incarnations, as two restores of one backup do.
+func TestKeysDifferBetweenCauses(t *testing.T) {
+	first := map[string]string{}
+	for cluster := range 2 {
+		l := &keyLog{}
+		runEveryCause(t, l, "")
+		for kind, keys := range l.keys {
+			for i, key := range keys {
+				name := fmt.Sprintf("%s %d in cluster %d", kind, i, cluster)
+				if first[key] != "" {
+					t.Errorf("%s has the key of %s", name, first[key])
+				}
+				first[key] = name
+			}
+		}
+	}
+}
+
+func TestKeysOutlastRetries(t *testing.T) {
+	l := &keyLog{}
+	var work server.TypedTask[none]
+	failTwice := func(kind server.RequestKind) error {
+		if len(l.causes(kind))%3 != 0 {
+			return errors.New("no response")
+		}
+		return nil
+	}
+	run(t, func(mux *server.Mux) {
+		mux.Use(l.middleware)
+		mux.OnAlarm(func(*server.Tx, string, []byte) error { return failTwice(server.KindAlarm) })
+		work = server.Task(mux, "work", func(*server.TaskCtx, none) (none, error) { return none{}, failTwice(server.KindTask) },
+			func(*server.Tx, none, error) error { return failTwice(server.KindTaskResult) })
+	}, func(t *testing.T, a *app) {
+		s := a.open("s")
+		a.do(s, func(tx *server.Tx) error { return tx.SetRecurringAlarm("a", time.Now(), time.Minute, nil) })
+		for range 2 {
+			a.do(s, func(tx *server.Tx) error { return work.Start(tx, none{}) })
+			a.Move("s")
+			a.Advance(45 * time.Second)
+		}
+		for _, kind := range []server.RequestKind{server.KindAlarm, server.KindTask, server.KindTaskResult} {
+			if got := l.causes(kind); got != "aaabbb" {
+				t.Errorf("the runs of kind %s have the keys %s, want aaabbb", kind, got)
+			}
+		}
+	})
+}

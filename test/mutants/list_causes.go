@@ -1,0 +1,31 @@
+package mutants
+
+func init() { All = append(All, causes...) }
+
+// causes takes out what gives each cause one idempotency key of its own.
+var causes = []Mutant{
+	{
+		Name: "key-of-alarm-retry", Fault: "each retry of an alarm has another key", Package: "test/application", Tests: "TestKeysOutlastRetries",
+		Edits: []Edit{{"internal/worker/alarm.go", "seq: state.GetCause()", "seq: a.GetSet()"}},
+	},
+	{
+		Name: "key-of-occurrence", Fault: "all occurrences of a recurring alarm have one key", Package: "test/application", Tests: "TestKeysOutlastRetries",
+		Edits: []Edit{{"internal/worker/alarm_run.go", "EveryUs: every, Cause: newCause()", "EveryUs: every, Cause: state.GetCause()"}},
+	},
+	{
+		Name: "key-of-node-call", Fault: "calls of nodes have the same keys in two restores of one backup", Package: "test/application", Tests: "TestKeysDifferBetweenCauses",
+		Edits: []Edit{{"internal/worker/node_call.go", "w := b.invokeHandler(r, over, l.client,", "w := b.invokeHandler(r, over, l.window,"}},
+	},
+	{
+		Name: "key-of-join", Fault: "a join hook has another key at the next owner", Package: "test/application", Tests: "TestKeysOutlastCrashes",
+		Edits: []Edit{{"internal/worker/presence.go", `method: "OnJoin", cause: e.cause,`, `method: "OnJoin",`}},
+	},
+	{
+		Name: "key-of-new-message", Fault: "new messages have the same keys in two restores of one backup", Package: "test/application", Tests: "TestKeysDifferBetweenCauses",
+		Edits: []Edit{{"store/message.go", "slices.Concat(clusterID, logID)", "logID"}},
+	},
+	{
+		Name: "key-of-forwarded-message", Fault: "a message has another key in each queue", Package: "store", Tests: "TestMessageKeepsItsCause",
+		Edits: []Edit{{"store/message.go", "m.id = s.allocateEpoch(); m.cause == 0", "m.id = s.allocateEpoch(); true"}},
+	},
+}
