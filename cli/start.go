@@ -37,7 +37,7 @@ type startFlags struct {
 	joinTokenFile                               string
 	tuneScheduler, supervise                    bool
 	web                                         bool
-	webCert, webKey, webPage                    string
+	webCert, webKey, webPage, webURL            string
 	trace                                       traceFlags
 	backup                                      backupFlags
 	webOrigins                                  []string
@@ -84,6 +84,7 @@ func (p *program) newStartCmd() *cobra.Command {
 	f.StringVar(&s.webCert, "web-cert", "", "public certificate for browsers, loaded again when it changes (default: one for development, see baton web hashes)")
 	f.StringVar(&s.webKey, "web-key", "", "private key of --web-cert")
 	f.StringVar(&s.webPage, "web-page", "", "directory whose files the web port serves to everyone")
+	f.StringVar(&s.webURL, "advertise-web-url", "", "URL at which apps reach this node through a proxy, such as https://node-1.example.com")
 	f.StringSliceVar(&s.webOrigins, "web-origin", nil, "pages that may connect beside those from this node's host, for example https://app.example.com,\nhttps://*.example.com or *")
 	s.trace.register(f)
 	s.backup.register(f)
@@ -145,8 +146,8 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 	if (s.webCert == "") != (s.webKey == "") {
 		errs = append(errs, errors.New("--web-cert and --web-key must be given together"))
 	}
-	if !s.web && (s.webCert != "" || s.webPage != "" || len(s.webOrigins) > 0) {
-		errs = append(errs, errors.New("--web-cert, --web-key, --web-page and --web-origin need --web"))
+	if !s.web && (s.webCert != "" || s.webPage != "" || s.webURL != "" || len(s.webOrigins) > 0) {
+		errs = append(errs, errors.New("--web-cert, --web-key, --web-page, --web-origin and --advertise-web-url need --web"))
 	}
 	if err := s.trace.validate(); err != nil {
 		errs = append(errs, err)
@@ -221,7 +222,7 @@ func (s *startFlags) webConfig(page fs.FS) *server.Web {
 	if s.webPage != "" {
 		page = os.DirFS(s.webPage)
 	}
-	return &server.Web{CertFile: s.webCert, KeyFile: s.webKey, Origins: s.webOrigins, Page: page}
+	return &server.Web{CertFile: s.webCert, KeyFile: s.webKey, Origins: s.webOrigins, Page: page, AdvertiseURL: s.webURL}
 }
 
 // The special values of --auth. Any other value is a key file or a JWKS URL.

@@ -1,8 +1,7 @@
 package server
 
 import (
-	"net"
-	"strconv"
+	"cmp"
 
 	"github.com/baton-cluster/baton/internal/app"
 	"github.com/baton-cluster/baton/internal/task"
@@ -34,7 +33,7 @@ func (n *Node) openApps() (worker.Application, task.Apps) {
 func listWebPorts(st *store.Store, scheme string) (nodes []app.Node) {
 	for _, w := range append(st.Workers(), listForeignWorkers(st)...) {
 		e := w.GetEndpoint()
-		nodes = append(nodes, app.Node{Name: w.GetName(), URL: scheme + net.JoinHostPort(e.GetHost(), strconv.Itoa(int(e.GetUserPort())))})
+		nodes = append(nodes, app.Node{Name: w.GetName(), URL: cmp.Or(e.GetWebUrl(), scheme+e.UserAddr())})
 	}
 	return nodes
 }

@@ -243,6 +243,8 @@ func (c Config) check() (Config, error) {
 	_, policyErr := director.ParsePolicy(c.Placement)
 	need(policyErr == nil, "Placement must be bounded_load, least_loaded or zone_spread")
 	need(c.Web == nil || (c.Web.CertFile == "") == (c.Web.KeyFile == ""), "Web needs both CertFile and KeyFile, or neither")
+	need(c.Web == nil || c.Web.AdvertiseURL == "" || isWebURL(c.Web.AdvertiseURL),
+		"Web.AdvertiseURL (--advertise-web-url) must be a URL of up to 256 bytes without a query, such as https://node-1.example.com")
 	need(c.Backups == nil || c.Backups.isValid(), "Backups needs To, an Every of at least a second, and a Timeout that is not negative")
 	for _, a := range c.Join {
 		need(env.IsHostPort(a), "Join holds "+strconv.Quote(a)+", which is not host:port")

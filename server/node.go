@@ -568,6 +568,9 @@ func (n *Node) endpoint() *wire.Endpoint {
 	host, user, _ := net.SplitHostPort(n.userAddr)
 	mgmtHost, mgmt, _ := net.SplitHostPort(n.mgmtAddr)
 	e := &wire.Endpoint{Host: host, UserPort: uint32(portOf(user)), MgmtPort: uint32(portOf(mgmt))}
+	if n.cfg.Web != nil {
+		e.WebUrl = n.cfg.Web.AdvertiseURL
+	}
 	if mgmtHost != host {
 		e.MgmtHost = mgmtHost
 		bound, port, _ := net.SplitHostPort(n.userPort.LocalAddr().String())

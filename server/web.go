@@ -7,7 +7,10 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
+	"net/url"
+	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/quic-go/quic-go"
 
@@ -35,6 +38,17 @@ type Web struct {
 	// Page, if set, holds files that the node serves to everyone at /, such as the
 	// application's page.
 	Page fs.FS
+	// AdvertiseURL is the URL at which apps reach this node through a proxy, such as
+	// https://node-1.example.com or https://example.com/node-1. It has at most 256 bytes, and must
+	// lead to this node alone. By default apps connect to the advertised user address.
+	AdvertiseURL string
+}
+
+// isWebURL reports whether text is valid as Web.AdvertiseURL.
+func isWebURL(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && len(text) <= wire.WebURLBytesMax && utf8.ValidString(text) && u.Hostname() != "" && u.User == nil &&
+		(strings.HasPrefix(text, "http://") || strings.HasPrefix(text, "https://")) && !strings.ContainsAny(text, "?#")
 }
 
 // webPort is the browsers' side of the user port. Its methods, except bind, do nothing on a

@@ -189,6 +189,7 @@ func (h *hasher) hashWorker(w *worker) uint64 {
 		h.addString(w.mgmtHost)
 		h.addString(w.relayAddr)
 	}
+	h.addString(w.webURL)
 	return h.sum()
 }
 

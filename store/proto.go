@@ -93,7 +93,7 @@ func (w *worker) proto() *wire.WorkerRow {
 }
 
 func (w *worker) endpoint() *wire.Endpoint {
-	return &wire.Endpoint{Host: w.host, UserPort: w.userPort, MgmtPort: w.mgmtPort, MgmtHost: w.mgmtHost, RelayAddr: w.relayAddr}
+	return &wire.Endpoint{Host: w.host, UserPort: w.userPort, MgmtPort: w.mgmtPort, MgmtHost: w.mgmtHost, RelayAddr: w.relayAddr, WebUrl: w.webURL}
 }
 
 func workerOf(p *wire.WorkerRow) *worker {
@@ -103,8 +103,8 @@ func workerOf(p *wire.WorkerRow) *worker {
 		userPort:  p.GetEndpoint().GetUserPort(),
 		mgmtPort:  p.GetEndpoint().GetMgmtPort(),
 		mgmtHost:  p.GetEndpoint().GetMgmtHost(),
-		relayAddr: p.GetEndpoint().GetRelayAddr(),
-		zone:      p.GetZone(), capacity: p.GetCapacity(), state: p.GetState(),
+		relayAddr: p.GetEndpoint().GetRelayAddr(), webURL: p.GetEndpoint().GetWebUrl(),
+		zone: p.GetZone(), capacity: p.GetCapacity(), state: p.GetState(),
 		untilRegister: p.GetUntilRegister(), version: p.GetVersion(), reason: p.GetReason(), job: p.GetJob(),
 		place: placeOf(p.GetPlace()), processEnded: p.GetProcessEnded(), idleBatch: p.GetIdleBatch(), stateVersion: p.GetStateVersion(),
 	}

@@ -26,6 +26,7 @@ type worker struct {
 	mgmtPort    uint32
 	mgmtHost    string // host of the management port; empty if it equals host
 	relayAddr   string
+	webURL      string
 	zone        string
 	capacity    uint64
 	// state is ACTIVE, DRAINING or FENCED.
@@ -99,7 +100,8 @@ func (s *Store) applyRegisterWorker(c *wire.RegisterWorker, res *wire.Result) {
 	if !validLabel(c.GetId()) || !validLabel(string(c.GetNonce())) || len(c.GetName()) > labelBytesMax ||
 		len(c.GetZone()) > labelBytesMax || len(c.GetVersion()) > labelBytesMax ||
 		len(c.GetEndpoint().GetHost()) > noteBytesMax || len(c.GetPlace().GetBoot()) > labelBytesMax ||
-		len(c.GetEndpoint().GetMgmtHost()) > noteBytesMax || len(c.GetEndpoint().GetRelayAddr()) > noteBytesMax {
+		len(c.GetEndpoint().GetMgmtHost()) > noteBytesMax || len(c.GetEndpoint().GetRelayAddr()) > noteBytesMax ||
+		len(c.GetEndpoint().GetWebUrl()) > wire.WebURLBytesMax {
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	}
@@ -145,6 +147,7 @@ func (s *Store) applyRegisterWorker(c *wire.RegisterWorker, res *wire.Result) {
 		mgmtPort:     c.GetEndpoint().GetMgmtPort(),
 		mgmtHost:     c.GetEndpoint().GetMgmtHost(),
 		relayAddr:    c.GetEndpoint().GetRelayAddr(),
+		webURL:       c.GetEndpoint().GetWebUrl(),
 		zone:         c.GetZone(),
 		capacity:     c.GetCapacity(),
 		state:        state,

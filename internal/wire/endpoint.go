@@ -5,6 +5,9 @@ import (
 	"strings"
 )
 
+// WebURLBytesMax bounds Endpoint.WebUrl.
+const WebURLBytesMax = 256
+
 // UserAddr returns host:port at which clients reach the node.
 func (e *Endpoint) UserAddr() string { return hostPort(e.GetHost(), e.GetUserPort()) }
 

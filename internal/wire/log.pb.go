@@ -2163,6 +2163,7 @@ type Endpoint struct {
 	MgmtPort      uint32                 `protobuf:"varint,3,opt,name=mgmt_port,json=mgmtPort,proto3" json:"mgmt_port,omitempty"`
 	MgmtHost      string                 `protobuf:"bytes,4,opt,name=mgmt_host,json=mgmtHost,proto3" json:"mgmt_host,omitempty"`    // of the management port; empty: host
 	RelayAddr     string                 `protobuf:"bytes,5,opt,name=relay_addr,json=relayAddr,proto3" json:"relay_addr,omitempty"` // host:port of the user port as other nodes reach it; empty: as clients do
+	WebUrl        string                 `protobuf:"bytes,650,opt,name=web_url,json=webUrl,proto3" json:"web_url,omitempty"`        // at which apps reach the web port, if a proxy is in front of it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2223,6 +2224,13 @@ func (x *Endpoint) GetMgmtHost() string {
 func (x *Endpoint) GetRelayAddr() string {
 	if x != nil {
 		return x.RelayAddr
+	}
+	return ""
+}
+
+func (x *Endpoint) GetWebUrl() string {
+	if x != nil {
+		return x.WebUrl
 	}
 	return ""
 }
@@ -12450,14 +12458,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04cell\x18\xf4\x03 \x01(\rR\x04cell\"A\n" +
 	"\x05Owner\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12 \n" +
-	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\x94\x01\n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\xae\x01\n" +
 	"\bEndpoint\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x1b\n" +
 	"\tuser_port\x18\x02 \x01(\rR\buserPort\x12\x1b\n" +
 	"\tmgmt_port\x18\x03 \x01(\rR\bmgmtPort\x12\x1b\n" +
 	"\tmgmt_host\x18\x04 \x01(\tR\bmgmtHost\x12\x1d\n" +
 	"\n" +
-	"relay_addr\x18\x05 \x01(\tR\trelayAddr\"\xba\x01\n" +
+	"relay_addr\x18\x05 \x01(\tR\trelayAddr\x12\x18\n" +
+	"\aweb_url\x18\x8a\x05 \x01(\tR\x06webUrl\"\xba\x01\n" +
 	"\vInitCluster\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +

@@ -5,6 +5,10 @@ func init() { All = append(All, apps...) }
 // apps takes out the rules for handlers in other processes.
 var apps = []Mutant{
 	{
+		Name: "app-bypasses-proxy", Fault: "a node behind a proxy announces its own address to apps", Package: "server", Tests: "TestNodesAnnounceTheirProxy",
+		Edits: []Edit{{"server/apps.go", "e.GetWebUrl()", `""`}},
+	},
+	{
 		Name: "app-label-counter", Fault: "the state of a dropped run and a later state have the same label", Package: "server", Tests: "TestApps/labels", Nemesis: "app-deploy,app-kill",
 		Edits: []Edit{{"internal/worker/label.go", "tx.label = newLabel()", "tx.label = tx.over.label + 2"}},
 	},

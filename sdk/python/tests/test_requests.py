@@ -1,3 +1,4 @@
+import os
 import pickle
 import re
 import secrets
@@ -92,3 +93,26 @@ def test_settings(cluster, monkeypatch, session_id):
     for settings in [{"nodes": []}, {"nodes": "127.0.0.1:7400"}, {"nodes": "http://host:port"}, {"token": ""}, {"token": "a\nb"}]:
         with pytest.raises(ValueError):
             baton.Client(**settings)
+
+
+def test_forked_process_has_its_own_connections(cluster, session_id):
+    def local_port(client):
+        response = client._connections.get().get(cluster.urls[0] + "/v1/openapi.json")
+        return response.extensions["network_stream"].get_extra_info("client_addr")[1]
+
+    with baton.Client(cluster.urls[0], cluster.token) as client:
+        session = client.session(session_id)
+        session.call("add", 1, open=True)
+        pushes = session.pushes(after=0)
+        next(pushes)
+        parent_port = local_port(client)
+        if (child := os.fork()) == 0:
+            try:
+                separate = local_port(client) != parent_port and session.call("add", 1) == 2 and next(pushes).id == 2
+                client.close()
+                os._exit(0 if separate else 1)
+            finally:
+                os._exit(2)
+        assert os.waitpid(child, 0)[1] == 0
+        assert local_port(client) == parent_port
+        assert next(pushes).id == 2

@@ -331,7 +331,7 @@ class Transport {
 
 async function fetchAnswer(node: string, path: string, request: RequestInit): Promise<Answer> {
   try {
-    const response = await fetch(node + path, request)
+    const response = await fetch(node + path, { ...request, redirect: 'manual' }) // a redirect could lead from https to http
     if (!response.ok) throw await readError(response)
     const text = await response.text()
     return { value: text ? parseJSON(text) : null, headers: response.headers, node }
@@ -382,7 +382,7 @@ async function* readPushes(sessionURL: string, headers: Headers, position: { aft
   signal?.addEventListener('abort', abort)
   try {
     const query = position.after === undefined ? '' : `?after=${encodeURIComponent(position.after)}`
-    const response = await within(streamOpenTimeoutMs, fetch(`${sessionURL}/pushes${query}`, { headers, signal: stream.signal, cache: 'no-store' }))
+    const response = await within(streamOpenTimeoutMs, fetch(`${sessionURL}/pushes${query}`, { headers, signal: stream.signal, cache: 'no-store', redirect: 'manual' }))
     if (!response.ok) throw await within(streamOpenTimeoutMs, readError(response))
     if (!response.body || !response.headers.get('content-type')?.startsWith('text/event-stream')) {
       throw new BatonError('bad_response', 'the response is not an event stream: check the URLs of the nodes')

@@ -12,7 +12,10 @@ export interface Logger {
 }
 
 export interface ServeOptions {
-  /** The http or https URLs of some nodes, as a list or separated by commas. The default is BATON_NODES. */
+  /**
+   * The http or https URLs of some nodes, as a list or separated by commas. The default is BATON_NODES. If one of
+   * them is an https URL, the app connects to no http URL but those in this list.
+   */
   nodes?: string | readonly string[]
   /** An API token with the role `app`. The default is BATON_APP_TOKEN. */
   token?: string
@@ -115,6 +118,7 @@ class Pool {
   readonly #links = new Map<string, Link>()
   #seeds: readonly string[] = []
   #announced: readonly string[] = [] // the URLs in the latest `nodes` message
+  #insecure = new Set<string>() // the URLs that the latest `nodes` message has announced in vain
   #onAccepted = () => {}
   #closed: Promise<void> | undefined
 
@@ -180,8 +184,20 @@ class Pool {
       this.#onAccepted()
     }
     const nodes = (message.nodes ?? []).map(({ name, url }) => ({ name, url: normalizeURL(url ?? '') })).filter(({ url }) => isNodeURL(url))
-    this.#announced = nodes.map(({ url }) => url)
-    for (const { url, name } of nodes) void this.#maintain(url, name)
+    const insecure = nodes.filter(({ url }) => this.#isDowngrade(url)), usable = nodes.filter(node => !insecure.includes(node))
+    for (const { url, name } of insecure) {
+      if (this.#insecure.has(url) || this.#isServed(name)) continue
+      this.runtime.log.error(`baton: not connecting to ${name} at ${url}, because the app was given an https URL. ` +
+        `Start ${name} with --advertise-web-url https://…, or add an https URL of ${name} to BATON_NODES`)
+    }
+    this.#insecure = new Set(insecure.map(({ url }) => url))
+    this.#announced = usable.map(({ url }) => url)
+    for (const { url, name } of usable) void this.#maintain(url, name)
+  }
+
+  // Reports whether a connection to an announced URL would expose the token against the operator's choice.
+  #isDowngrade(url: string): boolean {
+    return url.startsWith('http:') && !this.#seeds.includes(url) && this.#seeds.some(seed => seed.startsWith('https:'))
   }
 
   #isServed(node: string | undefined): boolean {

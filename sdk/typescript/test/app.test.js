@@ -150,6 +150,20 @@ test('the app connects to the announced nodes, and once to a node with two addre
   assert.deepEqual(await (await (await alias.accept()).greet('a')).receive(), { type: 'leaving' })
 })
 
+test('an app that was given an https URL connects to no announced http URL', async t => {
+  const [a, plain, listed] = [await listen(t), await listen(t), await listen(t)]
+  const { lines } = startApp(t, { s: defineSession({ calls: { one: () => 1 } }) }, ['https://127.0.0.1:1', a.url, listed.url])
+  let exposed = false
+  plain.accept().then(() => { exposed = true })
+  const nodes = [{ name: 'plain', url: plain.url }, { name: 'listed', url: listed.url }]
+  const peer = await (await a.accept()).greet('a', nodes)
+  peer.send({ type: 'nodes', self: 'a', nodes })
+  await (await listed.accept()).greet('listed', nodes)
+  await peer.exchange('one', { state: {} })
+  assert.equal(exposed, false)
+  assert.deepEqual(lines.filter(line => line.includes('not connecting')).map(line => line.split(',')[0]), [`baton: not connecting to plain at ${plain.url}`])
+})
+
 test('a refusal is logged once, and retried', async t => {
   let refusals = 3
   const node = await listen(t, { verifyClient: (_, respond) => respond(refusals-- <= 0, 401, '{"code":"not_authorised","message":"unknown token"}') })

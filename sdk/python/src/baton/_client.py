@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import os
 import ssl
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Sequence
@@ -24,6 +25,24 @@ T = TypeVar("T")
 _POOL_LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=64, keepalive_expiry=20)
 
 
+class _Connections(Generic[HTTP]):
+    """Holds the connections of the current process.
+
+    A forked child inherits its parent's sockets. If both used them, each could read the other's responses.
+    """
+
+    def __init__(self, create: Callable[[], HTTP]) -> None:
+        self._create: Callable[[], HTTP] = create
+        self._pool: tuple[int, HTTP] = os.getpid(), create()  # one attribute, so that threads need no lock
+
+    def get(self) -> HTTP:
+        pid, http = self._pool
+        if pid != os.getpid() and not http.is_closed:
+            http = self._create()  # closing the inherited pool could end the parent's connections
+            self._pool = os.getpid(), http
+        return http
+
+
 class _ClientBase(Generic[HTTP]):
     _http_class: type[HTTP]
 
@@ -40,13 +59,13 @@ class _ClientBase(Generic[HTTP]):
         verify: the TLS settings, as in httpx.
         """
         self._cluster = Cluster(nodes, token, timeout, attempt_timeout)
-        self._http: HTTP = self._http_class(verify=verify, limits=_POOL_LIMITS)
+        self._connections: _Connections[HTTP] = _Connections(functools.partial(self._http_class, verify=verify, limits=_POOL_LIMITS))
 
 
 class _SessionBase(Generic[HTTP]):
-    def __init__(self, http: HTTP, cluster: Cluster, id: str) -> None:
+    def __init__(self, connections: _Connections[HTTP], cluster: Cluster, id: str) -> None:
         self.id = id
-        self._http: HTTP = http
+        self._connections: _Connections[HTTP] = connections
         self._operations = SessionOperations(cluster, id)
 
     def _new_reader(self, after: Position | None) -> PushReader:
@@ -65,7 +84,7 @@ def _blocking(begin: Callable[Concatenate[SessionOperations, P], Operation[T]]) 
                 if delay:
                     time.sleep(delay)
                 try:
-                    outcome: Outcome = session._http.send(request)
+                    outcome: Outcome = session._connections.get().send(request)
                 except httpx.RequestError as error:
                     outcome = error
                 delay, request = operation.send(outcome)
@@ -90,7 +109,7 @@ def _awaitable(
                 if delay:
                     await asyncio.sleep(delay)
                 try:
-                    outcome: Outcome = await session._http.send(request)
+                    outcome: Outcome = await session._connections.get().send(request)
                 except httpx.RequestError as error:
                     outcome = error
                 delay, request = operation.send(outcome)
@@ -129,12 +148,15 @@ class Session(_SessionBase[httpx.Client]):
         while delay is not None:
             time.sleep(delay)
             try:
-                with closing(self._http.send(reader.begin_connection(), stream=True)) as response:
+                http = self._connections.get()
+                with closing(http.send(reader.begin_connection(), stream=True)) as response:
                     if not is_event_stream(response):
                         response.read()
                         raise error_from_response(response)
                     for chunk in response.iter_bytes():
                         yield from reader.feed(chunk)
+                        if self._connections.get() is not http:
+                            break  # the caller has forked, and this is the child
             except (BatonError, httpx.RequestError) as error:
                 delay = reader.end_connection(error)
             else:
@@ -163,7 +185,7 @@ class AsyncSession(_SessionBase[httpx.AsyncClient]):
         while delay is not None:
             await asyncio.sleep(delay)
             try:
-                async with aclosing(await self._http.send(reader.begin_connection(), stream=True)) as response:
+                async with aclosing(await self._connections.get().send(reader.begin_connection(), stream=True)) as response:
                     if not is_event_stream(response):
                         await response.aread()
                         raise error_from_response(response)
@@ -177,17 +199,17 @@ class AsyncSession(_SessionBase[httpx.AsyncClient]):
 
 
 class Client(_ClientBase[httpx.Client]):
-    """A pool of connections to a cluster. Create one for each process; threads may share it."""
+    """A pool of connections to a cluster. Threads may share it, and a forked process opens its own connections."""
 
     _http_class = httpx.Client
 
     def session(self, id: str) -> Session:
         """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
-        return Session(self._http, self._cluster, id)
+        return Session(self._connections, self._cluster, id)
 
     def close(self) -> None:
         """Closes the connections. Sessions are not affected."""
-        self._http.close()
+        self._connections.get().close()
 
     def __enter__(self) -> "Client":
         return self
@@ -203,11 +225,11 @@ class AsyncClient(_ClientBase[httpx.AsyncClient]):
 
     def session(self, id: str) -> AsyncSession:
         """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
-        return AsyncSession(self._http, self._cluster, id)
+        return AsyncSession(self._connections, self._cluster, id)
 
     async def aclose(self) -> None:
         """Closes the connections. Sessions are not affected."""
-        await self._http.aclose()
+        await self._connections.get().aclose()
 
     async def __aenter__(self) -> "AsyncClient":
         return self
