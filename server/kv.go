@@ -32,6 +32,9 @@ func KV() *Mux {
 	m.Handle(kv.MethodCAS, kvCAS)
 	m.Handle(kv.MethodIncr, kvIncr)
 	m.Handle(kv.MethodPush, func(tx *Tx, p []byte) ([]byte, error) { return nil, tx.Push(p) })
+	for _, method := range m.methods {
+		method.Builtin = true
+	}
 	return m
 }
 

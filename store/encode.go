@@ -58,8 +58,8 @@ func (r *row) appendSession(b []byte) []byte {
 	}
 	b = appendText(b, identityField, r.identity)
 	b = appendRaw(b, addressField, r.address)
-	b = appendUint(b, runField, r.run)
-	b = appendUint(b, runLostField, r.runLost)
+	b = appendRaw(b, suspectsField, r.suspects)
+	b = appendUint(b, suspectsNumberField, r.suspectsNumber)
 	b = appendUint(b, firstEpochField, r.firstEpoch)
 	b = appendUint(b, secretVersionField, r.secretVersion)
 	b = appendUint(b, stateVersionField, uint64(r.stateVersion))
@@ -86,11 +86,11 @@ func (a *alarm) appendProto(b []byte, field protowire.Number) []byte {
 
 // Field numbers of wire.SessionRow. ClientWindow uses identityField too.
 const (
-	alarmsField   = 130
-	identityField = 140
-	addressField  = 141
-	runField      = 150
-	runLostField  = 151
+	alarmsField         = 130
+	identityField       = 140
+	addressField        = 141
+	suspectsField       = 150
+	suspectsNumberField = 151
 
 	firstEpochField     = 160
 	secretVersionField  = 161

@@ -226,10 +226,10 @@ func (h *hasher) hashRow(r *row) uint64 {
 		h.addUint64(2)
 		h.addBytes(r.address)
 	}
-	if r.run|r.runLost != 0 {
+	if len(r.suspects) > 0 || r.suspectsNumber != 0 {
 		h.addUint64(3)
-		h.addUint64(r.run)
-		h.addUint64(r.runLost)
+		h.addBytes(r.suspects)
+		h.addUint64(r.suspectsNumber)
 	}
 	if r.firstEpoch|r.secretVersion != 0 {
 		h.addUint64(4)

@@ -325,7 +325,7 @@ func loadRow(h *hasher, p *wire.SessionRow) (*row, error) {
 	r.owner, r.epoch = ownerOf(p.GetOwner()), p.GetEpoch()
 	r.attachHigh, r.expiresUS = p.GetAttachHigh(), p.GetExpiresUs()
 	r.change, r.migration = p.GetChange(), p.GetMigration()
-	r.run, r.runLost = p.GetRun(), p.GetRunLost()
+	r.suspects, r.suspectsNumber = p.GetSuspects(), p.GetSuspectsNumber()
 	r.firstEpoch, r.secretVersion = p.GetFirstEpoch(), p.GetSecretVersion()
 	r.stateVersion, r.recovery = p.GetStateVersion(), p.GetRecovery()
 	r.opened = slotVersion{p.GetSlotGeneration(), p.GetSlotRecord()}

@@ -120,11 +120,12 @@ func (r *row) pack(b []byte, n *names) []byte {
 		shared = 1
 	}
 	for _, v := range [...]uint64{
-		shared, r.ttlUS, r.openDeadlineUS, r.epoch, r.attachHigh, r.expiresUS, r.pushNext, r.change, r.migration, r.run, r.runLost,
+		shared, r.ttlUS, r.openDeadlineUS, r.epoch, r.attachHigh, r.expiresUS, r.pushNext, r.change, r.migration, r.suspectsNumber,
 		r.firstEpoch, r.secretVersion, uint64(r.stateVersion), uint64(r.recovery), r.opened.generation, r.opened.record,
 	} {
 		b = binary.AppendUvarint(b, v)
 	}
+	b = appendBytes(b, r.suspects)
 	b = binary.AppendUvarint(b, uint64(len(r.state)))
 	for i := range r.state {
 		b = appendString(b, r.state[i].key)
@@ -328,9 +329,10 @@ func (r *row) unpack(u unpacker) {
 	r.pushNext = u.uint()
 	r.change = u.uint()
 	r.migration = u.uint()
-	r.run, r.runLost = u.uint(), u.uint()
+	r.suspectsNumber = u.uint()
 	r.firstEpoch, r.secretVersion, r.stateVersion = u.uint(), u.uint(), uint32(u.uint())
 	r.recovery, r.opened = uint32(u.uint()), slotVersion{u.uint(), u.uint()}
+	r.suspects = u.bytes()
 	r.state = resizeSlice(r.state, u.uint())
 	for i := range r.state {
 		e := &r.state[i]

@@ -292,7 +292,7 @@ func (g *generator) command() *wire.Command {
 			ProcessEnded: g.number("ended", 1) == 1,
 		}}}
 	case "run":
-		return &wire.Command{Kind: &wire.Command_NoteRun{NoteRun: &wire.NoteRun{Session: id, Epoch: epoch, Owner: o, Run: g.number("run", 2)}}}
+		return &wire.Command{Kind: &wire.Command_NoteRun{NoteRun: &wire.NoteRun{Session: id, Epoch: epoch, Owner: o, Number: g.number("number", 3), Suspects: []byte(g.pick("suspects", "", "a", "b"))}}}
 	case "expire":
 		return &wire.Command{Kind: &wire.Command_Expire{Expire: &wire.Expire{Session: id, Epoch: epoch, Announce: g.number("announce", 1) == 1}}}
 	case "begin":

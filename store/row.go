@@ -119,9 +119,9 @@ type row struct {
 	// migration is the id of the migration in phase BEGUN, or 0 (H3).
 	migration uint64
 	bytes     uint64
-	// run identifies the handler that an owner last reran after crashes (see applyNoteRun).
-	// runLost counts the owners that were lost since run was recorded.
-	run, runLost uint64
+	// suspects and suspectsNumber are those of the last NoteRun. suspects is opaque.
+	suspects       []byte
+	suspectsNumber uint64
 	// firstEpoch is the epoch in which the session was opened, and secretVersion how often its
 	// secret was replaced.
 	firstEpoch, secretVersion uint64

@@ -248,28 +248,26 @@ func (s *Store) applyAssign(c *wire.Assign, res *wire.Result) {
 	r, keys := s.beginRowEdit(s.abortMigrationOf(r, "session reassigned"))
 	s.assignOwner(r, to, ownerChange{reason: truncateNote(c.GetReason()), by: truncateNote(c.GetBy()), processEnded: c.GetProcessEnded()})
 	s.detachAllClients(r, c.GetReturnUs())
-	if r.run != 0 {
-		r.runLost++
-	}
 	s.markChanged(r, res)
 	s.endRowEdit(r, keys)
 	res.Epoch = r.epoch
 }
 
-// applyNoteRun records which handler the owner is about to rerun. A call is rerun when its
-// owner crashed before replying, and the handler may have caused that crash. If this owner
-// crashes too, the next owner finds the record and fails the call. The row's change position
+// applyNoteRun records which suspected handlers the owner is running. If the owner crashes, the next
+// owner finds the record. A delayed command cannot bring back a run that has ended. The row's change position
 // (the log position of its last change) stays the same, because the owner's copy of the
 // session does not depend on the record.
 func (s *Store) applyNoteRun(c *wire.NoteRun, res *wire.Result) {
 	r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
 	switch {
 	case r == nil:
-	case c.GetRun() == 0:
+	case len(c.GetSuspects()) > wire.SuspectsBytesMax:
 		res.Code = wire.Code_BAD_REQUEST
-	case r.run != c.GetRun():
+	case c.GetNumber() <= r.suspectsNumber:
+		res.Duplicate = true
+	default:
 		r, keys := s.beginRowEdit(r)
-		r.run, r.runLost = c.GetRun(), 0
+		r.suspects, r.suspectsNumber = c.GetSuspects(), c.GetNumber()
 		s.endRowEdit(r, keys)
 	}
 }

@@ -950,9 +950,6 @@ func (w *twin) assign(c *wire.Assign) *wire.Result {
 		w.endOf(r, "session reassigned")
 		w.give(r, c.Owner, &wire.OwnerChange{Reason: c.Reason, By: c.By, ProcessEnded: c.ProcessEnded})
 		w.leave(r, c.ReturnUs)
-		if r.Run != 0 {
-			r.RunLost++
-		}
 		w.changed(r)
 		res.Epoch, res.After = r.Epoch, w.cluster.Position
 	}
@@ -960,12 +957,10 @@ func (w *twin) assign(c *wire.Assign) *wire.Result {
 }
 
 func (w *twin) noteRun(r *wire.SessionRow, c *wire.NoteRun) *wire.Result {
-	if c.Run == 0 {
-		return code(wire.Code_BAD_REQUEST)
+	if c.Number <= r.SuspectsNumber {
+		return &wire.Result{Duplicate: true}
 	}
-	if r.Run != c.Run {
-		r.Run, r.RunLost = c.Run, 0
-	}
+	r.Suspects, r.SuspectsNumber = c.Suspects, c.Number
 	return &wire.Result{}
 }
 

@@ -88,7 +88,7 @@ func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
 	if err := wire.CheckSessionID(session); err != nil {
 		return Response{}, err
 	}
-	seq, again := c.seq.Add(1), false
+	seq, again, owners := c.seq.Add(1), false, ownerCount{}
 	var resp *wire.CallResp
 	err := c.retry(ctx, session, func(ctx context.Context) error {
 		loc, err := c.find(ctx, session)
@@ -96,7 +96,7 @@ func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
 			return err
 		}
 		query := &wire.NodeCall{Seq: seq, Method: req.Method, Payload: req.Payload, TimeoutUs: timeoutUS(ctx), Again: again, Caller: req.Caller, Traceparent: tracing.FromContext(ctx)}
-		again = true
+		again, query.EarlierOwners = true, owners.countBefore(loc)
 		resp, err = c.send(ctx, loc, &wire.CallReq{Session: session, Incarnation: c.cfg.Worker.Incarnation(), Instance: c.instance, Query: query})
 		if err == nil && resp.GetReplies()[0].GetCode() == wire.Code_NO_APP {
 			_, err = outcome(resp.GetReplies()[0])

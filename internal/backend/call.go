@@ -38,13 +38,29 @@ type call struct {
 	caller           *wire.ExternalCaller
 
 	// Only the queue's sender uses these until done is closed.
-	sent bool // an owner may have the call
+	sent   bool // an owner may have the call
+	owners ownerCount
 	// life is set once a call without a key may have taken effect. Only that life's deduplication window can tell,
 	// so the call goes to no other life (P3).
 	life wire.Life
 
 	reply *wire.Reply
 	done  chan struct{} // closed when reply is set
+}
+
+// ownerCount counts the owners to which a request was sent.
+type ownerCount struct {
+	epoch   uint64 // of the last owner
+	earlier uint32
+}
+
+// countBefore records that the request is sent to the owner in loc, and returns the number of earlier owners.
+func (o *ownerCount) countBefore(loc *wire.Location) uint32 {
+	if o.epoch != 0 && loc.GetEpoch() > o.epoch {
+		o.earlier++
+	}
+	o.epoch = max(o.epoch, loc.GetEpoch())
+	return o.earlier
 }
 
 // callQueue holds this node's unanswered calls to one session, by rising seq. One goroutine
@@ -216,7 +232,7 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 		for _, cl := range calls {
 			req.Calls = append(req.Calls, &wire.NodeCall{
 				Seq: cl.seq, Method: cl.method, Payload: cl.payload, TimeoutUs: timeoutUS(cl.ctx), Again: cl.sent, Caller: cl.caller, Key: cl.key,
-				Traceparent: tracing.FromContext(cl.ctx), FirstSeq: cl.firstSeq,
+				Traceparent: tracing.FromContext(cl.ctx), FirstSeq: cl.firstSeq, EarlierOwners: cl.owners.countBefore(loc),
 			})
 			cl.sent = true
 		}

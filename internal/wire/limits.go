@@ -232,6 +232,9 @@ func IsReservedMethod(name string) bool {
 	return name == StreamCommitMethod || name == PushMethod || name == AckMethod || name == TaskReportMethod
 }
 
+// SuspectsBytesMax bounds NoteRun.Suspects.
+const SuspectsBytesMax = 512
+
 // IdleBatchMax bounds the sessions of one MoveIdle, so that it applies in milliseconds (S6).
 const IdleBatchMax = 1024
 

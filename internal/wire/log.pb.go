@@ -7442,15 +7442,15 @@ func (x *ReplaceSecret) GetSecretHash() []byte {
 	return nil
 }
 
-// NoteRun records that the owner is about to rerun a handler during which earlier
-// owners were lost. The next owner can then tell whether this owner was lost during it
-// too. It does not change the row's change position.
+// NoteRun replaces a session's record of the runs that may crash its owner. The next owner can then tell
+// whether this owner was lost during one of them. It does not change the row's change position.
 type NoteRun struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Owner         *Owner                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
-	Run           uint64                 `protobuf:"varint,4,opt,name=run,proto3" json:"run,omitempty"` // hash that identifies the call or the alarm, not 0
+	Number        uint64                 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`    // the command is a duplicate unless this is above the row's suspects_number
+	Suspects      []byte                 `protobuf:"bytes,5,opt,name=suspects,proto3" json:"suspects,omitempty"` // an encoded Suspects
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7501,11 +7501,58 @@ func (x *NoteRun) GetOwner() *Owner {
 	return nil
 }
 
-func (x *NoteRun) GetRun() uint64 {
+func (x *NoteRun) GetNumber() uint64 {
 	if x != nil {
-		return x.Run
+		return x.Number
 	}
 	return 0
+}
+
+func (x *NoteRun) GetSuspects() []byte {
+	if x != nil {
+		return x.Suspects
+	}
+	return nil
+}
+
+// Suspects lists runs of handlers that have begun and not ended. Only workers decode it.
+type Suspects struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Runs          []*Suspects_Run        `protobuf:"bytes,1,rep,name=runs,proto3" json:"runs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Suspects) Reset() {
+	*x = Suspects{}
+	mi := &file_wire_log_proto_msgTypes[77]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Suspects) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Suspects) ProtoMessage() {}
+
+func (x *Suspects) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[77]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Suspects) GetRuns() []*Suspects_Run {
+	if x != nil {
+		return x.Runs
+	}
+	return nil
 }
 
 // RaiseLevel lets the cluster use commands that came with a feature level. It is
@@ -7519,7 +7566,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7531,7 +7578,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7576,7 +7623,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7588,7 +7635,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7747,7 +7794,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7759,7 +7806,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7825,7 +7872,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7837,7 +7884,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7886,7 +7933,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7898,7 +7945,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7976,7 +8023,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7988,7 +8035,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8073,7 +8120,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8085,7 +8132,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8119,7 +8166,7 @@ type Voter struct {
 
 func (x *Voter) Reset() {
 	*x = Voter{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8131,7 +8178,7 @@ func (x *Voter) String() string {
 func (*Voter) ProtoMessage() {}
 
 func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8167,7 +8214,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8179,7 +8226,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8270,7 +8317,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8282,7 +8329,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8415,7 +8462,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8427,7 +8474,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8462,7 +8509,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8474,7 +8521,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8516,7 +8563,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8528,7 +8575,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8598,7 +8645,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8610,7 +8657,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8653,7 +8700,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8665,7 +8712,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8763,19 +8810,19 @@ type SessionRow struct {
 	Clients        []*ClientWindow        `protobuf:"bytes,13,rep,name=clients,proto3" json:"clients,omitempty"`                          // by client id
 	Outbox         []*Push                `protobuf:"bytes,14,rep,name=outbox,proto3" json:"outbox,omitempty"`                            // sorted by seq
 	PushNext       uint64                 `protobuf:"varint,15,opt,name=push_next,json=pushNext,proto3" json:"push_next,omitempty"`
-	Change         uint64                 `protobuf:"varint,16,opt,name=change,proto3" json:"change,omitempty"`                                     // position of the last command that changed the row
-	History        []*OwnerChange         `protobuf:"bytes,17,rep,name=history,proto3" json:"history,omitempty"`                                    // oldest first, bounded
-	Migration      uint64                 `protobuf:"varint,18,opt,name=migration,proto3" json:"migration,omitempty"`                               // the active migration, 0: none
-	Bytes          uint64                 `protobuf:"varint,19,opt,name=bytes,proto3" json:"bytes,omitempty"`                                       // charged against the byte budget
-	Alarms         []*Alarm               `protobuf:"bytes,130,rep,name=alarms,proto3" json:"alarms,omitempty"`                                     // sorted by name
-	Identity       string                 `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`                                 // of the client that opened it
-	Address        []byte                 `protobuf:"bytes,141,opt,name=address,proto3" json:"address,omitempty"`                                   // of the same client
-	Run            uint64                 `protobuf:"varint,150,opt,name=run,proto3" json:"run,omitempty"`                                          // of the last NoteRun, 0: none
-	RunLost        uint64                 `protobuf:"varint,151,opt,name=run_lost,json=runLost,proto3" json:"run_lost,omitempty"`                   // owners that were lost since it was first noted
-	FirstEpoch     uint64                 `protobuf:"varint,160,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`          // distinguishes the session from earlier sessions with the same id
-	SecretVersion  uint64                 `protobuf:"varint,161,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"` // how often the secret was replaced
-	StateVersion   uint32                 `protobuf:"varint,200,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"`    // of the first owner, or of the last owner that upgraded the state
-	Recovery       uint32                 `protobuf:"varint,600,opt,name=recovery,proto3" json:"recovery,omitempty"`                                // see Life
+	Change         uint64                 `protobuf:"varint,16,opt,name=change,proto3" json:"change,omitempty"`                                        // position of the last command that changed the row
+	History        []*OwnerChange         `protobuf:"bytes,17,rep,name=history,proto3" json:"history,omitempty"`                                       // oldest first, bounded
+	Migration      uint64                 `protobuf:"varint,18,opt,name=migration,proto3" json:"migration,omitempty"`                                  // the active migration, 0: none
+	Bytes          uint64                 `protobuf:"varint,19,opt,name=bytes,proto3" json:"bytes,omitempty"`                                          // charged against the byte budget
+	Alarms         []*Alarm               `protobuf:"bytes,130,rep,name=alarms,proto3" json:"alarms,omitempty"`                                        // sorted by name
+	Identity       string                 `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`                                    // of the client that opened it
+	Address        []byte                 `protobuf:"bytes,141,opt,name=address,proto3" json:"address,omitempty"`                                      // of the same client
+	Suspects       []byte                 `protobuf:"bytes,150,opt,name=suspects,proto3" json:"suspects,omitempty"`                                    // of the last NoteRun
+	SuspectsNumber uint64                 `protobuf:"varint,151,opt,name=suspects_number,json=suspectsNumber,proto3" json:"suspects_number,omitempty"` // of the last NoteRun
+	FirstEpoch     uint64                 `protobuf:"varint,160,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`             // distinguishes the session from earlier sessions with the same id
+	SecretVersion  uint64                 `protobuf:"varint,161,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"`    // how often the secret was replaced
+	StateVersion   uint32                 `protobuf:"varint,200,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"`       // of the first owner, or of the last owner that upgraded the state
+	Recovery       uint32                 `protobuf:"varint,600,opt,name=recovery,proto3" json:"recovery,omitempty"`                                   // see Life
 	// The version of its slot at its Open, as in Message.
 	SlotGeneration uint64 `protobuf:"varint,601,opt,name=slot_generation,json=slotGeneration,proto3" json:"slot_generation,omitempty"`
 	SlotRecord     uint64 `protobuf:"varint,602,opt,name=slot_record,json=slotRecord,proto3" json:"slot_record,omitempty"`
@@ -8785,7 +8832,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8797,7 +8844,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8962,16 +9009,16 @@ func (x *SessionRow) GetAddress() []byte {
 	return nil
 }
 
-func (x *SessionRow) GetRun() uint64 {
+func (x *SessionRow) GetSuspects() []byte {
 	if x != nil {
-		return x.Run
+		return x.Suspects
 	}
-	return 0
+	return nil
 }
 
-func (x *SessionRow) GetRunLost() uint64 {
+func (x *SessionRow) GetSuspectsNumber() uint64 {
 	if x != nil {
-		return x.RunLost
+		return x.SuspectsNumber
 	}
 	return 0
 }
@@ -9047,7 +9094,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9059,7 +9106,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9250,7 +9297,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9262,7 +9309,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9445,7 +9492,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9457,7 +9504,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9495,7 +9542,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9507,7 +9554,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9560,7 +9607,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9572,7 +9619,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9650,7 +9697,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9662,7 +9709,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9995,7 +10042,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10007,7 +10054,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10042,7 +10089,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10054,7 +10101,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10077,7 +10124,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10089,7 +10136,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10135,7 +10182,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10147,7 +10194,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10205,7 +10252,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10217,7 +10264,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10268,7 +10315,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10280,7 +10327,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10341,7 +10388,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10353,7 +10400,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10507,7 +10554,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10519,7 +10566,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10598,7 +10645,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10610,7 +10657,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10659,7 +10706,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10671,7 +10718,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10750,7 +10797,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10762,7 +10809,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10813,7 +10860,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10825,7 +10872,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10910,7 +10957,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10922,7 +10969,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10960,7 +11007,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10972,7 +11019,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11017,7 +11064,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11029,7 +11076,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11120,7 +11167,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11132,7 +11179,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11170,7 +11217,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11182,7 +11229,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11233,7 +11280,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11245,7 +11292,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11282,7 +11329,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11294,7 +11341,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11329,7 +11376,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11341,7 +11388,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11369,7 +11416,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11381,7 +11428,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11403,7 +11450,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11415,7 +11462,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11448,7 +11495,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11460,7 +11507,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11514,7 +11561,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11526,7 +11573,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11570,7 +11617,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11582,7 +11629,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11629,7 +11676,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11641,7 +11688,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11725,7 +11772,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11737,7 +11784,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11769,7 +11816,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11781,7 +11828,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11831,7 +11878,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11843,7 +11890,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11874,7 +11921,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11886,7 +11933,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11932,7 +11979,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11944,7 +11991,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11996,7 +12043,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12008,7 +12055,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12053,7 +12100,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12065,7 +12112,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12107,7 +12154,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12119,7 +12166,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12199,7 +12246,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12211,7 +12258,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12246,7 +12293,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12258,7 +12305,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12282,7 +12329,7 @@ type Presence_Member struct {
 
 func (x *Presence_Member) Reset() {
 	*x = Presence_Member{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12294,7 +12341,7 @@ func (x *Presence_Member) String() string {
 func (*Presence_Member) ProtoMessage() {}
 
 func (x *Presence_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12329,6 +12376,61 @@ func (x *Presence_Member) GetCause() uint64 {
 func (x *Presence_Member) GetJoining() bool {
 	if x != nil {
 		return x.Joining
+	}
+	return false
+}
+
+type Suspects_Run struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cause         uint64                 `protobuf:"fixed64,1,opt,name=cause,proto3" json:"cause,omitempty"` // a hash of the handler's idempotency key
+	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`  // in which the run began
+	Last          bool                   `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`    // if this owner crashes during the run, the handler does not run again
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Suspects_Run) Reset() {
+	*x = Suspects_Run{}
+	mi := &file_wire_log_proto_msgTypes[137]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Suspects_Run) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Suspects_Run) ProtoMessage() {}
+
+func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[137]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Suspects_Run) GetCause() uint64 {
+	if x != nil {
+		return x.Cause
+	}
+	return 0
+}
+
+func (x *Suspects_Run) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Suspects_Run) GetLast() bool {
+	if x != nil {
+		return x.Last
 	}
 	return false
 }
@@ -12945,12 +13047,19 @@ const file_wire_log_proto_rawDesc = "" +
 	"firstEpoch\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x1f\n" +
 	"\vsecret_hash\x18\x04 \x01(\fR\n" +
-	"secretHash\"w\n" +
+	"secretHash\"\x99\x01\n" +
 	"\aNoteRun\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
-	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x10\n" +
-	"\x03run\x18\x04 \x01(\x04R\x03run\"\"\n" +
+	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x16\n" +
+	"\x06number\x18\x04 \x01(\x04R\x06number\x12\x1a\n" +
+	"\bsuspects\x18\x05 \x01(\fR\bsuspects\"\x82\x01\n" +
+	"\bSuspects\x12/\n" +
+	"\x04runs\x18\x01 \x03(\v2\x1b.baton.wire.v1.Suspects.RunR\x04runs\x1aE\n" +
+	"\x03Run\x12\x14\n" +
+	"\x05cause\x18\x01 \x01(\x06R\x05cause\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x12\n" +
+	"\x04last\x18\x03 \x01(\bR\x04last\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\"\xb4\x06\n" +
@@ -13080,7 +13189,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
 	"\bpause_us\x18\t \x01(\x04R\apauseUs\x12#\n" +
 	"\rprocess_ended\x18\n" +
-	" \x01(\bR\fprocessEnded\"\x93\b\n" +
+	" \x01(\bR\fprocessEnded\"\xab\b\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -13109,9 +13218,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05bytes\x18\x13 \x01(\x04R\x05bytes\x12-\n" +
 	"\x06alarms\x18\x82\x01 \x03(\v2\x14.baton.wire.v1.AlarmR\x06alarms\x12\x1b\n" +
 	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\x12\x19\n" +
-	"\aaddress\x18\x8d\x01 \x01(\fR\aaddress\x12\x11\n" +
-	"\x03run\x18\x96\x01 \x01(\x04R\x03run\x12\x1a\n" +
-	"\brun_lost\x18\x97\x01 \x01(\x04R\arunLost\x12 \n" +
+	"\aaddress\x18\x8d\x01 \x01(\fR\aaddress\x12\x1b\n" +
+	"\bsuspects\x18\x96\x01 \x01(\fR\bsuspects\x12(\n" +
+	"\x0fsuspects_number\x18\x97\x01 \x01(\x04R\x0esuspectsNumber\x12 \n" +
 	"\vfirst_epoch\x18\xa0\x01 \x01(\x04R\n" +
 	"firstEpoch\x12&\n" +
 	"\x0esecret_version\x18\xa1\x01 \x01(\x04R\rsecretVersion\x12$\n" +
@@ -13508,7 +13617,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 136)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 138)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(Reason)(0),               // 1: baton.wire.v1.Reason
@@ -13598,67 +13707,69 @@ var file_wire_log_proto_goTypes = []any{
 	(*LiftRevocation)(nil),    // 85: baton.wire.v1.LiftRevocation
 	(*ReplaceSecret)(nil),     // 86: baton.wire.v1.ReplaceSecret
 	(*NoteRun)(nil),           // 87: baton.wire.v1.NoteRun
-	(*RaiseLevel)(nil),        // 88: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 89: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 90: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 91: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 92: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 93: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 94: baton.wire.v1.JoinTokenUse
-	(*Voter)(nil),             // 95: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),     // 96: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 97: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 98: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 99: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 100: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 101: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 102: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 103: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 104: baton.wire.v1.Migration
-	(*Job)(nil),               // 105: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 106: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 107: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 108: baton.wire.v1.Revocation
-	(*SnapshotRecord)(nil),    // 109: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),       // 110: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),        // 111: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),         // 112: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 113: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 114: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 115: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 116: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 117: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 118: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 119: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 120: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 121: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 122: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 123: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 124: baton.wire.v1.Parcel
-	(*CellVersion)(nil),       // 125: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 126: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 127: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 128: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 129: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 130: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 131: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 132: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 133: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 134: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 135: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 136: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 137: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 138: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 139: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 140: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 141: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 142: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 143: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 144: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 145: baton.wire.v1.PurgeSessions
-	(*Presence_Member)(nil),   // 146: baton.wire.v1.Presence.Member
-	(Code)(0),                 // 147: baton.wire.v1.Code
-	(Permission)(0),           // 148: baton.wire.v1.Permission
+	(*Suspects)(nil),          // 88: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 89: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 90: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 91: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 92: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 93: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 94: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 95: baton.wire.v1.JoinTokenUse
+	(*Voter)(nil),             // 96: baton.wire.v1.Voter
+	(*KeyGeneration)(nil),     // 97: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 98: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 99: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 100: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 101: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 102: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 103: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 104: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 105: baton.wire.v1.Migration
+	(*Job)(nil),               // 106: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 107: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 108: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 109: baton.wire.v1.Revocation
+	(*SnapshotRecord)(nil),    // 110: baton.wire.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),       // 111: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),        // 112: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),         // 113: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 114: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 115: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 116: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 117: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 118: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 119: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 120: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 121: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 122: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 123: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 124: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 125: baton.wire.v1.Parcel
+	(*CellVersion)(nil),       // 126: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 127: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 128: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 129: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 130: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 131: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 132: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 133: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 134: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 135: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 136: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 137: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 138: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 139: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 140: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 141: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 142: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 143: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 144: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 145: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 146: baton.wire.v1.PurgeSessions
+	(*Presence_Member)(nil),   // 147: baton.wire.v1.Presence.Member
+	(*Suspects_Run)(nil),      // 148: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 149: baton.wire.v1.Code
+	(Permission)(0),           // 150: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	12,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -13695,7 +13806,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	68,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
 	77,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
 	80,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	88,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	89,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
 	87,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
 	81,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
 	85,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
@@ -13704,38 +13815,38 @@ var file_wire_log_proto_depIdxs = []int32{
 	58,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
 	83,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
 	84,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	111, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	127, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	128, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	129, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	130, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	131, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	132, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	133, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	134, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	135, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	136, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	137, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	138, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	139, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	140, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	141, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	142, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	144, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	145, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	112, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	128, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	129, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	130, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	131, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	132, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	133, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	134, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	135, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	136, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	137, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	138, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	139, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	140, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	141, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	142, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	143, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	145, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	146, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
 	46,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	147, // 63: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	149, // 63: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	29,  // 64: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	103, // 65: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	104, // 66: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	104, // 65: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	105, // 66: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	14,  // 67: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	105, // 68: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	106, // 68: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
 	71,  // 69: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	123, // 70: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	124, // 70: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	15,  // 71: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	16,  // 72: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	147, // 73: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	126, // 74: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	149, // 73: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	127, // 74: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
 	16,  // 75: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	20,  // 76: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 77: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
@@ -13743,10 +13854,10 @@ var file_wire_log_proto_depIdxs = []int32{
 	15,  // 79: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
 	15,  // 80: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	15,  // 81: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	147, // 82: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	149, // 82: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	30,  // 83: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
 	29,  // 84: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
-	101, // 85: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
+	102, // 85: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
 	15,  // 86: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
 	28,  // 87: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
 	29,  // 88: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
@@ -13757,9 +13868,9 @@ var file_wire_log_proto_depIdxs = []int32{
 	34,  // 93: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
 	36,  // 94: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
 	38,  // 95: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
-	147, // 96: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	146, // 97: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
-	147, // 98: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	149, // 96: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	147, // 97: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
+	149, // 98: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
 	15,  // 99: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
 	29,  // 100: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
 	29,  // 101: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
@@ -13789,10 +13900,10 @@ var file_wire_log_proto_depIdxs = []int32{
 	4,   // 125: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
 	59,  // 126: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
 	4,   // 127: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	147, // 128: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	149, // 128: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
 	69,  // 129: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
 	7,   // 130: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	147, // 131: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	149, // 131: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
 	70,  // 132: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
 	70,  // 133: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
 	74,  // 134: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
@@ -13802,119 +13913,120 @@ var file_wire_log_proto_depIdxs = []int32{
 	78,  // 138: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
 	79,  // 139: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
 	8,   // 140: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	148, // 141: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	150, // 141: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
 	82,  // 142: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
 	15,  // 143: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	96,  // 144: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	95,  // 145: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	93,  // 146: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	92,  // 147: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	78,  // 148: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	78,  // 149: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	79,  // 150: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	90,  // 151: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	82,  // 152: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
-	91,  // 153: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	94,  // 154: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	16,  // 155: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 156: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	20,  // 157: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	29,  // 158: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	99,  // 159: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	15,  // 160: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	15,  // 161: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	98,  // 162: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	28,  // 163: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	100, // 164: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	101, // 165: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	102, // 166: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	42,  // 167: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	15,  // 168: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	15,  // 169: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	9,   // 170: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 171: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	50,  // 172: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	3,   // 173: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	4,   // 174: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	59,  // 175: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	5,   // 176: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	147, // 177: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	106, // 178: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	60,  // 179: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	15,  // 180: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	147, // 181: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	89,  // 182: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	97,  // 183: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	103, // 184: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	104, // 185: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	107, // 186: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	110, // 187: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	105, // 188: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	108, // 189: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	34,  // 190: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
-	31,  // 191: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
-	32,  // 192: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
-	75,  // 193: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	72,  // 194: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	73,  // 195: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	119, // 196: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
-	116, // 197: baton.wire.v1.SnapshotRecord.roster_record:type_name -> baton.wire.v1.CellRecord
-	121, // 198: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
-	124, // 199: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
-	34,  // 200: baton.wire.v1.SnapshotRecord.outgoing_message:type_name -> baton.wire.v1.Message
-	10,  // 201: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	114, // 202: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	112, // 203: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	113, // 204: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	113, // 205: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	115, // 206: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	112, // 207: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	121, // 208: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	97,  // 209: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	117, // 210: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	96,  // 211: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	82,  // 212: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	78,  // 213: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	78,  // 214: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	79,  // 215: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	108, // 216: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	116, // 217: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	137, // 218: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	120, // 219: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	122, // 220: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	123, // 221: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	147, // 222: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	103, // 223: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
-	34,  // 224: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	34,  // 225: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	108, // 226: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	15,  // 227: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	101, // 228: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
-	10,  // 229: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	116, // 230: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	118, // 231: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	113, // 232: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	113, // 233: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	113, // 234: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	125, // 235: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	124, // 236: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	31,  // 237: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
-	107, // 238: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
-	108, // 239: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	113, // 240: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	113, // 241: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	113, // 242: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	34,  // 243: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	123, // 244: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	116, // 245: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	121, // 246: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	143, // 247: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	116, // 248: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	249, // [249:249] is the sub-list for method output_type
-	249, // [249:249] is the sub-list for method input_type
-	249, // [249:249] is the sub-list for extension type_name
-	249, // [249:249] is the sub-list for extension extendee
-	0,   // [0:249] is the sub-list for field type_name
+	148, // 144: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	97,  // 145: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	96,  // 146: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	94,  // 147: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	93,  // 148: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	78,  // 149: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	78,  // 150: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	79,  // 151: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	91,  // 152: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	82,  // 153: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
+	92,  // 154: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	95,  // 155: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	16,  // 156: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 157: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	20,  // 158: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	29,  // 159: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	100, // 160: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	15,  // 161: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	15,  // 162: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	99,  // 163: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	28,  // 164: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	101, // 165: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	102, // 166: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	103, // 167: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	42,  // 168: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	15,  // 169: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	15,  // 170: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	9,   // 171: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 172: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	50,  // 173: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	3,   // 174: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	4,   // 175: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	59,  // 176: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	5,   // 177: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	149, // 178: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	107, // 179: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	60,  // 180: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	15,  // 181: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	149, // 182: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	90,  // 183: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	98,  // 184: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	104, // 185: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	105, // 186: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	108, // 187: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	111, // 188: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	106, // 189: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	109, // 190: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	34,  // 191: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
+	31,  // 192: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
+	32,  // 193: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
+	75,  // 194: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	72,  // 195: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	73,  // 196: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	120, // 197: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
+	117, // 198: baton.wire.v1.SnapshotRecord.roster_record:type_name -> baton.wire.v1.CellRecord
+	122, // 199: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
+	125, // 200: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
+	34,  // 201: baton.wire.v1.SnapshotRecord.outgoing_message:type_name -> baton.wire.v1.Message
+	10,  // 202: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	115, // 203: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	113, // 204: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	114, // 205: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	114, // 206: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	116, // 207: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	113, // 208: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	122, // 209: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	98,  // 210: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	118, // 211: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	97,  // 212: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	82,  // 213: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	78,  // 214: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	78,  // 215: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	79,  // 216: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	109, // 217: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	117, // 218: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	138, // 219: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	121, // 220: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	123, // 221: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	124, // 222: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	149, // 223: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	104, // 224: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
+	34,  // 225: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	34,  // 226: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	109, // 227: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	15,  // 228: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	102, // 229: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
+	10,  // 230: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	117, // 231: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	119, // 232: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	114, // 233: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	114, // 234: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	114, // 235: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	126, // 236: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	125, // 237: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	31,  // 238: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
+	108, // 239: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
+	109, // 240: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	114, // 241: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	114, // 242: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	114, // 243: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	34,  // 244: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	124, // 245: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	117, // 246: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	122, // 247: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	144, // 248: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	117, // 249: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	250, // [250:250] is the sub-list for method output_type
+	250, // [250:250] is the sub-list for method input_type
+	250, // [250:250] is the sub-list for extension type_name
+	250, // [250:250] is the sub-list for extension extendee
+	0,   // [0:250] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -13988,7 +14100,7 @@ func file_wire_log_proto_init() {
 		(*Command_PurgeSessions)(nil),
 		(*Command_BindClose)(nil),
 	}
-	file_wire_log_proto_msgTypes[98].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[99].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
 		(*SnapshotRecord_Worker)(nil),
 		(*SnapshotRecord_Session)(nil),
@@ -14016,7 +14128,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   136,
+			NumMessages:   138,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -4167,6 +4167,7 @@ type NodeCall struct {
 	Traceparent string                 `protobuf:"bytes,8,opt,name=traceparent,proto3" json:"traceparent,omitempty"`               // as in Request
 	// first_seq is set if the call has got a new seq after NO_APP. The handler's idempotency key keeps the first.
 	FirstSeq      uint64 `protobuf:"varint,9,opt,name=first_seq,json=firstSeq,proto3" json:"first_seq,omitempty"`
+	EarlierOwners uint32 `protobuf:"varint,650,opt,name=earlier_owners,json=earlierOwners,proto3" json:"earlier_owners,omitempty"` // the number of earlier epochs of the session to whose owners the call was sent
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4255,6 +4256,13 @@ func (x *NodeCall) GetTraceparent() string {
 func (x *NodeCall) GetFirstSeq() uint64 {
 	if x != nil {
 		return x.FirstSeq
+	}
+	return 0
+}
+
+func (x *NodeCall) GetEarlierOwners() uint32 {
+	if x != nil {
+		return x.EarlierOwners
 	}
 	return 0
 }
@@ -4774,7 +4782,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\vfirst_epoch\x18\x06 \x01(\x04R\n" +
 	"firstEpoch\x12\x1a\n" +
 	"\brecovery\x18\a \x01(\rR\brecovery\x12\x1b\n" +
-	"\binstance\x18\x8a\x05 \x01(\tR\binstance\"\x8b\x02\n" +
+	"\binstance\x18\x8a\x05 \x01(\tR\binstance\"\xb3\x02\n" +
 	"\bNodeCall\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +
@@ -4785,7 +4793,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x06caller\x18\x06 \x01(\v2\x1d.baton.wire.v1.ExternalCallerR\x06caller\x12\x10\n" +
 	"\x03key\x18\a \x01(\tR\x03key\x12 \n" +
 	"\vtraceparent\x18\b \x01(\tR\vtraceparent\x12\x1b\n" +
-	"\tfirst_seq\x18\t \x01(\x04R\bfirstSeq\"\xd3\x01\n" +
+	"\tfirst_seq\x18\t \x01(\x04R\bfirstSeq\x12&\n" +
+	"\x0eearlier_owners\x18\x8a\x05 \x01(\rR\rearlierOwners\"\xd3\x01\n" +
 	"\x0eExternalCaller\x12\x1e\n" +
 	"\n" +
 	"credential\x18\x01 \x01(\tR\n" +

@@ -49,11 +49,8 @@ type activation struct {
 	// move that carried all byte streams. It is at most epoch.
 	streamsSince uint64
 
-	// lostTwice is set if the two previous owners crashed soon after each other.
-	// since is the log time at which the activation was built. See rerun.go.
-	lostTwice bool
-	lostRun   uint64 // the handler that the previous owner had recorded when it crashed
-	since     uint64
+	guard *crashGuard // nil unless the two previous owners crashed
+	since uint64      // the log time at which the session became active in this epoch
 }
 
 func (a *activation) isShared() bool { return a.ttlUS == 0 }
@@ -94,9 +91,6 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 		numbers: make(map[string]uint64, len(row.GetAttachments())),
 		first:   position,
 		last:    position,
-
-		lostTwice: lastTwoOwnersCrashed(row.GetHistory()),
-		lostRun:   handlerRunningAtCrash(row),
 	}
 	if !row.GetShared() {
 		a.ttlUS = row.GetTtlUs()

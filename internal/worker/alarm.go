@@ -185,7 +185,8 @@ func (s *session) takeAlarmOrSetTimer() *batch {
 	t.retryAt = s.w.cfg.Clock.Now() + max(t.pause, alarmRetry)
 	s.alarmTimer.recordAttempt(a, t)
 	state := decodeAlarmState(a)
-	r := &request{origin: FromAlarm, method: a.GetName(), seq: state.GetCause(), payload: a.GetPayload(), again: a.GetDueUs() < s.act.since, outcome: t.outcome}
+	r := &request{origin: FromAlarm, method: a.GetName(), seq: state.GetCause(), payload: a.GetPayload(), outcome: t.outcome}
+	r.again, r.old = a.GetDueUs() < s.act.since, s.act.guard.precedesTime(a.GetDueUs(), s.act.since)
 	return &batch{s: s, act: s.act, reqs: []*request{r}, source: &alarmRun{alarm: a, state: state}}
 }
 

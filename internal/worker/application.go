@@ -43,6 +43,8 @@ type Method struct {
 	Internal bool
 	// Quick queries never block, so they run on the goroutine that reads the client's stream.
 	Quick bool
+	// Builtin methods are Baton's own, so they are never suspected of crashing the node.
+	Builtin bool
 	// Remote methods run in an app, so they cannot crash the node.
 	Remote bool
 	// Resumable byte streams continue after a planned move.
@@ -133,15 +135,18 @@ func (g guard) checkMethod(r *request) (Method, error) {
 	return m, nil
 }
 
-// runsRemotely reports whether an app runs a request's handler.
-func (g guard) runsRemotely(r *request) bool {
+// mayCrashNode reports whether a request runs the application's code in this process.
+func (g guard) mayCrashNode(r *request) bool {
 	switch r.origin {
 	case FromClient, FromNode, FromMessage:
-		return g.Method(r.method).Remote
+		m := g.Method(r.method)
+		return m.Kind != 0 && !m.Remote && !m.Builtin && !m.Quick
 	case FromTaskResult:
-		return wire.IsAppTask(r.method)
+		return !wire.IsAppTask(r.method)
+	case FromAlarm, FromAlarmFailure:
+		return !belongsToApp(r.method)
 	}
-	return r.origin == FromAlarm && belongsToApp(r.method)
+	return true
 }
 
 // invokeHandler runs a call. The worker's own methods do not reach the application.

@@ -226,7 +226,7 @@ func (t *Target) proposePivot(ctx context.Context, in *incoming, a *arrival, who
 				// H4: the live state is that of the snapshot which the commit names.
 				if r := res[0]; r.GetCode() == wire.Code_OK && r.GetRow() != nil {
 					committed := cmp.Or(exported, r.GetMigration()).GetDigest() == digest
-					with.gap = s.w.live.beginEpoch(r, state.GetLive(), state.GetHasLive() && committed)
+					with.gap = s.beginEpoch(r, state.GetLive(), state.GetHasLive() && committed)
 					if committed {
 						s.w.streams.installMovedStreams(r, state.GetStreams())
 						with.streamsSince = state.GetStreamsSince()

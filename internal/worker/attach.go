@@ -291,7 +291,7 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 		},
 		before: func(s *session, res []*wire.Result) {
 			if res[0].GetCode() == wire.Code_OK {
-				s.w.live.beginEpoch(res[0], nil, false)
+				s.beginEpoch(res[0], nil, false)
 				gap = s.w.live.wasLostSince(res[0].GetRow(), f.GetEpoch())
 			}
 		},

@@ -161,7 +161,7 @@ func (w *Worker) isOwner(o *wire.Owner) bool {
 
 func (b Backend) newRequest(session string, c *wire.NodeCall) *request {
 	r := &request{origin: FromNode, seq: c.GetSeq(), again: c.GetAgain(), method: c.GetMethod(), payload: c.GetPayload(), internal: true, traceparent: c.GetTraceparent()}
-	r.resent, r.cause = c.GetAgain(), c.GetFirstSeq()
+	r.resent, r.cause, r.old = c.GetAgain(), c.GetFirstSeq(), c.GetEarlierOwners() >= 2
 	if c.GetCaller() != nil {
 		r.setExternalCaller(session, c)
 	}

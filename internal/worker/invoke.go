@@ -34,11 +34,7 @@ func (b *batch) invokeHandler(r *request, over *overlay, client, identity string
 		reply = &wire.Reply{Seq: r.seq, Code: wire.Code_SESSION_CLOSED, Message: "an earlier call has closed the session"}
 	}
 	if reply == nil {
-		reply = b.recordOrRefuseRerun(tx, r)
-		r.permanent = reply != nil
-	}
-	if reply == nil {
-		reply = tx.runHandler(r)
+		reply = tx.runGuardedHandler(r)
 	}
 	if span.endHandler(b, reply); reply == nil {
 		return nil

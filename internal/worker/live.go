@@ -115,11 +115,19 @@ func (l *holdings) sessionIDs() []string {
 	return ids
 }
 
+// beginEpoch is holdings.beginEpoch with the session's guard.
+func (s *session) beginEpoch(res *wire.Result, live []byte, has bool) (lost bool) {
+	s.mu.Lock()
+	guard := s.guardFor(res.GetRow())
+	s.mu.Unlock()
+	return s.w.live.beginEpoch(res, live, has, guard)
+}
+
 // beginEpoch notifies the application that an epoch of a session begins here, once,
 // before the session is served. live is the state that came with the pivot, and has
 // reports whether any did. It returns whether existing live state was lost. The
 // session's goroutine calls it, without any mutex.
-func (l *holdings) beginEpoch(res *wire.Result, live []byte, has bool) (lost bool) {
+func (l *holdings) beginEpoch(res *wire.Result, live []byte, has bool, guard *crashGuard) (lost bool) {
 	row := res.GetRow()
 	app := l.w.app.Hooks()
 	if !app.keepsLiveState() && !app.End || row.GetOwner().GetIncarnation() != l.w.Incarnation() {
@@ -137,11 +145,13 @@ func (l *holdings) beginEpoch(res *wire.Result, live []byte, has bool) (lost boo
 	}
 	if !has {
 		l.markLost(h)
-		if !l.w.recordOrRefuseResume(row) {
-			return true
-		}
 	}
-	if !l.runResumeHook(h, row.GetId(), live, has) {
+	end := guard.beginResume(l.w.ctx)
+	if end == nil {
+		l.w.cfg.Logger.Error("OnResume does not run: node after node was lost while it ran", "session", row.GetId())
+		return true
+	}
+	if !l.runResumeHook(h, row.GetId(), live, has, end) {
 		l.markLost(h)
 	}
 	return l.isLostInEpoch(row.GetId(), row.GetEpoch())
@@ -210,16 +220,20 @@ func (l *holdings) returnToApplication(f *freeze, m *wire.Migration) {
 		return
 	}
 	h.frozen.Store(false)
-	if !l.runResumeHook(h, m.GetSession(), f.live, true) {
+	if !l.runResumeHook(h, m.GetSession(), f.live, true, func() {}) {
 		l.markLost(h)
 	}
 }
 
 // runResumeHook calls Application.Resume, and reports whether it returned in time
 // and without a panic.
-func (l *holdings) runResumeHook(h *holding, session string, live []byte, ok bool) bool {
+func (l *holdings) runResumeHook(h *holding, session string, live []byte, ok bool, returned func()) bool {
 	var took bool
-	return l.runHook(h, func() { took = l.w.app.callResumeHook(session, h.epoch, live, ok) }, func() {}) && took
+	hook := func() {
+		took = l.w.app.callResumeHook(session, h.epoch, live, ok)
+		returned()
+	}
+	return l.runHook(h, hook, func() {}) && took
 }
 
 // runHook runs a hook on its own goroutine, after any running hook of the

@@ -94,7 +94,7 @@ func (s *session) takeMessageBatch() *batch {
 	b := &batch{s: s, act: s.act, source: &delivery{messages}}
 	for _, m := range messages {
 		r := s.w.newMessageRequest(m, m.GetExpiresUs() == sum.ExpiresUS && len(s.act.numbers) == 0)
-		r.again = m.GetId() < s.act.epoch // ids and epochs come from one counter
+		r.again, r.old = m.GetId() < s.act.epoch, s.act.guard.precedesEpoch(m.GetId()) // ids and epochs come from one counter
 		if m.GetId() == s.inbox.refused {
 			r.outcome = s.inbox.refusal
 		}

@@ -62,7 +62,7 @@ func (q nodeQuery) loadInactiveRow(ctx context.Context) (*activation, error) {
 		return nil, nil
 	}
 	act := newActivation(row, row.GetChange())
-	act.label = labelOfRow(row)
+	act.label, act.guard, act.since = labelOfRow(row), q.w.newCrashGuard(row), q.w.cfg.LogTime()
 	return act, nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
 )
 
 // If the application has a join or a leave hook, a session records its members in the payload of
@@ -166,7 +167,7 @@ func (s *session) takePresenceBatch() *batch {
 		for i, e := range entries {
 			// Nothing waits while its member is attached, because the member's calls must follow the join.
 			if mayWait := !joining && !slices.Contains(attached, e.Member); e.cause != 0 && e.joining == joining && (!mayWait || now >= p.retryAt) {
-				return s.newHookBatch(entries, i, mayWait, record.GetSet() < s.act.first)
+				return s.newHookBatch(entries, i, mayWait, record.GetSet())
 			}
 		}
 	}
@@ -210,10 +211,11 @@ type presenceChange struct {
 	reply   *wire.Reply
 }
 
-// newHookBatch returns the batch of the pending hook of entries[i]. again is set if an earlier owner may have run it.
-func (s *session) newHookBatch(entries []memberEntry, i int, mayWait, again bool) *batch {
+// newHookBatch returns the batch of the pending hook of entries[i]. recorded is the position of the record's last change.
+func (s *session) newHookBatch(entries []memberEntry, i int, mayWait bool, recorded uint64) *batch {
 	e, hooks := entries[i], s.w.app.Hooks()
-	r := &request{origin: FromJoin, method: "OnJoin", cause: e.cause, event: &event{member: e.Member}, again: again}
+	r := &request{origin: FromJoin, method: "OnJoin", cause: e.cause, event: &event{member: e.Member}}
+	r.again, r.old = recorded < s.act.first, s.act.guard.precedesIndex(recorded>>store.PositionBits)
 	if entries[i] = (memberEntry{Member: e.Member}); !e.joining {
 		r.origin, r.method, entries = FromLeave, "OnLeave", slices.Delete(entries, i, i+1)
 	}

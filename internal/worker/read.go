@@ -152,10 +152,13 @@ func (rd *read) runHandler() (_ []byte, err error) {
 	if rd.refusal != nil {
 		return nil, rd.refusal
 	}
-	if r.again && rd.act.lostTwice && !w.app.Method(r.method).Quick && !w.app.runsRemotely(r) {
-		if err := w.recordOrRefuseRerun(rd.view.Context(), rd.act, r.method, rd.view.fence); err != nil {
-			return nil, err
+	if w.isSuspect(rd.act, r) {
+		ctx := rd.view.Context()
+		run := rd.act.guard.beginRun(ctx, rd.view.fence, r.old)
+		if run == nil {
+			return nil, w.crashedNodesError(rd.view.Session(), r.method)
 		}
+		defer rd.act.guard.endRun(ctx, run)
 	}
 	if w.app.Method(r.method).Quick {
 		return w.app.runQuery(&rd.view, r)

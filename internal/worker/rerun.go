@@ -3,96 +3,171 @@ package worker
 import (
 	"context"
 	"encoding/binary"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A handler can crash its process: by a panic in a goroutine that it started,
-// or by running out of memory. Its call is retried at the next owner and would
-// crash that too, and so on. So after two owners of a session have crashed soon
-// after each other, the next owner records each retried handler in the log
-// before it runs it. If that owner crashes as well, its successor finds the
-// record and fails the call.
+// A handler can crash its process: by a panic in a goroutine that it started, or by running out of
+// memory. Its request is retried at the next owner and would crash that too, and so on. So after two
+// owners of a session have crashed soon after each other, the next owner records in the log when a
+// retried handler begins, and when it ends. If that owner crashes in between, its successor finds the record.
 //
-// Only retried requests of such a session cost this extra entry.
+// One record is weak evidence: it lasts for a commit even if the handler returns at once, so a node that
+// is killed under load often leaves one behind. A request fails only if it was also pending at both earlier
+// crashes, or if two owners in a row have left a record of it.
 
-// lostTogether is the longest time between two crashes that may have the same
-// cause.
-const lostTogether = 30 * time.Second
+const (
+	// lostTogether is the longest time between two crashes that may have the same cause.
+	lostTogether = 30 * time.Second
+	// suspectsMax runs fit wire.SuspectsBytesMax.
+	suspectsMax = 16
+)
 
-// lastTwoOwnersCrashed reports whether the processes of the session's last two owners
-// ended soon after each other. Owners that were only partitioned do not count,
-// because they are no evidence of a crashing handler.
-func lastTwoOwnersCrashed(history []*wire.OwnerChange) bool {
-	if len(history) < 2 {
-		return false
+// crashSeries returns the last changes of owner that followed crashes soon after each other. Owners that
+// were only partitioned do not count, because they are no evidence of a crashing handler.
+func crashSeries(history []*wire.OwnerChange) []*wire.OwnerChange {
+	i := len(history)
+	for i > 0 && history[i-1].GetProcessEnded() && (i == len(history) || history[i].GetWallUs()-history[i-1].GetWallUs() < lostTogether.Microseconds()) {
+		i--
 	}
-	before, last := history[len(history)-2], history[len(history)-1]
-	return before.GetProcessEnded() && last.GetProcessEnded() && last.GetWallUs()-before.GetWallUs() < lostTogether.Microseconds()
+	return history[i:]
 }
 
-// handlerRunningAtCrash returns the handler that the previous owner had recorded when it was
-// lost, or 0.
-func handlerRunningAtCrash(row *wire.SessionRow) uint64 {
-	if row.GetRunLost() == 0 {
-		return 0
-	}
-	return row.GetRun()
+// crashGuard holds a session's suspected runs during an epoch that follows two crashes. In all
+// other epochs it is nil. It is safe for concurrent use.
+type crashGuard struct {
+	session string
+	epoch   uint64
+	owner   *wire.Owner
+	// previous is the change of owner after the earlier crash, and gap the time until the later crash.
+	previous *wire.OwnerChange
+	gap      time.Duration
+	// propose returns when the command has a result, or when ctx ends.
+	propose func(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error)
+
+	mu     sync.Mutex
+	runs   []*wire.Suspects_Run // the oldest first
+	number uint64               // of the last NoteRun
 }
 
-// recordOrRefuseRerun records a retried request in the log if the session's
-// last two owners crashed. It returns an error reply if the request's handler
-// must not run again, and otherwise nil.
-func (b *batch) recordOrRefuseRerun(tx *Tx, r *request) *wire.Reply {
-	if r.again && b.act.lostTwice && !b.s.w.app.runsRemotely(r) {
-		if err := b.s.w.recordOrRefuseRerun(tx.Context(), b.act, r.method, tx.fence); err != nil {
-			return &wire.Reply{Seq: r.seq, Code: err.Code, Message: err.Message}
-		}
-	}
-	return nil
-}
-
-// recordOrRefuseRerun records in the log that a handler is about to run again. It returns
-// an error if the previous owner was lost after recording the same handler.
-// Records that this owner has made for other calls do not affect that.
-func (w *Worker) recordOrRefuseRerun(ctx context.Context, act *activation, method string, f Fence) *wire.Error {
-	run := xxhash.Sum64(binary.BigEndian.AppendUint64([]byte(f.Client), f.Seq))&^resumeRun | 1
-	if run != act.lostRun&^resumeRun {
-		w.proposeNoteRun(ctx, f.Session, act.epoch, act.owner, run|act.lostRun&resumeRun)
+// newCrashGuard returns nil unless the row's last two owners have crashed.
+func (w *Worker) newCrashGuard(row *wire.SessionRow) *crashGuard {
+	series := crashSeries(row.GetHistory())
+	if len(series) < 2 {
 		return nil
 	}
-	w.cfg.Logger.Error("a handler does not run again: node after node was lost while it ran", "session", f.Session, "method", method)
+	previous, last := series[len(series)-2], series[len(series)-1]
+	record := &wire.Suspects{}
+	_ = proto.Unmarshal(row.GetSuspects(), record) // only noteAndUnlock writes it
+	return &crashGuard{
+		session: row.GetId(), epoch: row.GetEpoch(), owner: row.GetOwner(), propose: w.proposeAndWait, number: row.GetSuspectsNumber(),
+		previous: previous, gap: time.Duration(last.GetWallUs()-previous.GetWallUs()) * time.Microsecond,
+		runs: slices.DeleteFunc(record.GetRuns(), func(run *wire.Suspects_Run) bool {
+			return run.GetEpoch() < series[0].GetEpoch() || run.GetEpoch() == row.GetEpoch()
+		}),
+	}
+}
+
+// guardFor returns the guard for the epoch of row, which may be nil. s.mu is held.
+func (s *session) guardFor(row *wire.SessionRow) *crashGuard {
+	if s.guard == nil || s.guard.epoch != row.GetEpoch() {
+		s.guard = s.w.newCrashGuard(row)
+	}
+	return s.guard
+}
+
+// beginRun records that a handler begins, and returns the run for endRun. old is set if the request was pending at both
+// earlier crashes. beginRun returns nil if the handler must not run again.
+func (g *crashGuard) beginRun(ctx context.Context, f Fence, old bool) *wire.Suspects_Run {
+	run := &wire.Suspects_Run{Cause: xxhash.Sum64(binary.BigEndian.AppendUint64([]byte(f.Client), f.Seq)), Epoch: g.epoch, Last: old}
+	g.mu.Lock()
+	if i := slices.IndexFunc(g.runs, func(r *wire.Suspects_Run) bool { return r.GetCause() == run.GetCause() && r.GetEpoch() != g.epoch }); i >= 0 {
+		if g.runs[i].GetLast() {
+			g.mu.Unlock()
+			return nil
+		}
+		run.Last, g.runs = true, slices.Delete(g.runs, i, i+1)
+	}
+	g.runs = append(g.runs[max(0, len(g.runs)+1-suspectsMax):], run)
+	g.noteAndUnlock(ctx)
+	return run
+}
+
+// endRun records that a handler has returned.
+func (g *crashGuard) endRun(ctx context.Context, run *wire.Suspects_Run) {
+	g.mu.Lock()
+	g.runs = slices.DeleteFunc(g.runs, func(r *wire.Suspects_Run) bool { return r == run })
+	g.noteAndUnlock(ctx)
+}
+
+// noteAndUnlock writes the runs to the log, and waits for that until ctx ends. It ignores errors: a handler
+// then runs without a record.
+func (g *crashGuard) noteAndUnlock(ctx context.Context) {
+	g.number++
+	note := &wire.NoteRun{Session: g.session, Epoch: g.epoch, Owner: g.owner, Number: g.number}
+	note.Suspects, _ = proto.Marshal(&wire.Suspects{Runs: g.runs})
+	g.mu.Unlock()
+	_, _ = g.propose(ctx, &wire.Command{Kind: &wire.Command_NoteRun{NoteRun: note}})
+}
+
+// precedesEpoch, precedesIndex and precedesTime report whether something that dates from an epoch, a log
+// index or a log time was pending at both crashes. sinceUS is a log time after the later crash. g may be nil.
+func (g *crashGuard) precedesEpoch(epoch uint64) bool {
+	return g != nil && epoch < g.previous.GetEpoch()
+}
+func (g *crashGuard) precedesIndex(index uint64) bool {
+	return g != nil && index < g.previous.GetIndex()
+}
+func (g *crashGuard) precedesTime(us, sinceUS uint64) bool {
+	return g != nil && us+microseconds(g.gap) <= sinceUS
+}
+
+// isSuspect reports whether a request's handler may have crashed the session's earlier owners.
+func (w *Worker) isSuspect(act *activation, r *request) bool {
+	// A crash after lostTogether ends the series, so a record would not count.
+	return act.guard != nil && r.again && w.app.mayCrashNode(r) && w.cfg.LogTime() < act.since+microseconds(lostTogether)
+}
+
+// crashedNodesError logs that a handler does not run again, and returns the error for its caller.
+func (w *Worker) crashedNodesError(session, method string) *wire.Error {
+	w.cfg.Logger.Error("a handler does not run again: node after node was lost while it ran", "session", session, "method", method)
 	return wire.Errorf(wire.Code_HANDLER_PANIC, "node after node was lost while the handler of %q ran: it does not run again", method)
 }
 
-// resumeRun is the bit that records a run of Application.Resume. An owner that
-// skips the hook keeps the bit in its records: otherwise the hook and a handler
-// could crash nodes alternately.
-const resumeRun = 2
-
-// recordOrRefuseResume reports whether Application.Resume may run for a session
-// whose live state was lost. If the last two owners crashed, it first records
-// the run in the log. It reports false if the previous owner crashed after
-// making that record.
-func (w *Worker) recordOrRefuseResume(row *wire.SessionRow) bool {
-	switch {
-	case !lastTwoOwnersCrashed(row.GetHistory()):
-	case handlerRunningAtCrash(row)&resumeRun == 0:
-		w.proposeNoteRun(w.ctx, row.GetId(), row.GetEpoch(), row.GetOwner(), resumeRun)
-	default:
-		w.cfg.Logger.Error("OnResume does not run: node after node was lost while it ran", "session", row.GetId())
-		return false
+// runGuardedHandler is runHandler, unless the handler has crashed earlier owners.
+func (tx *Tx) runGuardedHandler(r *request) *wire.Reply {
+	act := tx.over.act
+	if !tx.w.isSuspect(act, r) {
+		return tx.runHandler(r)
 	}
-	return true
+	run := act.guard.beginRun(tx.Context(), tx.fence, r.old)
+	if r.permanent = run == nil; r.permanent {
+		err := tx.w.crashedNodesError(tx.Session(), r.method)
+		return &wire.Reply{Seq: r.seq, Code: err.Code, Message: err.Message}
+	}
+	defer act.guard.endRun(tx.w.ctx, run) // before the batch's next handler, whose crash is not this handler's
+	return tx.runHandler(r)
 }
 
-// proposeNoteRun records in the log which handler is about to run, and waits
-// for the result. Errors are ignored: the handler then runs without a record.
-func (w *Worker) proposeNoteRun(ctx context.Context, session string, epoch uint64, owner *wire.Owner, run uint64) {
-	_, _ = w.proposeAndWait(ctx, &wire.Command{Kind: &wire.Command_NoteRun{NoteRun: &wire.NoteRun{
-		Session: session, Epoch: epoch, Owner: owner, Run: run,
-	}}})
+// beginResume records that Application.Resume begins. It returns the function that records the hook's end
+// without waiting, or nil if the hook must not run again. g may be nil.
+func (g *crashGuard) beginResume(ctx context.Context) (end func()) {
+	if g == nil {
+		return func() {}
+	}
+	run := g.beginRun(ctx, Fence{Client: "OnResume"}, false) // the hook did not run before the first crash
+	if run == nil {
+		return nil
+	}
+	return func() {
+		ended, cancel := context.WithCancel(ctx)
+		cancel()
+		g.endRun(ended, run)
+	}
 }

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -49,10 +50,10 @@ func TestHandlerThatEndsNodes(t *testing.T) {
 	}
 }
 
-// TestResumeHookThatEndsNodes: the fourth owner serves the session without the hook, as if it
-// took too long. A handler may end that owner as well; then the fifth runs neither.
+// TestResumeHookThatEndsNodes: after the hook has ended three nodes, the next owner serves the session without
+// it, as if it took too long. A handler may end that owner as well; then the next owner runs neither.
 func TestResumeHookThatEndsNodes(t *testing.T) {
-	w := newWorld(t, "w1", "w2", "w3", "w4", "w5")
+	w := newWorld(t, "w1", "w2", "w3", "w4", "w5", "w6")
 	runs, end := make(chan struct{}, 3), make(chan struct{})
 	defer close(end)
 	w.mux.OnResume(func(string, uint64, []byte, bool) {
@@ -70,15 +71,17 @@ func TestResumeHookThatEndsNodes(t *testing.T) {
 	next("w2", "w3")
 	<-runs
 	next("w3", "w4")
+	<-runs
+	next("w4", "w5")
 	c.attached()
-	again := &wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: 1, Method: "block", Attempt: 2}}}
+	again := &wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: 1, Method: "block", Attempt: 3}}}
 	c.send(again)
 	<-w.running
-	next("w4", "w5")
+	next("w5", "w6")
 	c.attached()
 	c.send(again)
 	if r := c.response(1); r.GetCode() != wire.Code_HANDLER_PANIC {
-		t.Errorf("the fifth owner answers %v", r)
+		t.Errorf("the last owner answers %v", r)
 	}
 	if len(runs) > 0 {
 		t.Error("the hook runs again")
@@ -107,5 +110,67 @@ func TestAlarmWhoseOwnersAreLost(t *testing.T) {
 				t.Errorf("%d alarms are left", left)
 			}
 		}))
+	}
+}
+
+// TestHarmlessHandlersAreNotBlamed crashes owner after owner for reasons that have nothing to do with the session.
+func TestHarmlessHandlersAreNotBlamed(t *testing.T) {
+	// start returns a session whose first two owners have crashed, and a function that crashes the next.
+	start := func(t *testing.T) (*world, *client, func()) {
+		names := []string{"w1", "w2", "w3", "w4", "w5", "w6"}
+		w := newWorld(t, names...)
+		c := w.open("w1", "s", false)
+		crash := func() {
+			w.fence(names[0])
+			names = names[1:]
+			w.assignAfter("s", names[0], true)
+			c.attach(names[0], false)
+			c.attached()
+		}
+		crash()
+		crash()
+		return w, c, crash
+	}
+	send := func(c *client, r *wire.Request) {
+		c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: r}})
+	}
+
+	t.Run("a query that had ended", func(t *testing.T) {
+		w, c, crash := start(t)
+		w.mux.HandleRead("slowget", func(*View, []byte) ([]byte, error) { return nil, nil })
+		for attempt := uint32(3); attempt < 6; attempt++ { // each response is lost
+			send(c, &wire.Request{Seq: 1, Method: "slowget", Payload: []byte("k"), ReadOnly: true, Attempt: attempt})
+			if r := c.response(1); r.GetCode() != wire.Code_OK {
+				t.Fatalf("attempt %d got %v", attempt, r)
+			}
+			crash()
+		}
+	})
+	t.Run("a resume hook that had ended", func(t *testing.T) {
+		w, c, crash := start(t)
+		var runs atomic.Int64
+		w.mux.OnResume(func(string, uint64, []byte, bool) { runs.Add(1) })
+		for i := range int64(3) {
+			crash()
+			if c.ok(c.write("put", "k=v"), "k"); runs.Load() != i+1 {
+				t.Fatalf("the hook has run at %d of %d owners", runs.Load(), i+1)
+			}
+		}
+	})
+	for name, c := range map[string]struct {
+		attempt uint32
+		builtin bool
+	}{"a call that met one crash": {2, false}, "a built-in method": {3, true}} {
+		t.Run(name, func(t *testing.T) {
+			w, client, crash := start(t)
+			w.mux.methods["block"] = Method{Kind: MethodWrite, Builtin: c.builtin}
+			send(client, &wire.Request{Seq: 1, Method: "block", Attempt: c.attempt})
+			<-w.running
+			crash()
+			send(client, &wire.Request{Seq: 1, Method: "put", Payload: []byte("k=v"), Attempt: c.attempt + 1}) // now it returns
+			if r := client.response(1); r.GetCode() != wire.Code_OK {
+				t.Errorf("the next owner answers %v", r)
+			}
+		})
 	}
 }

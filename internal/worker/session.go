@@ -39,6 +39,7 @@ type session struct {
 	alarmTimer     alarmTimer
 	calls          []*callList // calls of nodes, in order of arrival
 	inbox          inbox
+	guard          *crashGuard // see guardFor
 	// activeUntil is when a session without clients may be deactivated, by the worker's clock.
 	activeUntil time.Duration
 }
@@ -129,6 +130,7 @@ type request struct {
 	pushAck uint64
 	attempt uint32
 	again   bool // the request is a retry, so a previous owner may have run it
+	old     bool // the two previous owners may both have run it
 	// resent is set if a node has sent this seq before, so that another copy of the call may be on its way.
 	resent  bool
 	cause   uint64 // if not 0, the Seq of the Fence instead of seq
@@ -385,15 +387,15 @@ func (s *session) detachClientsWithoutStream() {
 func (s *session) rebuildActivation(res *wire.Result) {
 	first, since := res.GetPosition(), res.GetRow().GetEpoch()
 	act := newActivation(res.GetRow(), res.GetPosition())
+	act.guard, act.since = s.guardFor(res.GetRow()), s.w.cfg.LogTime()
 	if s.act != nil && s.act.epoch == act.epoch {
-		first, since, act.lostRun = s.act.first, s.act.streamsSince, s.act.lostRun
+		first, since, act.since = s.act.first, s.act.streamsSince, s.act.since
 		act.presence.missing = s.act.presence.missing
 	} else {
 		s.dismissListeners()
 		s.recordServedInterval()
 		s.w.streams.endEarlierEpochs(s.id, act.epoch)
 	}
-	act.since = s.w.cfg.LogTime()
 	act.records.startAfter(res)
 	act.first, act.streamsSince = first, since
 	s.act, s.stale = act, false

@@ -207,7 +207,7 @@ func activateOp(sum store.Summary) op {
 		},
 		before: func(s *session, res []*wire.Result) {
 			if res[0].GetCode() == wire.Code_OK {
-				s.w.live.beginEpoch(res[0], nil, false)
+				s.beginEpoch(res[0], nil, false)
 			}
 		},
 		done: func(s *session, res []*wire.Result, err error) {

@@ -26,7 +26,19 @@ var alarms = []Mutant{
 	},
 	{
 		Name: "handler-ends-all", Fault: "a handler that ends its process runs again at node after node", Package: "internal/worker", Tests: "TestHandlerThatEndsNodes",
-		Edits: []Edit{{"internal/worker/rerun.go", "run != act.lostRun&^resumeRun", "true"}},
+		Edits: []Edit{{"internal/worker/rerun.go", "if g.runs[i].GetLast() {", "if false {"}},
+	},
+	{
+		Name: "guard-counts-ended-run", Fault: "a handler that had returned is blamed for a crash", Package: "internal/worker", Tests: "TestHarmlessHandlersAreNotBlamed",
+		Edits: []Edit{{"internal/worker/rerun.go", "{ return r == run }", "{ return false }"}},
+	},
+	{
+		Name: "guard-trusts-one-record", Fault: "a new call that meets one crash is blamed for three", Package: "internal/worker", Tests: "TestHarmlessHandlersAreNotBlamed",
+		Edits: []Edit{{"internal/worker/rerun.go", "Last: old}", "Last: true}"}},
+	},
+	{
+		Name: "guard-blames-builtin", Fault: "a built-in method is blamed for crashes", Package: "internal/worker", Tests: "TestHarmlessHandlersAreNotBlamed",
+		Edits: []Edit{{"internal/worker/application.go", " && !m.Builtin", ""}},
 	},
 	{
 		Name: "alarm-early", Fault: "an alarm runs as soon as its session is active", Package: "internal/worker", Tests: "TestAlarms",
