@@ -7,10 +7,11 @@ const SessionKeysMax = 200
 // and sizes but no values, so reading it is not recorded as an operator's act. The keys and alarms
 // of an app have the prefix "baton.app/".
 type SessionContents struct {
-	Keys     []KeySize   `json:"keys"`      // the first SessionKeysMax
-	KeyCount int         `json:"key_count"` // of all keys
-	Alarms   []AlarmInfo `json:"alarms"`
-	Tasks    []TaskInfo  `json:"tasks"`
+	Keys     []KeySize     `json:"keys"`      // the first SessionKeysMax
+	KeyCount int           `json:"key_count"` // of all keys
+	Alarms   []AlarmInfo   `json:"alarms"`
+	Tasks    []TaskInfo    `json:"tasks"`
+	Failures []FailureInfo `json:"failures"`
 }
 
 // KeySize is a key of a session, and the size of its value.
@@ -33,17 +34,18 @@ const (
 	TaskWaiting = "waiting" // for its first or next attempt
 	TaskRunning = "running"
 	TaskEnded   = "ended" // its result handler has not committed yet
+	TaskKept    = "kept"  // its result handler has failed; see FailureInfo
 )
 
 // TaskInfo describes a task of a session.
 type TaskInfo struct {
 	Name     string `json:"name"`
 	Key      string `json:"key"`
-	State    string `json:"state"`          // TaskWaiting, TaskRunning or TaskEnded
+	State    string `json:"state"`          // TaskWaiting, TaskRunning, TaskEnded or TaskKept
 	Attempts uint32 `json:"attempts"`       // that have begun
 	Node     string `json:"node,omitempty"` // that runs the attempt
 	// DueInUS is the log time until the next attempt begins, the running attempt counts as lost, or
-	// the result handler runs. It is negative if that is overdue.
+	// the result handler runs. It is negative if that is overdue, and 0 for a kept result.
 	DueInUS int64 `json:"due_in_us"`
 	Bytes   int   `json:"bytes"` // of the input
 }

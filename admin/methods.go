@@ -47,6 +47,8 @@ var (
 	MethodExplain         = Method[SessionRef, Explanation]{Path: "/v1/sessions/explain"}
 	MethodReadSession     = Method[ReadRequest, SessionContent]{Path: "/v1/sessions/read"}
 	MethodCloseSession    = Method[SessionAct, struct{}]{Path: "/v1/sessions/close", Leader: true, Once: true}
+	MethodRetryFailures   = Method[FailureRequest, []FailureOutcome]{Path: "/v1/sessions/retry", Once: true}
+	MethodDiscardFailures = Method[FailureRequest, []FailureOutcome]{Path: "/v1/sessions/discard", Once: true}
 	MethodReplaceSecret   = Method[ReplaceSecretRequest, ReplacedSecret]{Path: "/v1/sessions/replace-secret", Once: true}
 )
 

@@ -110,6 +110,8 @@ type SessionFilter struct {
 	Prefix string `json:"prefix,omitempty"` // of the ids
 	After  string `json:"after,omitempty"`  // only ids above
 	Limit  int    `json:"limit,omitempty"`  // 0: all
+	// Failures selects the sessions that have kept failures. It cannot be combined with Owner.
+	Failures bool `json:"failures,omitempty"`
 }
 
 // SessionsPageMax bounds the sessions in one response. Client fetches longer lists page by

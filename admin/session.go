@@ -45,7 +45,7 @@ type KeyValue struct {
 
 // OperatorAct records an operator's access to a session without its secret.
 type OperatorAct struct {
-	Act    string    `json:"act"` // read, close, disconnect, replace secret
+	Act    string    `json:"act"` // read, close, disconnect, replace secret, retry, discard
 	Detail string    `json:"detail,omitempty"`
 	By     string    `json:"by"`
 	At     time.Time `json:"at"` // the last time

@@ -79,7 +79,7 @@ func (c *Cluster) Advance(d time.Duration) {
 const awaitMax = 7 * 24 * time.Hour
 
 // AwaitTasks lets time pass until the session has no task, including tasks that result handlers start,
-// and settles. It ends the test after a week of virtual time.
+// and settles. It does not wait for a task whose result is kept; see [Cluster.KeptFailures]. It ends the test after a week of virtual time.
 func (c *Cluster) AwaitTasks(session string) {
 	c.t.Helper()
 	late := time.NewTimer(awaitMax)
@@ -89,7 +89,7 @@ func (c *Cluster) AwaitTasks(session string) {
 		applied := c.world.log.nextEntry()
 		var alarms []*wire.Alarm
 		c.world.log.View(func(st *store.Store) { alarms = st.Row(session).GetAlarms() })
-		if !slices.ContainsFunc(alarms, func(a *wire.Alarm) bool { return strings.HasPrefix(a.GetName(), "baton.task/") }) {
+		if !slices.ContainsFunc(alarms, func(a *wire.Alarm) bool { return strings.HasPrefix(a.GetName(), "baton.task/") && !a.GetKept() }) {
 			return
 		}
 		c.world.clock.ordered.Store(true)

@@ -119,6 +119,7 @@ func newSessionListCmd(con *console) *cobra.Command {
 	}
 	r.addFlags(cmd)
 	cmd.Flags().StringVar(&f.Owner, "owner", "", "only sessions that this node owns")
+	cmd.Flags().BoolVar(&f.Failures, "failures", false, "only sessions that keep a failure; see baton session retry")
 	cmd.Flags().StringVar(&f.Prefix, "prefix", "", "only ids that begin with this")
 	cmd.Flags().StringVar(&f.After, "after", "", "only ids above this one: the last of a former listing")
 	cmd.Flags().IntVar(&f.Limit, "limit", sessionsListed, "at most this many (0: all)")
@@ -187,7 +188,7 @@ func formatExpiry(s admin.SessionInfo) string {
 func newSessionShowCmd(con *console) *cobra.Command {
 	return bindAdminCall(con, &cobra.Command{
 		Use:     "show ID",
-		Short:   "Show a session's owner, clients, keys, alarms and tasks",
+		Short:   "Show a session's owner, clients, keys, alarms, tasks and kept failures",
 		Example: "  baton session show cart-7 --json",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) (admin.SessionInfo, error) {
@@ -239,6 +240,16 @@ func printSessionContents(w io.Writer, c admin.SessionContents) {
 			fmt.Fprintf(w, " on %s", t.Node)
 		}
 		fmt.Fprintf(w, ", attempts %d\n", t.Attempts)
+	}
+	for _, f := range c.Failures {
+		fmt.Fprintf(w, "kept %s, since %s: %s %q", formatFailure(f), f.At.Format(time.RFC3339), f.Code, f.Message)
+		if f.Later > 0 {
+			fmt.Fprintf(w, "; %d later occurrences have failed too", f.Later)
+		}
+		fmt.Fprintln(w)
+	}
+	if len(c.Failures) > 0 {
+		fmt.Fprintln(w, "`baton session retry` runs kept failures again, and `baton session discard` deletes them")
 	}
 }
 

@@ -93,6 +93,9 @@ groups:
           increase(baton_alarm_runs_total{outcome="failed"}[15m]) > 0 or increase(baton_messages_total{outcome="dropped"}[15m]) > 0
           or increase(baton_hook_failures_total[15m]) > 0 or increase(baton_handler_timeouts_total[15m]) > 0
         annotations: { summary: "At {{ $labels.instance }} an alarm, a hook or a handler failed for good, or a message was dropped: its log names the session." }
+      - alert: BatonKeepsFailures
+        expr: max by (job, cell) (baton_failures_kept) > 0
+        annotations: { summary: "{{ $value }} alarms, results or messages could not be applied: see baton session list --failures, fix the handler, and run baton session retry --all." }
       - alert: BatonRefusesClients
         expr: rate(baton_user_refused_total[5m]) > 0 or rate(baton_redis_refused_total[5m]) > 0
         for: 10m

@@ -30,7 +30,7 @@ func (n *Node) openOperator(context.Context) error {
 	n.onClose.add(client.Close)
 	n.operator = operator.New(operator.Config{
 		ID: n.id, Name: n.cfg.Name, Data: n.cfg.Data, ClusterID: n.record.ClusterID,
-		Group: n.cluster, State: n.cluster.FSM(), CatchUp: n.catchUpBriefly, Director: n.director, Keys: n.keys, Levels: n.cluster.Levels, Access: n.access,
+		Group: n.cluster, State: n.cluster.FSM(), CatchUp: n.catchUpBriefly, Director: n.director, Keys: n.keys, Levels: n.cluster.Levels, Access: n.access, Failures: n.backend,
 		Roster: n.roster, Members: n.members.List, Alive: n.liveness.alive, Services: n.services, Clock: n.cfg.Clock, Log: n.cfg.Log,
 		ForgetAfter: n.cfg.ReplaceDeadAfter, Cells: n.cells, CellStats: n.cellLeader.Stats,
 		HTTP: client, Journals: journal.NewReader(n.journal, n.roster, n.services),

@@ -7,7 +7,10 @@ import "github.com/baton-cluster/baton/internal/worker"
 
 // OnAlarmFailure registers the hook for an alarm that will not be retried. err is the error of its last
 // run. A recurring alarm continues afterwards, unless the hook cancels it. For the result handler of a
-// task, name is "baton.task/", the task's name, "/" and its key, and payload is the task's input.
+// task, name is "baton.task/", the task's name, "/" and its key, payload is the task's input, and [Tx.TaskResult] has its result.
+//
+// Without this hook, or if it fails, the session keeps the alarm or result until an operator retries or
+// discards it, or a handler cancels or replaces it. The session does not expire meanwhile.
 func (m *Mux) OnAlarmFailure(hook func(tx *Tx, name string, payload []byte, err error) error) {
 	mustBeNew("OnAlarmFailure", m.onAlarmFailure != nil)
 	m.onAlarmFailure = hook
@@ -22,8 +25,8 @@ type Message struct {
 
 // OnUndeliverable registers the hook that runs on the sender of a message that had no effect: the
 // receiver does not exist or has ended, it has no such method, or its handler failed. err has the
-// code, and up to 256 bytes of the text. Without this hook, or if the sender has ended too, the message
-// is dropped.
+// code, and up to 256 bytes of the text. Without this hook, or if it fails, the sender keeps up to 64 messages
+// for an operator; see [Mux.OnAlarmFailure]. If the sender has ended too, the message is dropped, logged and counted.
 func (m *Mux) OnUndeliverable(hook func(tx *Tx, msg Message, err error) error) {
 	mustBeNew("OnUndeliverable", m.onUndeliverable != nil)
 	m.onUndeliverable = hook

@@ -162,6 +162,10 @@ func (a application) Invoke(tx *worker.Tx, c worker.Call) ([]byte, error) {
 		r.Tx.sender = c.Peer
 	case KindTaskResult:
 		r.Tx.taskKey = c.Peer
+	case KindAlarmFailure:
+		if r.Tx.task = c.Task; c.Task != nil {
+			r.Tx.taskKey = c.Task.Key
+		}
 	}
 	return a.invoke(r)
 }

@@ -34,6 +34,7 @@ func (f Fence) IdempotencyKey() string { return worker.Fence(f).IdempotencyKey()
 type Tx struct {
 	tx              *worker.Tx
 	sender, taskKey string
+	task            *worker.EndedTask
 }
 
 func (tx *Tx) view() *worker.View { return tx.tx.View() }
@@ -126,6 +127,15 @@ func (tx *Tx) Sender() string { return tx.sender }
 
 // TaskKey returns the key of the task whose result this handler applies; see [TypedTask.WithKey].
 func (tx *Tx) TaskKey() string { return tx.taskKey }
+
+// TaskResult returns, in the hook of [Mux.OnAlarmFailure], the arguments of the result handler that has failed: the task's
+// encoded result, or the error of its last attempt. Both are nil in other handlers, and for the failure of an alarm.
+func (tx *Tx) TaskResult() (result []byte, err error) {
+	if tx.task == nil {
+		return nil, nil
+	}
+	return tx.task.Result, tx.task.Err
+}
 
 // Members returns the session's members, sorted by ID. If the Mux has a hook for joins or leaves, these
 // are the members that have joined and not left, which a move or a crash does not change. Otherwise

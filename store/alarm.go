@@ -18,6 +18,7 @@ type alarm struct {
 	payload []byte
 	set     uint64
 	state   []byte // opaque
+	kept    bool   // it holds a failure that waits for an operator
 	// runner and token identify the running attempt of a task. token is 0 if there is none.
 	runner owner
 	token  uint64
@@ -26,8 +27,8 @@ type alarm struct {
 
 func (a *alarm) size() int { return AlarmBytes(a.name, a.payload, a.state) }
 
-// AlarmStateFreeBytes of an alarm's state are not charged, so that recording a failure is never
-// refused for lack of space (S9).
+// AlarmStateFreeBytes of an alarm's state are not charged. Recording a failure may add as many, and is never
+// refused for lack of space (S9); see recordsFailureOnly.
 const AlarmStateFreeBytes = 384
 
 // AlarmBytes returns the bytes that an alarm counts towards wire.StateBytesMax and the byte budget.
@@ -36,7 +37,7 @@ func AlarmBytes(name string, payload, state []byte) int {
 }
 
 func (a *alarm) proto() *wire.Alarm {
-	p := &wire.Alarm{Name: a.name, DueUs: a.dueUS, Payload: a.payload, Set: a.set, State: a.state}
+	p := &wire.Alarm{Name: a.name, DueUs: a.dueUS, Payload: a.payload, Set: a.set, State: a.state, Kept: a.kept}
 	if a.token != 0 {
 		p.Attempt = &wire.Attempt{Runner: a.runner.proto(), Token: a.token}
 	}
@@ -45,7 +46,7 @@ func (a *alarm) proto() *wire.Alarm {
 
 // alarmOf returns the alarm that a change sets, without its time. r is the row before the Write.
 func (r *row) alarmOf(c *wire.AlarmChange) alarm {
-	a := alarm{name: c.GetName(), payload: c.GetPayload(), state: c.GetState(), runner: ownerOf(c.GetAttempt().GetRunner()), token: c.GetAttempt().GetToken()}
+	a := alarm{name: c.GetName(), payload: c.GetPayload(), state: c.GetState(), kept: c.GetKept(), runner: ownerOf(c.GetAttempt().GetRunner()), token: c.GetAttempt().GetToken()}
 	if i, ok := r.findAlarm(a.name); ok && c.GetKeepPayload() {
 		a.payload = r.alarms[i].payload
 	}
@@ -140,6 +141,16 @@ func (r *row) alarmGrowth(ran *wire.Alarm, changes []*wire.AlarmChange) (count, 
 	return count, bytes
 }
 
+// recordsFailureOnly reports whether a Write, whose alarms grow by the given bytes, only notes in an alarm that the
+// alarm's handler has failed. A task's result may have used up the free bytes of the alarm's state.
+func recordsFailureOnly(c *wire.Write, grown int) bool {
+	if c.GetRan() == nil || len(c.GetAlarms()) != 1 || len(c.GetChanges())+len(c.GetPushes())+len(c.GetSends()) > 0 {
+		return false
+	}
+	a := c.GetAlarms()[0]
+	return a.GetName() == c.GetRan().GetName() && a.GetKeepPayload() && a.GetAttempt() == nil && 0 < grown && grown <= AlarmStateFreeBytes
+}
+
 func checkAlarms(changes []*wire.AlarmChange) wire.Code {
 	if len(changes) > 2*wire.AlarmsMax {
 		return wire.Code_TOO_MANY
@@ -164,7 +175,7 @@ func (r *row) loadAlarms(h *hasher, list []*wire.Alarm) error {
 		}
 		r.addAlarm(h, alarm{
 			name: p.GetName(), dueUS: p.GetDueUs(), payload: p.GetPayload(), set: p.GetSet(),
-			state: p.GetState(), runner: ownerOf(p.GetAttempt().GetRunner()), token: p.GetAttempt().GetToken(),
+			state: p.GetState(), kept: p.GetKept(), runner: ownerOf(p.GetAttempt().GetRunner()), token: p.GetAttempt().GetToken(),
 		})
 	}
 	return nil

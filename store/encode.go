@@ -81,6 +81,7 @@ func (a *alarm) appendProto(b []byte, field protowire.Number) []byte {
 		b = a.runner.appendProto(b, 1)
 		b = closeMessage(appendUint(b, 2, a.token), attempt)
 	}
+	b = appendUint(b, 7, uint64(asInt(a.kept)))
 	return closeMessage(b, at)
 }
 

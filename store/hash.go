@@ -292,6 +292,7 @@ func (h *hasher) hashAlarm(r *row, a *alarm) uint64 {
 	h.addUint64(a.dueUS)
 	h.addBytes(a.payload)
 	h.addUint64(a.set)
+	h.addBool(a.kept)
 	if len(a.state) > 0 || a.token != 0 { // optional: see hasher.hashWorker
 		h.addBytes(a.state)
 		h.addString(a.runner.worker)

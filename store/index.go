@@ -39,6 +39,7 @@ type indexes struct {
 	// lapsing orders the revocations that expire by their expiry time.
 	lapsing *btree.BTreeG[*revocation]
 	runners runnerIndex
+	kept    keptIndex
 }
 
 // ownerIndex holds the sessions of one incarnation. awake is the subset with a client
@@ -118,10 +119,11 @@ type rowKeys struct {
 	idle     idleKey
 	runners  []owner
 	version  uint32
+	kept     int
 }
 
 func indexKeysOf(r *row) rowKeys {
-	return rowKeys{r.owner, r.expiresUS, r.hasAttachedClient(), r.nextAlarmUS(), r.bytes, r.hash, idleKeyOf(r), r.taskRunners(), r.stateVersion}
+	return rowKeys{r.owner, r.expiresUS, r.hasAttachedClient(), r.nextAlarmUS(), r.bytes, r.hash, idleKeyOf(r), r.taskRunners(), r.stateVersion, r.keptFailures()}
 }
 
 // beginRowEdit returns a modifiable version of r, and the index keys to pass to endRowEdit.
@@ -148,6 +150,7 @@ func (s *Store) endRowEdit(r *row, old rowKeys) {
 	s.used += r.bytes - old.bytes
 	now := indexKeysOf(r)
 	s.runners.update(r.id, old.runners, now.runners)
+	s.kept.update(r.id, old.kept, now.kept)
 	if now.bytes != old.bytes || now.attached != old.attached {
 		s.addUsage(r, 0, int64(now.bytes-old.bytes), asInt(now.attached)-asInt(old.attached))
 	}
@@ -188,6 +191,7 @@ func (s *Store) addRowWithoutExpiry(r *row) (id string) {
 	id = s.storeRow(r)
 	s.indexSession(id, indexKeysOf(r))
 	s.runners.update(id, nil, r.taskRunners())
+	s.kept.update(id, 0, r.keptFailures())
 	return id
 }
 
@@ -203,6 +207,7 @@ func (s *Store) removeRow(r *row) {
 	s.sessions.Delete(slot{live: r})
 	keys := indexKeysOf(r)
 	s.runners.update(r.id, keys.runners, nil)
+	s.kept.update(r.id, keys.kept, 0)
 	s.unindexSession(r.id, keys)
 	s.unindexExpiry(r.id, keys)
 }

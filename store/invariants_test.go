@@ -210,6 +210,7 @@ func dumpIndexes(s *Store) []string {
 	lines = append(lines, fmt.Sprintf("usage %v idle %v lapsing %d", s.usage, s.idle.Items(), s.lapsing.Len()))
 	lines = append(lines, fmt.Sprintf("revoked identities %v %x", s.identityRevocations.byPlace.Items(), s.identityRevocations.sum))
 	lines = append(lines, fmt.Sprintf("runners %v queues %v", s.runners, s.messages.sizes))
+	lines = append(lines, fmt.Sprintf("kept %d in %v", s.kept.total, s.kept.sessions.Keys()))
 	lines = append(lines, fmt.Sprintf("nonces %v", s.nonces))
 	lines = append(lines, fmt.Sprintf("open jobs %v nonces %v", s.openJobs.Items(), s.jobNonces))
 	s.closedExpiry.Scan(func(c *closed) bool {

@@ -153,6 +153,7 @@ func (r *row) pack(b []byte, n *names) []byte {
 		b = binary.AppendUvarint(b, a.dueUS)
 		b = appendBytes(b, a.payload)
 		b = binary.AppendUvarint(b, a.set)
+		b = binary.AppendUvarint(b, uint64(asInt(a.kept)))
 		b = appendBytes(b, a.state)
 		if b = binary.AppendUvarint(b, a.token); a.token != 0 {
 			b = n.appendOwner(b, a.runner)
@@ -360,6 +361,7 @@ func (r *row) unpack(u unpacker) {
 	for i := range r.alarms {
 		a := &r.alarms[i]
 		a.name, a.dueUS, a.payload, a.set = u.string(), u.uint(), u.bytes(), u.uint()
+		a.kept = u.uint() == 1
 		if a.state, a.token, a.runner = u.bytes(), u.uint(), (owner{}); a.token != 0 {
 			a.runner = u.owner()
 		}

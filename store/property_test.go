@@ -479,7 +479,7 @@ func (g *generator) alarms() (list []*wire.AlarmChange) {
 	for range g.number("alarms", 4) / 2 {
 		c := &wire.AlarmChange{
 			Name: g.pick("alarm", "a", "b", "c"), AfterUs: g.number("after", 20*second), Payload: []byte(g.pick("payload", "", "x")),
-			Cancel: g.rarely("cancelled"), KeepPayload: g.rarely("same payload"), State: make([]byte, 200*g.number("state", 2)),
+			Cancel: g.rarely("cancelled"), KeepPayload: g.rarely("same payload"), Kept: g.rarely("kept"), State: make([]byte, 200*g.number("state", 2)),
 		}
 		if g.rarely("log time") {
 			c.DueUs = g.time + second

@@ -14,6 +14,8 @@ type Summary struct {
 	TTLUS     uint64
 	// Alarm is the log time at which the first alarm is due, or 0 if there is no alarm.
 	Alarm uint64
+	// KeptFailures is the number of failures that wait for an operator.
+	KeptFailures int
 	// Bytes is the session's charge against the byte budget.
 	Bytes uint64
 	// Change is the position of the last command that changed the row.
@@ -72,7 +74,7 @@ func (s *Store) Cluster() *wire.ClusterRow {
 func (s *Store) summary(r *row) Summary {
 	return Summary{
 		ID: r.id, Owner: r.owner.proto(), Epoch: r.epoch, Attached: len(r.attachments),
-		ExpiresUS: s.expiryOf(r), TTLUS: r.ttlUS, Alarm: r.nextAlarmUS(), Bytes: r.bytes, Change: r.change,
+		ExpiresUS: s.expiryOf(r), TTLUS: r.ttlUS, Alarm: r.nextAlarmUS(), KeptFailures: r.keptFailures(), Bytes: r.bytes, Change: r.change,
 		Migration: r.migration, Identity: r.identity, Shared: r.shared, StateVersion: r.stateVersion, Valid: s.isValidOwner(r.owner),
 	}
 }

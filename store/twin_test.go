@@ -716,6 +716,10 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 		state[s.Key] = s.Value
 	}
 	deletes := len(c.Changes) > 0 && len(c.Pushes) == 0 && len(c.Alarms) == 0 && len(c.Sends) == 0
+	if c.Ran != nil && len(c.Alarms) == 1 && len(c.Changes)+len(c.Pushes)+len(c.Sends) == 0 { // the record of a failure
+		a := c.Alarms[0]
+		deletes = a.Name == c.Ran.Name && a.KeepPayload && a.Attempt == nil
+	}
 	for _, ch := range c.Changes {
 		if deletes = deletes && ch.Delete; ch.Delete {
 			delete(state, ch.Key)
@@ -804,7 +808,7 @@ func (w *twin) ring(r *wire.SessionRow, c *wire.Write) {
 	for _, a := range c.Alarms {
 		if drop(a.Name); !a.Cancel {
 			r.Alarms = append(r.Alarms, &wire.Alarm{
-				Name: a.Name, DueUs: cmp.Or(a.DueUs, max(w.cluster.TimeUs, 1)+a.AfterUs), Payload: a.Payload, Set: w.cluster.Position, State: a.State, Attempt: a.Attempt,
+				Name: a.Name, DueUs: cmp.Or(a.DueUs, max(w.cluster.TimeUs, 1)+a.AfterUs), Payload: a.Payload, Set: w.cluster.Position, State: a.State, Attempt: a.Attempt, Kept: a.Kept,
 			})
 		}
 	}

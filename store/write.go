@@ -325,7 +325,9 @@ func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (writePlan, wir
 		if alarms > 0 && len(r.alarms)+alarms > wire.AlarmsMax {
 			return p, wire.Code_TOO_MANY
 		}
-		state += bytes
+		if !recordsFailureOnly(c, bytes) {
+			state += bytes
+		}
 	}
 	if state > 0 && r.stateBytes+state > wire.StateBytesMax {
 		return p, wire.Code_STATE_TOO_LARGE

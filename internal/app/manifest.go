@@ -23,10 +23,11 @@ type manifest map[string]*sessionType
 
 // sessionType holds the handlers of a type, by name.
 type sessionType struct {
-	Calls   map[string]handler `json:"calls"`
-	Queries map[string]handler `json:"queries"`
-	Alarms  map[string]handler `json:"alarms"`
-	Tasks   map[string]handler `json:"tasks"`
+	Calls     map[string]handler `json:"calls"`
+	Queries   map[string]handler `json:"queries"`
+	Alarms    map[string]handler `json:"alarms"`
+	Tasks     map[string]handler `json:"tasks"`
+	OnFailure bool               `json:"on_failure"`
 }
 
 // handler holds the options of a call, a query, an alarm or a task. Zero selects the default.
@@ -102,6 +103,8 @@ func (t *sessionType) find(kind, name string) (h handler, found string, ok bool)
 	switch kind {
 	case kindAlarm:
 		h, ok = t.Alarms[name]
+	case kindFailure:
+		ok = t.OnFailure
 	case kindTask, kindTaskResult:
 		h, ok = t.Tasks[name]
 	default:

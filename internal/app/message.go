@@ -29,6 +29,7 @@ const (
 	kindAlarm      = "alarm"
 	kindTaskResult = "task_result"
 	kindTask       = "task"
+	kindFailure    = "failure"
 )
 
 // request is a message "run" or "task" to an app.
@@ -41,6 +42,7 @@ type request struct {
 	Key         string          `json:"key,omitempty"`
 	Input       json.RawMessage `json:"input"`
 	Error       *failure        `json:"error,omitempty"`
+	Task        *endedTask      `json:"task,omitempty"`
 	Identity    string          `json:"identity,omitempty"`
 	Epoch       uint64          `json:"epoch,string"`
 	Request     string          `json:"request"`
@@ -54,6 +56,12 @@ type request struct {
 
 	Attempt    uint32          `json:"attempt,omitempty"`
 	Checkpoint json.RawMessage `json:"checkpoint,omitempty"`
+}
+
+// endedTask holds the arguments of a result handler that has failed.
+type endedTask struct {
+	Result json.RawMessage `json:"result,omitempty"`
+	Error  *failure        `json:"error,omitempty"`
 }
 
 type taskProgress struct {

@@ -48,6 +48,13 @@ func (r Router) Invoke(tx *worker.Tx, call worker.Call) ([]byte, error) {
 	case worker.FromTaskResult:
 		req.Kind, req.Key, req.Error = kindTaskResult, call.Peer, failureOf(call.Err)
 		_, req.Name, toApp = strings.Cut(call.Method, ":")
+	case worker.FromAlarmFailure:
+		req.Kind, req.Error = kindFailure, failureOf(call.Err)
+		req.Name, toApp = strings.CutPrefix(call.Method, wire.AppPrefix)
+		if t := call.Task; t != nil {
+			req.Key, req.Task = t.Key, &endedTask{Result: t.Result, Error: failureOf(t.Err)}
+			_, req.Name, toApp = strings.Cut(t.Name, ":")
+		}
 	}
 	if !toApp {
 		return r.Application.Invoke(tx, call)

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker"
 )
 
-// run is a call, a query, an alarm or a task's result on its way to an app.
+// run is a call, a query, an alarm, a task's result or a failure on its way to an app.
 type run struct {
 	pool *Pool
 	tx   *worker.Tx // nil for a query
@@ -78,6 +78,8 @@ func (r *run) chooseApp() (app choice, err error) {
 	switch isMethod := req.Kind == kindCall || req.Kind == kindQuery; {
 	case err == errNoHandler && isMethod:
 		return app, wire.Errorf(wire.Code_UNKNOWN_METHOD, "no app that serves this session has the method %q", req.Name)
+	case err == errNoHandler && req.Kind == kindFailure:
+		return app, worker.ErrNoFailureHook
 	case err != nil && r.tx != nil:
 		r.pool.recordPostponed(req.Session, req.Name, err)
 		return app, worker.NotRunError{Err: err}

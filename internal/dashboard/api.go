@@ -138,7 +138,7 @@ type sessionsResponse struct {
 // searchSessions returns one page of the ids with a prefix. Its cost does not grow with the number of
 // sessions, because the store keeps them in the order of their ids.
 func (a *api) searchSessions(ctx context.Context, q url.Values) (any, error) {
-	list, err := a.source.Sessions(ctx, admin.SessionFilter{Prefix: q.Get("prefix"), Owner: q.Get("owner"), After: q.Get("after"), Limit: sessionsShown + 1})
+	list, err := a.source.Sessions(ctx, admin.SessionFilter{Prefix: q.Get("prefix"), Owner: q.Get("owner"), After: q.Get("after"), Failures: q.Get("failures") != "", Limit: sessionsShown + 1})
 	return sessionsResponse{list[:min(len(list), sessionsShown)], len(list) > sessionsShown}, err
 }
 
@@ -157,6 +157,11 @@ func (a *api) getSession(ctx context.Context, q url.Values) (_ any, err error) {
 	info, err := a.source.Session(ctx, id)
 	if err != nil {
 		return nil, err
+	}
+	if info.Contents != nil {
+		for i := range info.Contents.Failures {
+			info.Contents.Failures[i].Message = "" // it may quote values of the session
+		}
 	}
 	resp.Session = &info
 	resp.Clients, err = a.source.Clients(ctx, admin.ClientFilter{Session: id, Limit: clientsShown})

@@ -73,7 +73,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricLease, metricHandshake, metricConns, metricRefused, metricDenied, metricUserPaced, metricRevoked, metricAlarms, metricFences, metricClock, metricTimeJump, metricCert,
 		metricDisk, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
 		metricHTTPRequests, metricHTTPPending, metricHTTPStreams, metricHTTPGaps,
-		metricAlarmRuns, metricMessages, metricInboxes, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricTimeouts,
+		metricAlarmRuns, metricMessages, metricInboxes, metricKept, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricTimeouts,
 		metricRecords, metricRecordBytes, metricReplays, metricKeyRefusals, metricHistoryBytes,
 		metricApps, metricAppRuns, metricToSpread,
 		metricMethodTime, metricMethodErrors, metricPanics, metricCutOff, metricMoves, metricMovePause, metricClientPause, metricFailovers, metricJournal,

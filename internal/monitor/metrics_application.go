@@ -7,8 +7,9 @@ import (
 
 var (
 	metricAlarmRuns      = newMetricDesc("alarm_runs_total", "Runs of alarms and of the result handlers of tasks on this node: ok, retried or failed.", "outcome")
-	metricMessages       = newMetricDesc("messages_total", "Messages between sessions that this node handled: delivered, returned by their handler's failure, or dropped because no hook of the sender took them.", "outcome")
+	metricMessages       = newMetricDesc("messages_total", "Messages between sessions that this node handled: delivered, returned by their handler's failure, or dropped because the sender has ended or can neither handle nor keep them.", "outcome")
 	metricInboxes        = newMetricDesc("messages_waiting", "Messages between sessions that wait for delivery in the cluster, as this node has applied it.")
+	metricKept           = newMetricDesc("failures_kept", "Alarms, results of tasks and returned messages that wait for an operator in the cluster, as this node has applied it.")
 	metricAttempts       = newMetricDesc("task_attempts_total", "Attempts of tasks: ok, retried, failed or superseded on this node, or found lost by it.", "outcome")
 	metricTasks          = newMetricDesc("tasks_running", "Attempts of tasks that run on this node now.")
 	metricTasksPostponed = newMetricDesc("tasks_postponed_total", "Starts of attempts that had to wait, because this node ran as many as it may.")
@@ -31,7 +32,10 @@ func (src *Sources) collectApplication(to sink) {
 	to.counter(metricMessages, count(worker.MessageDelivered), "delivered")
 	to.counter(metricMessages, count(worker.MessageReturned), "returned")
 	to.counter(metricMessages, count(worker.MessageDropped), "dropped")
-	src.View(func(s *store.Store) { to.gauge(metricInboxes, float64(s.WaitingMessages())) })
+	src.View(func(s *store.Store) {
+		to.gauge(metricInboxes, float64(s.WaitingMessages()))
+		to.gauge(metricKept, float64(s.KeptFailures()))
+	})
 	to.counter(metricAttempts, tasks.OK, "ok")
 	to.counter(metricAttempts, tasks.Retried, "retried")
 	to.counter(metricAttempts, tasks.Failed, "failed")

@@ -6,11 +6,14 @@ import (
 	"github.com/baton-cluster/baton/internal/worker"
 )
 
-// listContents returns the keys, alarms and tasks of a session at the log time nowUS. nodeName
+// listContents returns the keys, alarms, tasks and kept failures of a session at the log time nowUS. nodeName
 // returns the name of the worker with an id.
 func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) string) *admin.SessionContents {
 	state := row.GetState()
-	c := &admin.SessionContents{Keys: []admin.KeySize{}, KeyCount: len(state), Alarms: []admin.AlarmInfo{}, Tasks: []admin.TaskInfo{}}
+	c := &admin.SessionContents{Keys: []admin.KeySize{}, KeyCount: len(state), Alarms: []admin.AlarmInfo{}, Tasks: []admin.TaskInfo{}, Failures: []admin.FailureInfo{}}
+	for _, k := range worker.ListKept(row) {
+		c.Failures = append(c.Failures, failureInfo(k))
+	}
 	for _, key := range state[:min(len(state), admin.SessionKeysMax)] {
 		c.Keys = append(c.Keys, admin.KeySize{Key: key.GetKey(), Bytes: len(key.GetValue())})
 	}
@@ -20,12 +23,17 @@ func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) s
 		}
 		progress, task, isTask := worker.DecodeAlarm(a)
 		dueIn, bytes := int64(a.GetDueUs())-int64(nowUS), len(a.GetPayload())
+		if !isTask && a.GetKept() && progress.GetEveryUs() == 0 {
+			continue // it is never due
+		}
 		if !isTask {
 			c.Alarms = append(c.Alarms, admin.AlarmInfo{Name: a.GetName(), DueInUS: dueIn, EveryUS: progress.GetEveryUs(), Bytes: bytes, Failures: progress.GetFailures()})
 			continue
 		}
 		info := admin.TaskInfo{Name: task.Name, Key: task.Key, State: admin.TaskWaiting, Attempts: progress.GetAttempts(), DueInUS: dueIn, Bytes: bytes}
-		if progress.GetResult() != nil {
+		if a.GetKept() {
+			info.State, info.DueInUS = admin.TaskKept, 0
+		} else if progress.GetResult() != nil {
 			info.State = admin.TaskEnded
 		} else if runner := a.GetAttempt().GetRunner(); runner != nil {
 			info.State, info.Node = admin.TaskRunning, nodeName(runner.GetWorker())

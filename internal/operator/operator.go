@@ -116,6 +116,7 @@ type Config struct {
 	Keys     Keys
 	Levels   Levels
 	Access   Access
+	Failures Failures
 	Journals *journal.Reader
 	Local    Local
 	Roster   *roster.Roster

@@ -226,10 +226,13 @@ func IsAppTask(name string) bool { return strings.Contains(name, ":") }
 // TaskReportMethod is the method that a node calls with a TaskReport.
 const TaskReportMethod = "baton.task.report"
 
+// ResolveMethod is the method with which a node retries or discards a KeptFailure. Its payload is a ResolveFailure.
+const ResolveMethod = "baton.failure.resolve"
+
 // IsReservedMethod reports whether a method name is reserved for Baton. Applications can
 // neither register nor call such a method.
 func IsReservedMethod(name string) bool {
-	return name == StreamCommitMethod || name == PushMethod || name == AckMethod || name == TaskReportMethod
+	return name == StreamCommitMethod || name == PushMethod || name == AckMethod || name == TaskReportMethod || name == ResolveMethod
 }
 
 // SuspectsBytesMax bounds NoteRun.Suspects.

@@ -680,6 +680,50 @@ func (x CellState) Number() protoreflect.EnumNumber {
 	return protoreflect.EnumNumber(x)
 }
 
+type ResolveFailure_Step int32
+
+const (
+	ResolveFailure_STEP_HANDLER ResolveFailure_Step = 0
+	ResolveFailure_STEP_HOOK    ResolveFailure_Step = 1
+	ResolveFailure_STEP_DISCARD ResolveFailure_Step = 2
+)
+
+// Enum value maps for ResolveFailure_Step.
+var (
+	ResolveFailure_Step_name = map[int32]string{
+		0: "STEP_HANDLER",
+		1: "STEP_HOOK",
+		2: "STEP_DISCARD",
+	}
+	ResolveFailure_Step_value = map[string]int32{
+		"STEP_HANDLER": 0,
+		"STEP_HOOK":    1,
+		"STEP_DISCARD": 2,
+	}
+)
+
+func (x ResolveFailure_Step) Enum() *ResolveFailure_Step {
+	p := new(ResolveFailure_Step)
+	*p = x
+	return p
+}
+
+func (x ResolveFailure_Step) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ResolveFailure_Step) Descriptor() protoreflect.EnumDescriptor {
+	return file_wire_log_proto_enumTypes[11].Descriptor()
+}
+
+func (ResolveFailure_Step) Type() protoreflect.EnumType {
+	return &file_wire_log_proto_enumTypes[11]
+}
+
+func (x ResolveFailure_Step) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
 // Entry is one Raft log entry: many commands, one log time.
 type Entry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4054,12 +4098,13 @@ type AlarmState struct {
 	ScheduledUs uint64                 `protobuf:"varint,4,opt,name=scheduled_us,json=scheduledUs,proto3" json:"scheduled_us,omitempty"` // log time for which a recurring alarm was due, while it is retried
 	// cause is a random number from which the idempotency keys of the alarm's or task's handlers derive. Retries
 	// keep it. Each occurrence of a recurring alarm has its own.
-	Cause             uint64 `protobuf:"fixed64,5,opt,name=cause,proto3" json:"cause,omitempty"`
-	Attempts          uint32 `protobuf:"varint,11,opt,name=attempts,proto3" json:"attempts,omitempty"` // attempts that have begun
-	Checkpoint        []byte `protobuf:"bytes,12,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
-	CheckpointOutputs uint64 `protobuf:"varint,13,opt,name=checkpoint_outputs,json=checkpointOutputs,proto3" json:"checkpoint_outputs,omitempty"` // outputs that were sent before the checkpoint
-	Result            *Reply `protobuf:"bytes,14,opt,name=result,proto3" json:"result,omitempty"`                                                 // set when the task has ended: its result handler runs next
-	Traceparent       string `protobuf:"bytes,15,opt,name=traceparent,proto3" json:"traceparent,omitempty"`                                       // the span of the handler that started the task, as in Message
+	Cause             uint64       `protobuf:"fixed64,5,opt,name=cause,proto3" json:"cause,omitempty"`
+	Kept              *KeptFailure `protobuf:"bytes,6,opt,name=kept,proto3" json:"kept,omitempty"`
+	Attempts          uint32       `protobuf:"varint,11,opt,name=attempts,proto3" json:"attempts,omitempty"` // attempts that have begun
+	Checkpoint        []byte       `protobuf:"bytes,12,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
+	CheckpointOutputs uint64       `protobuf:"varint,13,opt,name=checkpoint_outputs,json=checkpointOutputs,proto3" json:"checkpoint_outputs,omitempty"` // outputs that were sent before the checkpoint
+	Result            *Reply       `protobuf:"bytes,14,opt,name=result,proto3" json:"result,omitempty"`                                                 // set when the task has ended: its result handler runs next
+	Traceparent       string       `protobuf:"bytes,15,opt,name=traceparent,proto3" json:"traceparent,omitempty"`                                       // the span of the handler that started the task, as in Message
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -4124,6 +4169,13 @@ func (x *AlarmState) GetCause() uint64 {
 	return 0
 }
 
+func (x *AlarmState) GetKept() *KeptFailure {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
 func (x *AlarmState) GetAttempts() uint32 {
 	if x != nil {
 		return x.Attempts
@@ -4159,6 +4211,143 @@ func (x *AlarmState) GetTraceparent() string {
 	return ""
 }
 
+// KeptFailure is an alarm, a task's result or a returned message that neither its handler nor a hook has applied.
+// It waits for an operator.
+type KeptFailure struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cause         uint64                 `protobuf:"fixed64,1,opt,name=cause,proto3" json:"cause,omitempty"`
+	Error         *Reply                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"` // of the handler's last run; for a message, the reason of its return
+	WallUs        int64                  `protobuf:"varint,3,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"`
+	Later         uint64                 `protobuf:"varint,4,opt,name=later,proto3" json:"later,omitempty"` // occurrences of a recurring alarm that have failed since, and are not kept
+	To            string                 `protobuf:"bytes,5,opt,name=to,proto3" json:"to,omitempty"`        // of a message
+	Method        string                 `protobuf:"bytes,6,opt,name=method,proto3" json:"method,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptFailure) Reset() {
+	*x = KeptFailure{}
+	mi := &file_wire_log_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptFailure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptFailure) ProtoMessage() {}
+
+func (x *KeptFailure) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *KeptFailure) GetCause() uint64 {
+	if x != nil {
+		return x.Cause
+	}
+	return 0
+}
+
+func (x *KeptFailure) GetError() *Reply {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
+func (x *KeptFailure) GetWallUs() int64 {
+	if x != nil {
+		return x.WallUs
+	}
+	return 0
+}
+
+func (x *KeptFailure) GetLater() uint64 {
+	if x != nil {
+		return x.Later
+	}
+	return 0
+}
+
+func (x *KeptFailure) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *KeptFailure) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+// ResolveFailure is the payload of a node's call of ResolveMethod.
+type ResolveFailure struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Alarm         string                 `protobuf:"bytes,1,opt,name=alarm,proto3" json:"alarm,omitempty"`
+	Cause         uint64                 `protobuf:"fixed64,2,opt,name=cause,proto3" json:"cause,omitempty"` // the call does nothing unless the alarm keeps this failure
+	Step          ResolveFailure_Step    `protobuf:"varint,3,opt,name=step,proto3,enum=baton.wire.v1.ResolveFailure_Step" json:"step,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResolveFailure) Reset() {
+	*x = ResolveFailure{}
+	mi := &file_wire_log_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResolveFailure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResolveFailure) ProtoMessage() {}
+
+func (x *ResolveFailure) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ResolveFailure) GetAlarm() string {
+	if x != nil {
+		return x.Alarm
+	}
+	return ""
+}
+
+func (x *ResolveFailure) GetCause() uint64 {
+	if x != nil {
+		return x.Cause
+	}
+	return 0
+}
+
+func (x *ResolveFailure) GetStep() ResolveFailure_Step {
+	if x != nil {
+		return x.Step
+	}
+	return ResolveFailure_STEP_HANDLER
+}
+
 // TaskReport is the payload of TaskReportMethod: the progress of an attempt since its last report.
 type TaskReport struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
@@ -4175,7 +4364,7 @@ type TaskReport struct {
 
 func (x *TaskReport) Reset() {
 	*x = TaskReport{}
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4187,7 +4376,7 @@ func (x *TaskReport) String() string {
 func (*TaskReport) ProtoMessage() {}
 
 func (x *TaskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4259,13 +4448,14 @@ type AlarmChange struct {
 	KeepPayload   bool                   `protobuf:"varint,6,opt,name=keep_payload,json=keepPayload,proto3" json:"keep_payload,omitempty"` // use the payload that the alarm had before this Write
 	State         []byte                 `protobuf:"bytes,7,opt,name=state,proto3" json:"state,omitempty"`                                 // an encoded AlarmState
 	Attempt       *Attempt               `protobuf:"bytes,8,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Kept          bool                   `protobuf:"varint,9,opt,name=kept,proto3" json:"kept,omitempty"` // as in Alarm
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AlarmChange) Reset() {
 	*x = AlarmChange{}
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4277,7 +4467,7 @@ func (x *AlarmChange) String() string {
 func (*AlarmChange) ProtoMessage() {}
 
 func (x *AlarmChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4344,6 +4534,13 @@ func (x *AlarmChange) GetAttempt() *Attempt {
 	return nil
 }
 
+func (x *AlarmChange) GetKept() bool {
+	if x != nil {
+		return x.Kept
+	}
+	return false
+}
+
 // Alarm runs a handler at the session's owner.
 type Alarm struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4353,13 +4550,14 @@ type Alarm struct {
 	Set           uint64                 `protobuf:"varint,4,opt,name=set,proto3" json:"set,omitempty"`    // position of the Write that set it
 	State         []byte                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"` // an encoded AlarmState
 	Attempt       *Attempt               `protobuf:"bytes,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Kept          bool                   `protobuf:"varint,7,opt,name=kept,proto3" json:"kept,omitempty"` // state has a KeptFailure
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4371,7 +4569,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4424,6 +4622,13 @@ func (x *Alarm) GetAttempt() *Attempt {
 	return nil
 }
 
+func (x *Alarm) GetKept() bool {
+	if x != nil {
+		return x.Kept
+	}
+	return false
+}
+
 // Cancel records the outcome CANCELLED for a seq, unless the request already ran. It is
 // never refused for lack of space.
 type Cancel struct {
@@ -4441,7 +4646,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4453,7 +4658,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4528,7 +4733,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4540,7 +4745,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4604,7 +4809,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4616,7 +4821,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4661,7 +4866,7 @@ type BindClose struct {
 
 func (x *BindClose) Reset() {
 	*x = BindClose{}
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4673,7 +4878,7 @@ func (x *BindClose) String() string {
 func (*BindClose) ProtoMessage() {}
 
 func (x *BindClose) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4723,7 +4928,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4735,7 +4940,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4810,7 +5015,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4822,7 +5027,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4875,7 +5080,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4887,7 +5092,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4993,7 +5198,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5005,7 +5210,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5045,7 +5250,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5057,7 +5262,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5113,7 +5318,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5125,7 +5330,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5161,7 +5366,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5173,7 +5378,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5220,7 +5425,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5232,7 +5437,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5295,7 +5500,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5307,7 +5512,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5334,7 +5539,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5346,7 +5551,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5372,7 +5577,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5384,7 +5589,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5414,7 +5619,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5426,7 +5631,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5484,7 +5689,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5496,7 +5701,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5541,7 +5746,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5553,7 +5758,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5608,7 +5813,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5620,7 +5825,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5729,7 +5934,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5741,7 +5946,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5803,7 +6008,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5815,7 +6020,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5883,7 +6088,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5895,7 +6100,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5958,7 +6163,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5970,7 +6175,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6038,7 +6243,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6050,7 +6255,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6100,7 +6305,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6112,7 +6317,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6151,7 +6356,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6163,7 +6368,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6246,7 +6451,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6258,7 +6463,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6350,7 +6555,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6362,7 +6567,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6418,7 +6623,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6430,7 +6635,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6476,7 +6681,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6488,7 +6693,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6588,7 +6793,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6600,7 +6805,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6642,7 +6847,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6654,7 +6859,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6693,7 +6898,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6705,7 +6910,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6761,7 +6966,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6773,7 +6978,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6813,7 +7018,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6825,7 +7030,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6883,7 +7088,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6895,7 +7100,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6941,7 +7146,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6953,7 +7158,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6999,7 +7204,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7011,7 +7216,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7068,7 +7273,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7080,7 +7285,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7150,7 +7355,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7162,7 +7367,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7241,7 +7446,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7253,7 +7458,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7288,7 +7493,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7300,7 +7505,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7332,7 +7537,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7344,7 +7549,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7391,7 +7596,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7403,7 +7608,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7457,7 +7662,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7469,7 +7674,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7525,7 +7730,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7537,7 +7742,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7566,7 +7771,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7578,7 +7783,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7623,7 +7828,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7635,7 +7840,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7794,7 +7999,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7806,7 +8011,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7872,7 +8077,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7884,7 +8089,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7933,7 +8138,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7945,7 +8150,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8023,7 +8228,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8035,7 +8240,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8120,7 +8325,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8132,7 +8337,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8166,7 +8371,7 @@ type Voter struct {
 
 func (x *Voter) Reset() {
 	*x = Voter{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8178,7 +8383,7 @@ func (x *Voter) String() string {
 func (*Voter) ProtoMessage() {}
 
 func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8214,7 +8419,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8226,7 +8431,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8317,7 +8522,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8329,7 +8534,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8462,7 +8667,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8474,7 +8679,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8509,7 +8714,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8521,7 +8726,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8563,7 +8768,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8575,7 +8780,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8645,7 +8850,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8657,7 +8862,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8700,7 +8905,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8712,7 +8917,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8832,7 +9037,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8844,7 +9049,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9094,7 +9299,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9106,7 +9311,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9297,7 +9502,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9309,7 +9514,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9492,7 +9697,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9504,7 +9709,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9542,7 +9747,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9554,7 +9759,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9607,7 +9812,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9619,7 +9824,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9697,7 +9902,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9709,7 +9914,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10042,7 +10247,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10054,7 +10259,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10089,7 +10294,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10101,7 +10306,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10124,7 +10329,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10136,7 +10341,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10182,7 +10387,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10194,7 +10399,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10252,7 +10457,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10264,7 +10469,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10315,7 +10520,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10327,7 +10532,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10388,7 +10593,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10400,7 +10605,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10554,7 +10759,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10566,7 +10771,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10645,7 +10850,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10657,7 +10862,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10706,7 +10911,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10718,7 +10923,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10797,7 +11002,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10809,7 +11014,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10860,7 +11065,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10872,7 +11077,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10957,7 +11162,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10969,7 +11174,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11007,7 +11212,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11019,7 +11224,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11064,7 +11269,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11076,7 +11281,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11167,7 +11372,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11179,7 +11384,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11217,7 +11422,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11229,7 +11434,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11280,7 +11485,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11292,7 +11497,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11329,7 +11534,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11341,7 +11546,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11376,7 +11581,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11388,7 +11593,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11416,7 +11621,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11428,7 +11633,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11450,7 +11655,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11462,7 +11667,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11495,7 +11700,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11507,7 +11712,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11561,7 +11766,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11573,7 +11778,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11617,7 +11822,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11629,7 +11834,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11676,7 +11881,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11688,7 +11893,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11772,7 +11977,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11784,7 +11989,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11816,7 +12021,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11828,7 +12033,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11878,7 +12083,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11890,7 +12095,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11921,7 +12126,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11933,7 +12138,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11979,7 +12184,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11991,7 +12196,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12043,7 +12248,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12055,7 +12260,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12100,7 +12305,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12112,7 +12317,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12154,7 +12359,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12166,7 +12371,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12246,7 +12451,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12258,7 +12463,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12293,7 +12498,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12305,7 +12510,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12329,7 +12534,7 @@ type Presence_Member struct {
 
 func (x *Presence_Member) Reset() {
 	*x = Presence_Member{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12341,7 +12546,7 @@ func (x *Presence_Member) String() string {
 func (*Presence_Member) ProtoMessage() {}
 
 func (x *Presence_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12391,7 +12596,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12403,7 +12608,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12739,21 +12944,37 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"AttemptRef\x12\x14\n" +
 	"\x05alarm\x18\x01 \x01(\tR\x05alarm\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"\xe7\x02\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"\x97\x03\n" +
 	"\n" +
 	"AlarmState\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12.\n" +
 	"\afailure\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\afailure\x12\x19\n" +
 	"\bevery_us\x18\x03 \x01(\x04R\aeveryUs\x12!\n" +
 	"\fscheduled_us\x18\x04 \x01(\x04R\vscheduledUs\x12\x14\n" +
-	"\x05cause\x18\x05 \x01(\x06R\x05cause\x12\x1a\n" +
+	"\x05cause\x18\x05 \x01(\x06R\x05cause\x12.\n" +
+	"\x04kept\x18\x06 \x01(\v2\x1a.baton.wire.v1.KeptFailureR\x04kept\x12\x1a\n" +
 	"\battempts\x18\v \x01(\rR\battempts\x12\x1e\n" +
 	"\n" +
 	"checkpoint\x18\f \x01(\fR\n" +
 	"checkpoint\x12-\n" +
 	"\x12checkpoint_outputs\x18\r \x01(\x04R\x11checkpointOutputs\x12,\n" +
 	"\x06result\x18\x0e \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12 \n" +
-	"\vtraceparent\x18\x0f \x01(\tR\vtraceparent\"\x98\x02\n" +
+	"\vtraceparent\x18\x0f \x01(\tR\vtraceparent\"\xa6\x01\n" +
+	"\vKeptFailure\x12\x14\n" +
+	"\x05cause\x18\x01 \x01(\x06R\x05cause\x12*\n" +
+	"\x05error\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\x05error\x12\x17\n" +
+	"\awall_us\x18\x03 \x01(\x03R\x06wallUs\x12\x14\n" +
+	"\x05later\x18\x04 \x01(\x04R\x05later\x12\x0e\n" +
+	"\x02to\x18\x05 \x01(\tR\x02to\x12\x16\n" +
+	"\x06method\x18\x06 \x01(\tR\x06method\"\xaf\x01\n" +
+	"\x0eResolveFailure\x12\x14\n" +
+	"\x05alarm\x18\x01 \x01(\tR\x05alarm\x12\x14\n" +
+	"\x05cause\x18\x02 \x01(\x06R\x05cause\x126\n" +
+	"\x04step\x18\x03 \x01(\x0e2\".baton.wire.v1.ResolveFailure.StepR\x04step\"9\n" +
+	"\x04Step\x12\x10\n" +
+	"\fSTEP_HANDLER\x10\x00\x12\r\n" +
+	"\tSTEP_HOOK\x10\x01\x12\x10\n" +
+	"\fSTEP_DISCARD\x10\x02\"\x98\x02\n" +
 	"\n" +
 	"TaskReport\x123\n" +
 	"\aattempt\x18\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\aattempt\x12\x16\n" +
@@ -12764,7 +12985,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"checkpoint\x12-\n" +
 	"\x12checkpoint_outputs\x18\x05 \x01(\x04R\x11checkpointOutputs\x12,\n" +
 	"\x06result\x18\x06 \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12\x19\n" +
-	"\bretry_us\x18\a \x01(\x04R\aretryUs\"\xf0\x01\n" +
+	"\bretry_us\x18\a \x01(\x04R\aretryUs\"\x84\x02\n" +
 	"\vAlarmChange\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bafter_us\x18\x02 \x01(\x04R\aafterUs\x12\x18\n" +
@@ -12773,14 +12994,16 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06due_us\x18\x05 \x01(\x04R\x05dueUs\x12!\n" +
 	"\fkeep_payload\x18\x06 \x01(\bR\vkeepPayload\x12\x14\n" +
 	"\x05state\x18\a \x01(\fR\x05state\x120\n" +
-	"\aattempt\x18\b \x01(\v2\x16.baton.wire.v1.AttemptR\aattempt\"\xa6\x01\n" +
+	"\aattempt\x18\b \x01(\v2\x16.baton.wire.v1.AttemptR\aattempt\x12\x12\n" +
+	"\x04kept\x18\t \x01(\bR\x04kept\"\xba\x01\n" +
 	"\x05Alarm\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x15\n" +
 	"\x06due_us\x18\x02 \x01(\x04R\x05dueUs\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\x12\x10\n" +
 	"\x03set\x18\x04 \x01(\x04R\x03set\x12\x14\n" +
 	"\x05state\x18\x05 \x01(\fR\x05state\x120\n" +
-	"\aattempt\x18\x06 \x01(\v2\x16.baton.wire.v1.AttemptR\aattempt\"\xb4\x01\n" +
+	"\aattempt\x18\x06 \x01(\v2\x16.baton.wire.v1.AttemptR\aattempt\x12\x12\n" +
+	"\x04kept\x18\a \x01(\bR\x04kept\"\xb4\x01\n" +
 	"\x06Cancel\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -13616,8 +13839,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x11CELL_STATE_ACTIVE\x10\x02\x12\x16\n" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
-var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 138)
+var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 140)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(Reason)(0),               // 1: baton.wire.v1.Reason
@@ -13630,403 +13853,409 @@ var file_wire_log_proto_goTypes = []any{
 	(TokenRole)(0),            // 8: baton.wire.v1.TokenRole
 	(Phase)(0),                // 9: baton.wire.v1.Phase
 	(CellState)(0),            // 10: baton.wire.v1.CellState
-	(*Entry)(nil),             // 11: baton.wire.v1.Entry
-	(*Command)(nil),           // 12: baton.wire.v1.Command
-	(*Result)(nil),            // 13: baton.wire.v1.Result
-	(*Location)(nil),          // 14: baton.wire.v1.Location
-	(*Owner)(nil),             // 15: baton.wire.v1.Owner
-	(*Endpoint)(nil),          // 16: baton.wire.v1.Endpoint
-	(*InitCluster)(nil),       // 17: baton.wire.v1.InitCluster
-	(*SetLease)(nil),          // 18: baton.wire.v1.SetLease
-	(*RegisterWorker)(nil),    // 19: baton.wire.v1.RegisterWorker
-	(*Place)(nil),             // 20: baton.wire.v1.Place
-	(*FenceWorker)(nil),       // 21: baton.wire.v1.FenceWorker
-	(*SetWorkerState)(nil),    // 22: baton.wire.v1.SetWorkerState
-	(*RemoveWorker)(nil),      // 23: baton.wire.v1.RemoveWorker
-	(*OpenSession)(nil),       // 24: baton.wire.v1.OpenSession
-	(*Attach)(nil),            // 25: baton.wire.v1.Attach
-	(*Detach)(nil),            // 26: baton.wire.v1.Detach
-	(*Claim)(nil),             // 27: baton.wire.v1.Claim
-	(*Change)(nil),            // 28: baton.wire.v1.Change
-	(*Reply)(nil),             // 29: baton.wire.v1.Reply
-	(*KeyedCall)(nil),         // 30: baton.wire.v1.KeyedCall
-	(*IdempotencyRecord)(nil), // 31: baton.wire.v1.IdempotencyRecord
-	(*PastPush)(nil),          // 32: baton.wire.v1.PastPush
-	(*Write)(nil),             // 33: baton.wire.v1.Write
-	(*Message)(nil),           // 34: baton.wire.v1.Message
-	(*Presence)(nil),          // 35: baton.wire.v1.Presence
-	(*Delivery)(nil),          // 36: baton.wire.v1.Delivery
-	(*Attempt)(nil),           // 37: baton.wire.v1.Attempt
-	(*AttemptRef)(nil),        // 38: baton.wire.v1.AttemptRef
-	(*AlarmState)(nil),        // 39: baton.wire.v1.AlarmState
-	(*TaskReport)(nil),        // 40: baton.wire.v1.TaskReport
-	(*AlarmChange)(nil),       // 41: baton.wire.v1.AlarmChange
-	(*Alarm)(nil),             // 42: baton.wire.v1.Alarm
-	(*Cancel)(nil),            // 43: baton.wire.v1.Cancel
-	(*Ack)(nil),               // 44: baton.wire.v1.Ack
-	(*CloseSession)(nil),      // 45: baton.wire.v1.CloseSession
-	(*BindClose)(nil),         // 46: baton.wire.v1.BindClose
-	(*Assign)(nil),            // 47: baton.wire.v1.Assign
-	(*Expire)(nil),            // 48: baton.wire.v1.Expire
-	(*BeginMigration)(nil),    // 49: baton.wire.v1.BeginMigration
-	(*Label)(nil),             // 50: baton.wire.v1.Label
-	(*CommitPivot)(nil),       // 51: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),    // 52: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),      // 53: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),          // 54: baton.wire.v1.MoveIdle
-	(*ReadMarker)(nil),        // 55: baton.wire.v1.ReadMarker
-	(*Locate)(nil),            // 56: baton.wire.v1.Locate
-	(*Tick)(nil),              // 57: baton.wire.v1.Tick
-	(*SyncTime)(nil),          // 58: baton.wire.v1.SyncTime
-	(*Pace)(nil),              // 59: baton.wire.v1.Pace
-	(*PlannedMove)(nil),       // 60: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),          // 61: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),         // 62: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),            // 63: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),        // 64: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),     // 65: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),      // 66: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),   // 67: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),          // 68: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),             // 69: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),          // 70: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),         // 71: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),            // 72: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),        // 73: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),        // 74: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),         // 75: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),       // 76: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),         // 77: baton.wire.v1.SetLimits
-	(*Quota)(nil),             // 78: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 79: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 80: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 81: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 82: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 83: baton.wire.v1.CreateAPIToken
-	(*RevokeAPIToken)(nil),    // 84: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 85: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 86: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 87: baton.wire.v1.NoteRun
-	(*Suspects)(nil),          // 88: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),        // 89: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 90: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 91: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 92: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 93: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 94: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 95: baton.wire.v1.JoinTokenUse
-	(*Voter)(nil),             // 96: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),     // 97: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 98: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 99: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 100: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 101: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 102: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 103: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 104: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 105: baton.wire.v1.Migration
-	(*Job)(nil),               // 106: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 107: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 108: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 109: baton.wire.v1.Revocation
-	(*SnapshotRecord)(nil),    // 110: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),       // 111: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),        // 112: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),         // 113: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 114: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 115: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 116: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 117: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 118: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 119: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 120: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 121: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 122: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 123: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 124: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 125: baton.wire.v1.Parcel
-	(*CellVersion)(nil),       // 126: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 127: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 128: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 129: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 130: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 131: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 132: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 133: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 134: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 135: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 136: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 137: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 138: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 139: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 140: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 141: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 142: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 143: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 144: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 145: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 146: baton.wire.v1.PurgeSessions
-	(*Presence_Member)(nil),   // 147: baton.wire.v1.Presence.Member
-	(*Suspects_Run)(nil),      // 148: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 149: baton.wire.v1.Code
-	(Permission)(0),           // 150: baton.wire.v1.Permission
+	(ResolveFailure_Step)(0),  // 11: baton.wire.v1.ResolveFailure.Step
+	(*Entry)(nil),             // 12: baton.wire.v1.Entry
+	(*Command)(nil),           // 13: baton.wire.v1.Command
+	(*Result)(nil),            // 14: baton.wire.v1.Result
+	(*Location)(nil),          // 15: baton.wire.v1.Location
+	(*Owner)(nil),             // 16: baton.wire.v1.Owner
+	(*Endpoint)(nil),          // 17: baton.wire.v1.Endpoint
+	(*InitCluster)(nil),       // 18: baton.wire.v1.InitCluster
+	(*SetLease)(nil),          // 19: baton.wire.v1.SetLease
+	(*RegisterWorker)(nil),    // 20: baton.wire.v1.RegisterWorker
+	(*Place)(nil),             // 21: baton.wire.v1.Place
+	(*FenceWorker)(nil),       // 22: baton.wire.v1.FenceWorker
+	(*SetWorkerState)(nil),    // 23: baton.wire.v1.SetWorkerState
+	(*RemoveWorker)(nil),      // 24: baton.wire.v1.RemoveWorker
+	(*OpenSession)(nil),       // 25: baton.wire.v1.OpenSession
+	(*Attach)(nil),            // 26: baton.wire.v1.Attach
+	(*Detach)(nil),            // 27: baton.wire.v1.Detach
+	(*Claim)(nil),             // 28: baton.wire.v1.Claim
+	(*Change)(nil),            // 29: baton.wire.v1.Change
+	(*Reply)(nil),             // 30: baton.wire.v1.Reply
+	(*KeyedCall)(nil),         // 31: baton.wire.v1.KeyedCall
+	(*IdempotencyRecord)(nil), // 32: baton.wire.v1.IdempotencyRecord
+	(*PastPush)(nil),          // 33: baton.wire.v1.PastPush
+	(*Write)(nil),             // 34: baton.wire.v1.Write
+	(*Message)(nil),           // 35: baton.wire.v1.Message
+	(*Presence)(nil),          // 36: baton.wire.v1.Presence
+	(*Delivery)(nil),          // 37: baton.wire.v1.Delivery
+	(*Attempt)(nil),           // 38: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),        // 39: baton.wire.v1.AttemptRef
+	(*AlarmState)(nil),        // 40: baton.wire.v1.AlarmState
+	(*KeptFailure)(nil),       // 41: baton.wire.v1.KeptFailure
+	(*ResolveFailure)(nil),    // 42: baton.wire.v1.ResolveFailure
+	(*TaskReport)(nil),        // 43: baton.wire.v1.TaskReport
+	(*AlarmChange)(nil),       // 44: baton.wire.v1.AlarmChange
+	(*Alarm)(nil),             // 45: baton.wire.v1.Alarm
+	(*Cancel)(nil),            // 46: baton.wire.v1.Cancel
+	(*Ack)(nil),               // 47: baton.wire.v1.Ack
+	(*CloseSession)(nil),      // 48: baton.wire.v1.CloseSession
+	(*BindClose)(nil),         // 49: baton.wire.v1.BindClose
+	(*Assign)(nil),            // 50: baton.wire.v1.Assign
+	(*Expire)(nil),            // 51: baton.wire.v1.Expire
+	(*BeginMigration)(nil),    // 52: baton.wire.v1.BeginMigration
+	(*Label)(nil),             // 53: baton.wire.v1.Label
+	(*CommitPivot)(nil),       // 54: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),    // 55: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),      // 56: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),          // 57: baton.wire.v1.MoveIdle
+	(*ReadMarker)(nil),        // 58: baton.wire.v1.ReadMarker
+	(*Locate)(nil),            // 59: baton.wire.v1.Locate
+	(*Tick)(nil),              // 60: baton.wire.v1.Tick
+	(*SyncTime)(nil),          // 61: baton.wire.v1.SyncTime
+	(*Pace)(nil),              // 62: baton.wire.v1.Pace
+	(*PlannedMove)(nil),       // 63: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),          // 64: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),         // 65: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),            // 66: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),        // 67: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),     // 68: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),      // 69: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),   // 70: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),          // 71: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),             // 72: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),          // 73: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),         // 74: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),            // 75: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),        // 76: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),        // 77: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),         // 78: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),       // 79: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),         // 80: baton.wire.v1.SetLimits
+	(*Quota)(nil),             // 81: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 82: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 83: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 84: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 85: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 86: baton.wire.v1.CreateAPIToken
+	(*RevokeAPIToken)(nil),    // 87: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 88: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 89: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 90: baton.wire.v1.NoteRun
+	(*Suspects)(nil),          // 91: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 92: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 93: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 94: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 95: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 96: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 97: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 98: baton.wire.v1.JoinTokenUse
+	(*Voter)(nil),             // 99: baton.wire.v1.Voter
+	(*KeyGeneration)(nil),     // 100: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 101: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 102: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 103: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 104: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 105: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 106: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 107: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 108: baton.wire.v1.Migration
+	(*Job)(nil),               // 109: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 110: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 111: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 112: baton.wire.v1.Revocation
+	(*SnapshotRecord)(nil),    // 113: baton.wire.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),       // 114: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),        // 115: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),         // 116: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 117: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 118: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 119: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 120: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 121: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 122: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 123: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 124: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 125: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 126: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 127: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 128: baton.wire.v1.Parcel
+	(*CellVersion)(nil),       // 129: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 130: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 131: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 132: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 133: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 134: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 135: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 136: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 137: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 138: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 139: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 140: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 141: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 142: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 143: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 144: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 145: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 146: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 147: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 148: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 149: baton.wire.v1.PurgeSessions
+	(*Presence_Member)(nil),   // 150: baton.wire.v1.Presence.Member
+	(*Suspects_Run)(nil),      // 151: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 152: baton.wire.v1.Code
+	(Permission)(0),           // 153: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
-	12,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
-	17,  // 1: baton.wire.v1.Command.init_cluster:type_name -> baton.wire.v1.InitCluster
-	19,  // 2: baton.wire.v1.Command.register_worker:type_name -> baton.wire.v1.RegisterWorker
-	21,  // 3: baton.wire.v1.Command.fence_worker:type_name -> baton.wire.v1.FenceWorker
-	22,  // 4: baton.wire.v1.Command.set_worker_state:type_name -> baton.wire.v1.SetWorkerState
-	24,  // 5: baton.wire.v1.Command.open:type_name -> baton.wire.v1.OpenSession
-	25,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
-	26,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
-	27,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
-	33,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	43,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	44,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	45,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	47,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	48,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	49,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	51,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	52,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	53,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	55,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	56,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	57,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	61,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	62,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	63,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	64,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
-	18,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
-	23,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	65,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	66,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	67,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	68,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	77,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	80,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	89,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	87,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	81,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	85,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	86,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	54,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	58,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	83,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	84,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	112, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	128, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	129, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	130, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	131, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	132, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	133, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	134, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	135, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	136, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	137, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	138, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	139, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	140, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	141, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	142, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	143, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	145, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	146, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	46,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	149, // 63: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	29,  // 64: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	104, // 65: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	105, // 66: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	14,  // 67: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	106, // 68: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	71,  // 69: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	124, // 70: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	15,  // 71: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	16,  // 72: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	149, // 73: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	127, // 74: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	16,  // 75: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	20,  // 76: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	13,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
+	18,  // 1: baton.wire.v1.Command.init_cluster:type_name -> baton.wire.v1.InitCluster
+	20,  // 2: baton.wire.v1.Command.register_worker:type_name -> baton.wire.v1.RegisterWorker
+	22,  // 3: baton.wire.v1.Command.fence_worker:type_name -> baton.wire.v1.FenceWorker
+	23,  // 4: baton.wire.v1.Command.set_worker_state:type_name -> baton.wire.v1.SetWorkerState
+	25,  // 5: baton.wire.v1.Command.open:type_name -> baton.wire.v1.OpenSession
+	26,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
+	27,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
+	28,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
+	34,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
+	46,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	47,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	48,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	50,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	51,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	52,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	54,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	55,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	56,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	58,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	59,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	60,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	64,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	65,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	66,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	67,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	19,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
+	24,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
+	68,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	69,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	70,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	71,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	80,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	83,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	92,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	90,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	84,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	88,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	89,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	57,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	61,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	86,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	87,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	115, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	131, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	132, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	133, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	134, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	135, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	136, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	137, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	138, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	139, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	140, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	141, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	142, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	143, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	144, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	145, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	146, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	148, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	149, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	49,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	152, // 63: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	30,  // 64: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	107, // 65: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	108, // 66: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	15,  // 67: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	109, // 68: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	74,  // 69: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	127, // 70: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	16,  // 71: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	17,  // 72: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	152, // 73: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	130, // 74: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	17,  // 75: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	21,  // 76: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 77: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	15,  // 78: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	15,  // 79: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	15,  // 80: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	15,  // 81: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	149, // 82: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	30,  // 83: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
-	29,  // 84: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
-	102, // 85: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
-	15,  // 86: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	28,  // 87: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	29,  // 88: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	30,  // 89: baton.wire.v1.Write.record:type_name -> baton.wire.v1.KeyedCall
-	41,  // 90: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
-	42,  // 91: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
-	15,  // 92: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
-	34,  // 93: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	36,  // 94: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	38,  // 95: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
-	149, // 96: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	147, // 97: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
-	149, // 98: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	15,  // 99: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	29,  // 100: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
-	29,  // 101: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
-	38,  // 102: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	29,  // 103: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	37,  // 104: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
-	37,  // 105: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
-	15,  // 106: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	15,  // 107: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	15,  // 108: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	30,  // 109: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	15,  // 110: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	15,  // 111: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	15,  // 112: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	1,   // 113: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	50,  // 114: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	15,  // 115: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	60,  // 116: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	15,  // 117: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	15,  // 118: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	2,   // 119: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	3,   // 120: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	60,  // 121: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	15,  // 122: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	59,  // 123: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 124: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	4,   // 125: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	59,  // 126: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	4,   // 127: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	149, // 128: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	69,  // 129: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	7,   // 130: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	149, // 131: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	70,  // 132: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	70,  // 133: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	74,  // 134: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	76,  // 135: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	71,  // 136: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	78,  // 137: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	78,  // 138: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	79,  // 139: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	8,   // 140: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	150, // 141: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	82,  // 142: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	15,  // 143: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	148, // 144: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	97,  // 145: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	96,  // 146: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	94,  // 147: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	93,  // 148: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	78,  // 149: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	78,  // 150: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	79,  // 151: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	91,  // 152: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	82,  // 153: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
-	92,  // 154: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	95,  // 155: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	16,  // 156: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 157: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	20,  // 158: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	29,  // 159: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	100, // 160: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	15,  // 161: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	15,  // 162: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	99,  // 163: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	28,  // 164: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	101, // 165: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	102, // 166: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	103, // 167: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	42,  // 168: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	15,  // 169: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	15,  // 170: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	9,   // 171: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 172: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	50,  // 173: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	3,   // 174: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	4,   // 175: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	59,  // 176: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	5,   // 177: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	149, // 178: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	107, // 179: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	60,  // 180: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	15,  // 181: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	149, // 182: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	90,  // 183: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	98,  // 184: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	104, // 185: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	105, // 186: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	108, // 187: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	111, // 188: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	106, // 189: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	109, // 190: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	34,  // 191: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
-	31,  // 192: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
-	32,  // 193: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
-	75,  // 194: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	72,  // 195: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	73,  // 196: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	120, // 197: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
-	117, // 198: baton.wire.v1.SnapshotRecord.roster_record:type_name -> baton.wire.v1.CellRecord
-	122, // 199: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
-	125, // 200: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
-	34,  // 201: baton.wire.v1.SnapshotRecord.outgoing_message:type_name -> baton.wire.v1.Message
-	10,  // 202: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	115, // 203: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	113, // 204: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	114, // 205: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	114, // 206: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	116, // 207: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	113, // 208: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	122, // 209: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	98,  // 210: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	118, // 211: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	97,  // 212: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	82,  // 213: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	78,  // 214: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	78,  // 215: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	79,  // 216: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	109, // 217: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	117, // 218: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	138, // 219: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	121, // 220: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	123, // 221: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	124, // 222: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	149, // 223: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	104, // 224: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
-	34,  // 225: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	34,  // 226: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	109, // 227: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	15,  // 228: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	102, // 229: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
-	10,  // 230: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	117, // 231: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	119, // 232: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	114, // 233: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	114, // 234: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	114, // 235: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	126, // 236: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	125, // 237: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	31,  // 238: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
-	108, // 239: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
-	109, // 240: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	114, // 241: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	114, // 242: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	114, // 243: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	34,  // 244: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	124, // 245: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	117, // 246: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	122, // 247: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	144, // 248: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	117, // 249: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	250, // [250:250] is the sub-list for method output_type
-	250, // [250:250] is the sub-list for method input_type
-	250, // [250:250] is the sub-list for extension type_name
-	250, // [250:250] is the sub-list for extension extendee
-	0,   // [0:250] is the sub-list for field type_name
+	16,  // 78: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	16,  // 79: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	16,  // 80: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	16,  // 81: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	152, // 82: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	31,  // 83: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
+	30,  // 84: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
+	105, // 85: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
+	16,  // 86: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	29,  // 87: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	30,  // 88: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	31,  // 89: baton.wire.v1.Write.record:type_name -> baton.wire.v1.KeyedCall
+	44,  // 90: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
+	45,  // 91: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
+	16,  // 92: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
+	35,  // 93: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	37,  // 94: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	39,  // 95: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
+	152, // 96: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	150, // 97: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
+	152, // 98: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	16,  // 99: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	30,  // 100: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
+	41,  // 101: baton.wire.v1.AlarmState.kept:type_name -> baton.wire.v1.KeptFailure
+	30,  // 102: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
+	30,  // 103: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	11,  // 104: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	39,  // 105: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	30,  // 106: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	38,  // 107: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
+	38,  // 108: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
+	16,  // 109: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	16,  // 110: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	16,  // 111: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	31,  // 112: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	16,  // 113: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	16,  // 114: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	16,  // 115: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	1,   // 116: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	53,  // 117: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	16,  // 118: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	63,  // 119: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	16,  // 120: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	16,  // 121: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	2,   // 122: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	3,   // 123: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	63,  // 124: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	16,  // 125: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	62,  // 126: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 127: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	4,   // 128: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	62,  // 129: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	4,   // 130: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	152, // 131: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	72,  // 132: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	7,   // 133: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	152, // 134: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	73,  // 135: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	73,  // 136: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	77,  // 137: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	79,  // 138: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	74,  // 139: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	81,  // 140: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	81,  // 141: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	82,  // 142: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	8,   // 143: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	153, // 144: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	85,  // 145: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	16,  // 146: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	151, // 147: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	100, // 148: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	99,  // 149: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	97,  // 150: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	96,  // 151: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	81,  // 152: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	81,  // 153: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	82,  // 154: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	94,  // 155: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	85,  // 156: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
+	95,  // 157: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	98,  // 158: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	17,  // 159: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 160: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	21,  // 161: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	30,  // 162: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	103, // 163: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	16,  // 164: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	16,  // 165: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	102, // 166: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	29,  // 167: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	104, // 168: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	105, // 169: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	106, // 170: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	45,  // 171: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	16,  // 172: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	16,  // 173: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	9,   // 174: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 175: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	53,  // 176: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	3,   // 177: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	4,   // 178: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	62,  // 179: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	5,   // 180: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	152, // 181: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	110, // 182: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	63,  // 183: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	16,  // 184: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	152, // 185: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	93,  // 186: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	101, // 187: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	107, // 188: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	108, // 189: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	111, // 190: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	114, // 191: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	109, // 192: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	112, // 193: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	35,  // 194: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
+	32,  // 195: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
+	33,  // 196: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
+	78,  // 197: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	75,  // 198: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	76,  // 199: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	123, // 200: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
+	120, // 201: baton.wire.v1.SnapshotRecord.roster_record:type_name -> baton.wire.v1.CellRecord
+	125, // 202: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
+	128, // 203: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
+	35,  // 204: baton.wire.v1.SnapshotRecord.outgoing_message:type_name -> baton.wire.v1.Message
+	10,  // 205: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	118, // 206: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	116, // 207: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	117, // 208: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	117, // 209: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	119, // 210: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	116, // 211: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	125, // 212: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	101, // 213: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	121, // 214: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	100, // 215: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	85,  // 216: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	81,  // 217: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	81,  // 218: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	82,  // 219: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	112, // 220: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	120, // 221: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	141, // 222: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	124, // 223: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	126, // 224: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	127, // 225: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	152, // 226: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	107, // 227: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
+	35,  // 228: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	35,  // 229: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	112, // 230: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	16,  // 231: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	105, // 232: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
+	10,  // 233: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	120, // 234: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	122, // 235: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	117, // 236: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	117, // 237: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	117, // 238: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	129, // 239: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	128, // 240: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	32,  // 241: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
+	111, // 242: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
+	112, // 243: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	117, // 244: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	117, // 245: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	117, // 246: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	35,  // 247: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	127, // 248: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	120, // 249: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	125, // 250: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	147, // 251: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	120, // 252: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	253, // [253:253] is the sub-list for method output_type
+	253, // [253:253] is the sub-list for method input_type
+	253, // [253:253] is the sub-list for extension type_name
+	253, // [253:253] is the sub-list for extension extendee
+	0,   // [0:253] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -14100,7 +14329,7 @@ func file_wire_log_proto_init() {
 		(*Command_PurgeSessions)(nil),
 		(*Command_BindClose)(nil),
 	}
-	file_wire_log_proto_msgTypes[99].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[101].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
 		(*SnapshotRecord_Worker)(nil),
 		(*SnapshotRecord_Session)(nil),
@@ -14127,8 +14356,8 @@ func file_wire_log_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
-			NumEnums:      11,
-			NumMessages:   138,
+			NumEnums:      12,
+			NumMessages:   140,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

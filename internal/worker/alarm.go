@@ -109,7 +109,7 @@ func (tx *Tx) findAlarm(name string) *wire.Alarm {
 			case c.GetCancel():
 				return nil
 			default:
-				return &wire.Alarm{Name: name, DueUs: c.GetDueUs(), Payload: c.GetPayload(), State: c.GetState(), Attempt: c.GetAttempt()}
+				return &wire.Alarm{Name: name, DueUs: c.GetDueUs(), Payload: c.GetPayload(), State: c.GetState(), Attempt: c.GetAttempt(), Kept: c.GetKept()}
 			}
 		}
 	}
@@ -261,7 +261,7 @@ func (a *activation) applyAlarmChanges(w *wire.Write, res *wire.Result) {
 			continue
 		}
 		set := &wire.Alarm{
-			Name: c.GetName(), DueUs: store.AlarmDueUS(c, res.GetTimeUs()), Payload: c.GetPayload(), Set: res.GetPosition(), State: c.GetState(), Attempt: c.GetAttempt(),
+			Name: c.GetName(), DueUs: store.AlarmDueUS(c, res.GetTimeUs()), Payload: c.GetPayload(), Set: res.GetPosition(), State: c.GetState(), Attempt: c.GetAttempt(), Kept: c.GetKept(),
 		}
 		if c.GetKeepPayload() {
 			set.Payload = findAlarm(before, c.GetName()).GetPayload()

@@ -44,22 +44,14 @@ func (run *alarmRun) runHandlers(b *batch) {
 // runHandler runs the alarm's handler, the task's result handler, or the failure hook of either.
 func (run *alarmRun) runHandler(b *batch) *wire.Write {
 	r, name := b.reqs[0], run.alarm.GetName()
-	client := "alarm "
-	r.traceparent = run.state.GetTraceparent()
-	switch task, key, isTask := parseTaskAlarm(name); {
-	case run.state.GetFailure() != nil:
-		client = "failure of "
-		r.origin, r.event = FromAlarmFailure, &event{err: replyError(run.state.GetFailure())}
-		if !b.s.w.app.Hooks().AlarmFailure { // another build has recorded the failure
-			r.outcome = &wire.Reply{}
-		}
-	case isTask:
-		result := run.state.GetResult()
-		r.origin, r.method, r.payload, r.event = FromTaskResult, task, result.GetPayload(), &event{peer: key, err: replyError(result)}
+	client := r.aimAtAlarm(run.alarm, run.state, run.state.GetFailure())
+	if r.origin == FromAlarmFailure && !b.s.w.hasFailureHook(name) {
+		r.outcome = ErrorReply(ErrNoFailureHook)
 	}
 	over := newOverlay(b.act, 1)
 	over.alarms = []*wire.AlarmChange{{Name: name, Cancel: true}} // a result handler may start its task again
-	w := b.invokeHandler(r, over, client+name, b.act.opener)
+	over.releaseAlarm(run.alarm, run.state)
+	w := b.invokeHandler(r, over, client, b.act.opener)
 	if w == nil {
 		return nil
 	}
@@ -70,50 +62,75 @@ func (run *alarmRun) runHandler(b *batch) *wire.Write {
 	return w
 }
 
-// scheduleNext returns the change that sets the alarm again: for a retry, for the failure hook, or
-// for its next period. It returns nil if the alarm is finished.
+// aimAtAlarm makes r run the handler of an alarm or of a task's result or, if failure is not nil, the failure
+// hook. It returns the Client of the run's Fence.
+func (r *request) aimAtAlarm(a *wire.Alarm, state *wire.AlarmState, failure *wire.Reply) (client string) {
+	r.origin, r.method, r.payload, r.traceparent = FromAlarm, a.GetName(), a.GetPayload(), state.GetTraceparent()
+	switch task, key, isTask := parseTaskAlarm(a.GetName()); {
+	case failure != nil:
+		r.origin, r.event = FromAlarmFailure, &event{err: replyError(failure), result: state.GetResult()}
+		return "failure of " + a.GetName()
+	case isTask:
+		result := state.GetResult()
+		r.origin, r.method, r.payload, r.event = FromTaskResult, task, result.GetPayload(), &event{peer: key, err: replyError(result)}
+	}
+	return "alarm " + a.GetName()
+}
+
+// releaseAlarm lets a handler use the bytes of the alarm that its Write removes. So a result fits
+// if it fits instead of its stored copy.
+func (o *overlay) releaseAlarm(a *wire.Alarm, state *wire.AlarmState) {
+	if state.GetEveryUs() == 0 {
+		o.bytes -= alarmBytes(a)
+	}
+}
+
+// scheduleNext returns the change that sets the alarm again: for a retry, for the failure hook, for
+// its next period, or to keep its failure. It returns nil if the alarm is finished.
 func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wire.AlarmChange {
-	w, state := s.w, run.state
-	next := &wire.AlarmChange{Name: run.alarm.GetName(), KeepPayload: true}
+	w, state, name := s.w, run.state, run.alarm.GetName()
 	log := func(outcome Outcome, text string) {
-		w.cfg.Logger.Log(w.ctx, outcome.logLevel(), text, "session", s.id, "alarm", next.GetName(), "attempt", state.GetFailures(), "code", reply.GetCode().Label(), "err", reply.GetMessage())
+		w.cfg.Logger.Log(w.ctx, outcome.logLevel(), text, "session", s.id, "alarm", name, "attempt", state.GetFailures(), "code", reply.GetCode().Label(), "err", reply.GetMessage())
 		run.committed = func(*wire.Result) { w.counters.add(outcome) }
 	}
 	state.ScheduledUs = cmp.Or(state.GetScheduledUs(), run.alarm.GetDueUs())
+	every := state.GetEveryUs()
 	switch {
 	case r.origin == FromAlarmFailure && reply.GetCode() != wire.Code_OK:
-		log(HookFailed, "the failure hook of an alarm failed")
+		if !isMissingHook(reply) {
+			log(HookFailed, "the failure hook of an alarm failed")
+		}
+		w.keepFailure(s.id, name, state)
+		if every == 0 {
+			return setAlarmAgain(name, state, keptUS)
+		}
 	case r.origin == FromAlarmFailure:
 	case reply.GetCode() == wire.Code_OK:
 		run.committed = func(*wire.Result) { w.counters.add(AlarmOK) }
 	case state.GetFailures()+1 < AlarmAttempts && !r.permanent:
 		state.Failures++
 		log(AlarmRetried, "an alarm failed and will be retried")
-		next.AfterUs, next.State = microseconds(Backoff(alarmBackoff, state.GetFailures(), s.id)), encodeAlarmState(state)
-		if every := state.GetEveryUs(); every != 0 {
-			next.AfterUs = min(next.AfterUs, every)
-		}
-		return next
+		after := microseconds(Backoff(alarmBackoff, state.GetFailures(), s.id))
+		return setAlarmAgain(name, state, min(after, cmp.Or(every, after)))
 	default:
 		state.Failures++
 		log(AlarmFailed, "an alarm failed and will not be retried")
-		if w.app.Hooks().AlarmFailure && !belongsToApp(next.GetName()) {
-			state.Result, state.Failure = nil, &wire.Reply{Code: reply.GetCode(), Message: wire.Clip(reply.GetMessage(), failureBytesMax)}
-			if _, _, isTask := parseTaskAlarm(next.GetName()); isTask {
-				state.Result = &wire.Reply{} // the task stays finished
-			}
-			next.State = encodeAlarmState(state)
-			return next
-		}
+		state.Failure = &wire.Reply{Code: reply.GetCode(), Message: wire.Clip(reply.GetMessage(), failureBytesMax)}
+		return setAlarmAgain(name, state, 0)
 	}
-	every := state.GetEveryUs()
 	if every == 0 {
 		return nil
 	}
 	// Keep the phase, and skip the periods that have passed.
 	late := w.cfg.LogTime() - min(w.cfg.LogTime(), state.GetScheduledUs())
-	next.DueUs, next.State = state.GetScheduledUs()+(late/every+1)*every, encodeAlarmState(&wire.AlarmState{EveryUs: every, Cause: newCause()})
+	next := setAlarmAgain(name, &wire.AlarmState{EveryUs: every, Cause: newCause(), Kept: state.GetKept()}, 0)
+	next.DueUs = state.GetScheduledUs() + (late/every+1)*every
 	return next
+}
+
+// setAlarmAgain returns the change that gives an alarm another state and time, and keeps its payload.
+func setAlarmAgain(name string, state *wire.AlarmState, afterUS uint64) *wire.AlarmChange {
+	return &wire.AlarmChange{Name: name, KeepPayload: true, AfterUs: afterUS, State: encodeAlarmState(state), Kept: state.GetKept() != nil}
 }
 
 // backoffMax bounds the delay between the attempts of an alarm or a task.

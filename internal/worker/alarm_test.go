@@ -162,7 +162,7 @@ func TestAlarms(t *testing.T) {
 		if ran := w.handled(); len(ran) != AlarmAttempts+1 || !slices.Contains(ran[:3], "b") {
 			t.Errorf("handlers ran: %v", ran)
 		}
-		if len(w.row("s").GetAlarms()) != 0 {
+		if left := w.row("s").GetAlarms(); len(left) != 1 || !left[0].GetKept() {
 			t.Errorf("alarms are left: %v", w.row("s").GetAlarms())
 		}
 	}))

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"bytes"
 	"fmt"
 	"log/slog"
 	"runtime/debug"
@@ -84,8 +85,17 @@ type Call struct {
 	Member Member
 	// Err is the failure of an alarm, a message or a task.
 	Err error
+	// Task is set for the failure hook if a task's result handler has failed.
+	Task *EndedTask
 	// StateVersion is the session's version before an upgrade.
 	StateVersion uint32
+}
+
+// EndedTask is a task with the arguments of its result handler.
+type EndedTask struct {
+	TaskID
+	Result []byte // a copy
+	Err    error
 }
 
 // Origin is the source of a call.
@@ -140,7 +150,7 @@ func (g guard) mayCrashNode(r *request) bool {
 	switch r.origin {
 	case FromClient, FromNode, FromMessage:
 		m := g.Method(r.method)
-		return m.Kind != 0 && !m.Remote && !m.Builtin && !m.Quick
+		return m.Kind != 0 && !m.Remote && !m.Builtin && !m.Quick || r.method == wire.ResolveMethod
 	case FromTaskResult:
 		return !wire.IsAppTask(r.method)
 	case FromAlarm, FromAlarmFailure:
@@ -160,6 +170,8 @@ func (g guard) invokeHandler(tx *Tx, r *request, payload []byte) (_ []byte, err 
 		return nil, tx.Push(payload)
 	case r.origin == FromNode && r.method == wire.TaskReportMethod:
 		return nil, tx.applyTaskReport(payload)
+	case r.origin == FromNode && r.method == wire.ResolveMethod:
+		return g.resolveFailure(tx, payload)
 	case r.origin == FromNode && r.method == wire.AckMethod:
 		return nil, nil
 	default:
@@ -170,6 +182,9 @@ func (g guard) invokeHandler(tx *Tx, r *request, payload []byte) (_ []byte, err 
 	call := Call{Origin: r.origin, Method: r.method, Payload: payload}
 	if e := r.event; e != nil {
 		call.Peer, call.Member, call.Err = e.peer, e.member, e.err
+		if name, key, ok := parseTaskAlarm(r.method); ok && r.origin == FromAlarmFailure {
+			call.Task = &EndedTask{TaskID{name, key}, bytes.Clone(e.result.GetPayload()), replyError(e.result)}
+		}
 	}
 	if r.origin == FromUpgrade {
 		call.StateVersion = tx.over.act.stateVersion

@@ -16,7 +16,7 @@ const (
 	AlarmFailed
 	MessageDelivered
 	MessageReturned // its handler failed
-	MessageDropped  // its sender has ended, or the sender's hook is missing or failed
+	MessageDropped  // its sender has ended, or has no hook and no room to keep it
 	TaskLost        // an attempt timed out, or its node was lost
 	HookFailed      // a join, leave, expiry, upgrade or alarm failure hook
 	HandlerTimedOut

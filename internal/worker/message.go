@@ -50,6 +50,8 @@ type inbox struct {
 	// retryAt is when the next delivery may begin, by the worker's clock. wakeups.poll starts it.
 	retryAt time.Duration
 	room    roomWait
+	// unkept is the id of the last returned message that the session had no room to keep.
+	unkept uint64
 }
 
 // roomWaitMax is how long a hook is retried while the log has no room for its writes. It is bounded,
@@ -69,7 +71,11 @@ func (w *roomWait) shouldWait(code wire.Code, now time.Duration) bool {
 }
 
 // delivery is a batch of messages. It implements batchSource.
-type delivery struct{ messages []*wire.Message }
+type delivery struct {
+	messages []*wire.Message
+	unkept   uint64        // a copy of inbox.unkept
+	replies  []*wire.Reply // of the handlers that have run
+}
 
 // takeMessageBatch returns a batch of the session's first messages, or nil. s.mu is held.
 func (s *session) takeMessageBatch() *batch {
@@ -91,11 +97,11 @@ func (s *session) takeMessageBatch() *batch {
 		return nil
 	}
 	s.keepActive()
-	b := &batch{s: s, act: s.act, source: &delivery{messages}}
+	b := &batch{s: s, act: s.act, source: &delivery{messages: messages, unkept: s.inbox.unkept}}
 	for _, m := range messages {
 		r := s.w.newMessageRequest(m, m.GetExpiresUs() == sum.ExpiresUS && len(s.act.numbers) == 0)
 		r.again, r.old = m.GetId() < s.act.epoch, s.act.guard.precedesEpoch(m.GetId()) // ids and epochs come from one counter
-		if m.GetId() == s.inbox.refused {
+		if m.GetId() == s.inbox.refused && r.outcome == nil {
 			r.outcome = s.inbox.refusal
 		}
 		b.reqs = append(b.reqs, r)
@@ -116,34 +122,72 @@ func (w *Worker) newMessageRequest(m *wire.Message, expiring bool) *request {
 	case m.GetFailure() != wire.Code_OK:
 		r.origin, r.event = FromUndeliverable, &event{peer: m.GetTo(), err: &wire.Error{Code: m.GetFailure(), Message: m.GetFailureText()}}
 		if !w.app.Hooks().Undeliverable {
-			r.outcome = &wire.Reply{Code: wire.Code_UNKNOWN_METHOD, Message: "no hook is registered with Mux.OnUndeliverable"}
+			r.outcome = ErrorReply(ErrNoFailureHook)
 		}
 	}
 	return r
 }
 
+// messageClient returns the Client in the Fence of a message's handler or hook. These differ, because a session may send to itself.
+func (r *request) messageClient() string {
+	if r.origin == FromUndeliverable {
+		return "message to " + r.event.peer
+	}
+	return "message from " + r.event.peer
+}
+
 func (d *delivery) runHandlers(b *batch) {
-	over := newOverlay(b.act, len(b.reqs))
+	s, over := b.s, newOverlay(b.act, len(b.reqs))
 	for i, r := range b.reqs {
-		client := "message from "
-		if r.origin == FromUndeliverable { // a session may send to itself
-			client = "message to "
-		}
-		w := b.invokeHandler(r, over, client+r.event.peer, b.act.opener)
+		w := b.invokeHandler(r, over, r.messageClient(), b.act.opener)
 		if w == nil {
 			if r.notRun != nil {
-				b.s.mu.Lock()
-				b.s.inbox.retryAt = b.s.w.cfg.Clock.Now() + alarmRetry
-				b.s.mu.Unlock()
+				s.mu.Lock()
+				s.inbox.retryAt = s.w.cfg.Clock.Now() + alarmRetry
+				s.mu.Unlock()
 			}
 			return
 		}
-		w.Delivery = &wire.Delivery{Id: r.seq, Failure: w.GetReply().GetCode(), FailureText: wire.Clip(w.GetReply().GetMessage(), failureBytesMax)}
-		w.Reply = nil
+		reply := w.GetReply()
+		w.Delivery = &wire.Delivery{Id: r.seq, Failure: reply.GetCode(), FailureText: wire.Clip(reply.GetMessage(), failureBytesMax)}
+		if r.origin == FromUndeliverable && reply.GetCode() != wire.Code_OK && (r.seq != d.unkept || !isMissingHook(reply)) {
+			keep := over.keepMessage(d.messages[i], s.w.cfg.Wall())
+			if keep == nil {
+				s.mu.Lock()
+				s.handleUnkeptMessage(r.seq, reply)
+				s.mu.Unlock()
+				return
+			}
+			w.Alarms, w.Delivery = []*wire.AlarmChange{keep}, &wire.Delivery{Id: r.seq}
+		}
+		d.replies, w.Reply = append(d.replies, reply), nil
 		if b.addWrite(w); b.isFull() {
 			return
 		}
 	}
+}
+
+// unkeptRetry is the pause before a failed hook runs again whose message cannot be kept.
+const unkeptRetry = 5 * time.Second
+
+// handleUnkeptMessage handles a returned message that the session has no room to keep. If the application has a
+// hook, the message and those behind it wait until the hook succeeds or there is room. Otherwise the next
+// batch drops the message. s.mu is held.
+func (s *session) handleUnkeptMessage(id uint64, hook *wire.Reply) {
+	if !isMissingHook(hook) {
+		if s.inbox.unkept != id {
+			s.w.counters.add(HookFailed)
+			s.w.cfg.Logger.Error("the hook for undeliverable messages failed, and the session has no room to keep the message; its inbox waits",
+				"session", s.id, "code", hook.GetCode().Label(), "err", hook.GetMessage())
+		}
+		s.inbox.refused, s.inbox.retryAt = 0, s.w.cfg.Clock.Now()+unkeptRetry
+		s.w.cfg.Clock.AfterFunc(unkeptRetry, func() {
+			if s.w.ctx.Err() == nil {
+				s.w.wakeups.wakeForMessages(s.id)
+			}
+		})
+	}
+	s.inbox.unkept = id
 }
 
 func (d *delivery) handleResults(b *batch, res []*wire.Result, err error) {
@@ -162,8 +206,10 @@ func (d *delivery) handleResults(b *batch, res []*wire.Result, err error) {
 		switch code := res[i].GetCode(); {
 		case code == wire.Code_OK:
 			s.inbox.delivered, s.inbox.room = r.seq, roomWait{}
-			s.w.recordDelivery(s.id, d.messages[i], b.cmds[i].GetWrite().GetDelivery())
+			s.w.recordDelivery(s.id, d.messages[i], d.replies[i])
 		case code == wire.Code_SEQ_MISMATCH && (i > 0 || s.stale): // the handler saw other state than the row's
+		case code != wire.Code_SEQ_MISMATCH && r.origin == FromUndeliverable && d.replies[i].GetCode() != wire.Code_OK:
+			s.handleUnkeptMessage(r.seq, d.replies[i])
 		case code == wire.Code_SEQ_MISMATCH, r.origin != FromMessage && s.inbox.room.shouldWait(code, s.w.cfg.Clock.Now()):
 			// A hook cannot return its message, so it waits for room.
 			s.inbox.retryAt = s.w.cfg.Clock.Now() + alarmRetry
@@ -177,15 +223,17 @@ func (d *delivery) handleResults(b *batch, res []*wire.Result, err error) {
 }
 
 // recordDelivery counts a committed delivery, and logs a failure that no hook will see.
-func (w *Worker) recordDelivery(session string, m *wire.Message, d *wire.Delivery) {
-	failed := d.GetFailure() != wire.Code_OK
+func (w *Worker) recordDelivery(session string, m *wire.Message, reply *wire.Reply) {
+	failed := reply.GetCode() != wire.Code_OK
 	switch {
 	case m.GetExpiresUs() != 0 && failed:
 		w.counters.add(HookFailed)
-		w.cfg.Logger.Error("the expiry hook failed", "session", session, "code", d.GetFailure().Label(), "err", d.GetFailureText())
+		w.cfg.Logger.Error("the expiry hook failed", "session", session, "code", reply.GetCode().Label(), "err", reply.GetMessage())
+	case m.GetFailure() != wire.Code_OK && isMissingHook(reply):
+		w.cfg.Logger.Error("a message has returned, and no hook is registered with Mux.OnUndeliverable", "session", session, "to", m.GetTo(), "method", m.GetMethod())
 	case m.GetFailure() != wire.Code_OK && failed:
 		w.counters.add(HookFailed)
-		w.cfg.Logger.Error("the hook for undeliverable messages failed", "session", session, "code", d.GetFailure().Label(), "err", d.GetFailureText())
+		w.cfg.Logger.Error("the hook for undeliverable messages failed", "session", session, "code", reply.GetCode().Label(), "err", reply.GetMessage())
 	case m.GetExpiresUs() != 0 || m.GetFailure() != wire.Code_OK:
 	case failed:
 		w.counters.add(MessageReturned)

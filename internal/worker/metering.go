@@ -37,7 +37,7 @@ func (v *View) ConfirmMethod() { v.caller.methodExists = true }
 // worker's own, and not an invention of the caller.
 func isKnownMethod(r *request) bool {
 	switch r.method {
-	case wire.StreamCommitMethod, wire.PushMethod, wire.TaskReportMethod:
+	case wire.StreamCommitMethod, wire.PushMethod, wire.TaskReportMethod, wire.ResolveMethod:
 		return true
 	}
 	return r.origin >= FromAlarm || r.caller.methodExists

@@ -106,8 +106,8 @@ func TestAlarmWhoseOwnersAreLost(t *testing.T) {
 			}
 			w.run(12 * time.Second)
 			w.want(slices.Repeat([]string{"ends"}, runs)...)
-			if left := len(w.row("s").GetAlarms()); left != runs-3 {
-				t.Errorf("%d alarms are left", left)
+			if left := w.row("s").GetAlarms(); len(left) != 1 || left[0].GetKept() != (runs == 3) {
+				t.Errorf("the alarms are %v", left)
 			}
 		}))
 	}

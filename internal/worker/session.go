@@ -164,6 +164,7 @@ type event struct {
 	peer   string
 	member Member
 	err    error
+	result *wire.Reply // of the task whose result handler has failed
 }
 
 func newAttachment(link Link, client []byte, sent uint64) *attachment {

@@ -101,6 +101,8 @@ func (tx *Tx) StartTask(name, key string, input []byte) error {
 		return wire.Errorf(wire.Code_BAD_KEY, "the key of a task has at most %d bytes of UTF-8", TaskKeyBytesMax)
 	case len(input) > wire.ValueBytesMax:
 		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "%s", refusalMessage(wire.Code_VALUE_TOO_LARGE))
+	case tx.findAlarm(taskAlarm(name, key)).GetKept():
+		return wire.Errorf(wire.Code_TASK_RUNNING, "the result handler of the task %q with the key %q has failed, and the result is kept: run baton session retry, or cancel the task", name, key)
 	case tx.findAlarm(taskAlarm(name, key)) != nil:
 		return wire.Errorf(wire.Code_TASK_RUNNING, "the session already has the task %q with the key %q: wait for its result, or cancel it", name, key)
 	}

@@ -124,13 +124,14 @@ function openOverview() {
   })
 }
 
-function openSessions({ prefix = '', owner = '', after = '' }) {
+function openSessions({ prefix = '', owner = '', failures = '', after = '' }) {
   $('prefix').value = prefix
+  $('failing').checked = $('owner').disabled = !!failures
   pollStatus(status => {
     render($('owner'), html('option', { value: '' }, 'All nodes'), status.nodes.map(n => n.name).sort().map(value => html('option', { value }, value)))
     $('owner').value = owner
   })
-  poll('sessions', { prefix, owner, after }, page => showSessions(page, { prefix, owner, after }))
+  poll('sessions', { prefix, owner, failures, after }, page => showSessions(page, { prefix, owner, failures, after }))
 }
 
 function openSession({ id = '' }) {
@@ -157,7 +158,8 @@ function route() {
 
 /** Searches without adding an entry to the browser's history. */
 function search() {
-  history.replaceState(null, '', hashOf('sessions', { prefix: $('prefix').value, owner: $('owner').value }))
+  const filter = $('failing').checked ? { failures: '1' } : { owner: $('owner').value }
+  history.replaceState(null, '', hashOf('sessions', { prefix: $('prefix').value, ...filter }))
   route()
 }
 
@@ -165,7 +167,7 @@ $('prefix').oninput = () => {
   clearTimeout(typing)
   typing = setTimeout(search, typingMs)
 }
-$('owner').onchange = search
+$('owner').onchange = $('failing').onchange = search
 $('window').onchange = $('by').onchange = window.onhashchange = route
 $('sign-out').onclick = () => signOut('')
 $('sign-in').onsubmit = e => {

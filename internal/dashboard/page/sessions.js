@@ -11,13 +11,14 @@ const dueIn = us => us > 0 ? `in ${duration(us)}` : span('warn', `${duration(-us
 /** Shows the name of a key or an alarm, with the prefix of apps in a lighter colour. */
 const storedName = text => text.startsWith(appPrefix) ? span('name', span('dim', appPrefix), text.slice(appPrefix.length)) : name(text)
 
-/** Shows a page of sessions. query has the prefix, owner and after that selected it. */
+/** Shows a page of sessions. query has the prefix, owner, failures and after that selected it. */
 export function showSessions({ sessions, more }, query) {
-  render($('list'), table(sessions, query.prefix ? 'No session has an id that begins with this text.' : 'There are no sessions.',
+  render($('list'), table(sessions, query.failures ? 'No such session keeps a failure.' : query.prefix ? 'No session has an id that begins with this text.' : 'There are no sessions.',
     ['Session', s => sessionLink(s.id)],
     ['Node', s => s.owner || span('dim', 'none')],
     ['Opened by', s => nameOr(s.identity, '–')],
     ['Clients', s => count(s.attached), 'number'],
+    ['Kept failures', s => span(s.kept_failures ? 'bad' : 'dim', count(s.kept_failures)), 'number'],
     ['Size', s => bytes(s.bytes), 'number'],
     ['Expires in', expiryOf, 'number']))
   render($('pages'),
@@ -42,6 +43,12 @@ function historyCard({ changes, acts }) {
     ['Time', e => timestamp(e.at), 'narrow'], ['Event', e => e.text]))
 }
 
+const failuresCard = failures => card('Failures', 'kept until baton session retry or baton session discard', table(failures, '',
+  ['Since', f => timestamp(f.at), 'narrow'],
+  ['Id', f => span('dim', name(f.id))],
+  ['Work', f => [f.kind, ' ', storedName(f.name), !!f.key && [' ', name(f.key)], !!f.to && [' to ', sessionLink(f.to)]]],
+  ['Error', f => [span('bad', words(f.code)), f.later > 0 && span('dim', `, and ${count(f.later)} later occurrences`)]]))
+
 function contentCards({ keys, key_count: keyCount, alarms, tasks }, { clients, total, unreachable }) {
   return html('div', { class: 'columns two' },
     card('Keys', shownOf(keys, keyCount) || 'values are not shown', table(keys, 'No keys.',
@@ -59,7 +66,7 @@ function contentCards({ keys, key_count: keyCount, alarms, tasks }, { clients, t
     card('Tasks', '', table(tasks, 'No tasks.',
       ['Task', t => name(t.name)],
       ['Key', t => nameOr(t.key, '–')],
-      ['State', t => [badge(t.state === 'running' ? 'good' : 'dim', t.state), ' ', span('dim', t.node ? `on ${t.node}` : ['due ', dueIn(t.due_in_us)])]],
+      ['State', t => [badge({ running: 'good', kept: 'bad' }[t.state] ?? 'dim', t.state), ' ', t.state !== 'kept' && span('dim', t.node ? `on ${t.node}` : ['due ', dueIn(t.due_in_us)])]],
       ['Attempts', t => t.attempts, 'number'])))
 }
 
@@ -73,6 +80,7 @@ export function showSession(id, { session: s, history, clients, gone = history?.
       figure('Opened by', s.identity || '–'),
       figure('Size', bytes(s.bytes), 'of the byte budget'),
       figure('Expires in', expiryOf(s), `TTL ${duration(s.ttl_s * 1e6)}${s.expires_in_s < 0 ? ', held by a client, alarm or task' : ''}`)),
+    s?.contents.failures.length > 0 && failuresCard(s.contents.failures),
     s && contentCards(s.contents, clients),
     history && historyCard(history))
 }

@@ -21,7 +21,7 @@ export interface Issue {
 export interface Fence {
   /** A fencing token of the session: it rises with each change of owner. */
   readonly epoch: bigint
-  /** The same each time that this request runs. */
+  /** The same in all runs for one call, one occurrence of an alarm, one task's result, or one failure. */
   readonly idempotencyKey: string
 }
 
@@ -94,13 +94,27 @@ export type TaskOutcome<Result> =
   | { readonly key: string; readonly result: Result; readonly error?: undefined }
   | { readonly key: string; readonly result?: undefined; readonly error: { readonly code: string; readonly message: string } }
 
+/** An alarm or a task's result whose handler has failed, and will not be retried. */
+export type FailedWork = {
+  /** The name of the alarm or task. */
+  readonly name: string
+  /** The input of the alarm or task. */
+  readonly input: unknown
+  /** The error of the handler's last run. Its message has up to 256 bytes. */
+  readonly error: { readonly code: string; readonly message: string }
+} & (
+  | { readonly kind: 'alarm'; readonly outcome?: undefined }
+  /** `outcome` is the argument with which `done` has failed. */
+  | { readonly kind: 'task'; readonly outcome: TaskOutcome<unknown> }
+)
+
 export interface CallOptions {
   /** Only callers with the permission `internal` may call it. */
   internal?: boolean
 }
 
 export interface TaskOptions<S, Result> {
-  /** Applies the outcome to the session, exactly once. If it throws, it is retried like an alarm. */
+  /** Applies the outcome to the session, exactly once. If it throws, it is retried like an alarm, and then goes to `onFailure`. */
   done?: (tx: Tx<S>, outcome: TaskOutcome<Result>) => unknown
   /** The default is 5. */
   attempts?: number
@@ -150,6 +164,11 @@ export interface Definition<S, Calls, Queries> {
   queries?: Queries & Handlers<View<NoInfer<S>>>
   alarms?: Handlers<Tx<NoInfer<S>>>
   tasks?: Record<string, Task<NoInfer<S>, any, any>>
+  /**
+   * Runs once for an alarm or a `done` handler that has failed six times, or permanently. Without this hook, or if it
+   * throws, the session keeps the alarm or result until an operator retries or discards it.
+   */
+  onFailure?: (tx: Tx<NoInfer<S>>, failure: FailedWork) => unknown
 }
 
 /** The result of `defineSession`. Pass it to `serve`, and its type to `client.session`. */
@@ -161,6 +180,7 @@ export class SessionType<S = any, Calls = any, Queries = any> {
   readonly queries: ReadonlyMap<string, Handler<View<any>, any, unknown>>
   readonly alarms: ReadonlyMap<string, Handler<Tx<any>, any, unknown>>
   readonly tasks: ReadonlyMap<string, Task<any, any, any>>
+  readonly onFailure: ((tx: Tx<any>, failure: FailedWork) => unknown) | undefined
 
   constructor(definition: Definition<any, unknown, unknown>) {
     this.shape = new StateShape(definition.state ?? {})
@@ -168,6 +188,8 @@ export class SessionType<S = any, Calls = any, Queries = any> {
     this.queries = indexHandlers('query', definition.queries)
     this.alarms = indexHandlers('alarm', definition.alarms)
     this.tasks = indexHandlers('task', definition.tasks)
+    this.onFailure = definition.onFailure
+    if (this.onFailure !== undefined && typeof this.onFailure !== 'function') throw new TypeError('onFailure is not a function')
     for (const name of this.queries.keys()) {
       if (this.calls.has(name)) throw new TypeError(`"${name}" is both a call and a query: rename one of them`)
     }

@@ -1,5 +1,5 @@
 export { call, defineSession, query, task } from './define.js'
-export type { Fence, Schema, SessionType, TaskContext, TaskOutcome, TaskProgress, Tx, View } from './define.js'
+export type { FailedWork, Fence, Schema, SessionType, TaskContext, TaskOutcome, TaskProgress, Tx, View } from './define.js'
 export { AppError, PermanentError } from './errors.js'
 export { serve } from './serve.js'
 export type { App, Logger, ServeOptions } from './serve.js'

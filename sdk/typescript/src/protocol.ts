@@ -11,8 +11,9 @@ interface Work { id: number; session: string; name: string; input?: unknown; key
 
 export interface RunMessage extends Work {
   type: 'run'
-  kind: 'call' | 'query' | 'alarm' | 'task_result'
+  kind: 'call' | 'query' | 'alarm' | 'task_result' | 'failure'
   error?: Failure
+  task?: { result?: unknown; error?: Failure }
   version: string
   next?: string
   state?: Record<string, unknown>

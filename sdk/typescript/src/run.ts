@@ -1,9 +1,9 @@
 import type { Changes, State } from './cache.js'
 import type { Cancellation } from './cancellation.js'
-import type { Handler, Issue, SessionType, Tx, Validation } from './define.js'
+import type { Handler, Issue, SessionType, TaskOutcome, Tx, Validation } from './define.js'
 import { AppError } from './errors.js'
 import { encode } from './json.js'
-import type { RunMessage } from './protocol.js'
+import type { Failure, RunMessage } from './protocol.js'
 import { Draft } from './state.js'
 import { type Effects, Transaction } from './transaction.js'
 
@@ -50,14 +50,22 @@ function invoke(type: SessionType, run: RunMessage, tx: Tx<object>): unknown {
   if (run.kind === 'task_result') {
     const task = type.tasks.get(run.name)
     if (!task) throw unknownHandler(run)
-    const key = run.key ?? ''
-    return dropReply(task.options?.done?.(tx, run.error ? { key, error: run.error } : { key, result: run.input }))
+    return dropReply(task.options?.done?.(tx, taskOutcome(run.key, run.input, run.error)))
+  }
+  if (run.kind === 'failure') {
+    if (!type.onFailure || !run.error) throw unknownHandler(run)
+    const { name, input, error, task } = run, work = { name, input: input ?? undefined, error }
+    return dropReply(type.onFailure(tx, task ? { kind: 'task', ...work, outcome: taskOutcome(run.key, task.result, task.error) } : { kind: 'alarm', ...work }))
   }
   const handlers = run.kind === 'call' ? type.calls : run.kind === 'query' ? type.queries : run.kind === 'alarm' ? type.alarms : undefined
   const handler = handlers?.get(run.name)
   if (!handler) throw unknownHandler(run)
   const value = validateAndCall(handler, tx, run.input)
   return run.kind === 'alarm' ? dropReply(value) : value
+}
+
+function taskOutcome(key = '', result: unknown, error: Failure | undefined): TaskOutcome<unknown> {
+  return error ? { key, error } : { key, result }
 }
 
 // An empty request arrives as null. Handlers get undefined, so that default parameters apply.

@@ -94,6 +94,7 @@ function encodeHello(types: ReadonlyMap<string, SessionType>, options: ServeOpti
         queries: describe(type.queries, access),
         alarms: describe(type.alarms, () => ({})),
         tasks: describe(type.tasks, ({ options }) => ({ attempts: options?.attempts, timeout_ms: options?.timeoutMs, backoff_ms: options?.backoffMs })),
+        ...type.onFailure && { on_failure: true },
       }
     }),
   })

@@ -1,4 +1,5 @@
 // Runs handlers on a session in memory, with the code that runs them in an app.
+import { randomBytes } from 'node:crypto'
 import { runAttempt } from './attempt.js'
 import { applyChanges, type State } from './cache.js'
 import { Cancellation } from './cancellation.js'
@@ -23,9 +24,15 @@ export interface TestAlarm { name: string; dueMs: number; everyMs?: number; inpu
 
 export interface TestTask { name: string; key: string; input?: unknown; attempts: number; outputs: number; checkpoint?: unknown }
 
-interface TaskRecord extends TestTask { request: string; emitted: number; cancellation?: Cancellation }
+interface AlarmRecord extends TestAlarm { request: string }
 
-type Request = Pick<RunMessage, 'kind' | 'name' | 'input' | 'identity' | 'key' | 'error'>
+// `ended` is set while the task's `done` handler has failed.
+interface TaskRecord extends TestTask { request: string; emitted: number; cancellation?: Cancellation; ended?: RunMessage['task'] }
+
+type Request = Pick<RunMessage, 'kind' | 'name' | 'input' | 'identity' | 'key' | 'error' | 'task' | 'request'>
+
+// How often a node runs a failing alarm or `done` handler.
+const maxRuns = 6
 
 /** Returns a new session in memory. Its time stands still, and its tasks wait, until the test runs them. */
 export function testSession<T extends SessionType>(type: T, options: TestOptions<T['types']['state']> = {}): TestSession<T> {
@@ -40,11 +47,10 @@ export class TestSession<T extends SessionType> {
   readonly #id: string
   readonly #identity: string | undefined
   #state: State = new Map()
-  #alarms: TestAlarm[] = []
+  #alarms: AlarmRecord[] = []
   #tasks: TaskRecord[] = []
   #closed = false
   #nowMs = 0
-  #requests = 0
   #lastRun: Promise<unknown> = Promise.resolve()
 
   constructor(type: T, options: TestOptions<T['types']['state']>) {
@@ -57,7 +63,7 @@ export class TestSession<T extends SessionType> {
   /** A copy of the committed state. */
   get state(): T['types']['state'] { return { ...this.#type.shape.createObject(new Draft(this.#state)) } }
   /** The alarms that are set, earliest first. `dueMs` counts from the creation of the session. */
-  get alarms(): TestAlarm[] { return structuredClone(this.#alarms) }
+  get alarms(): TestAlarm[] { return this.#alarms.map(({ request, ...alarm }) => structuredClone(alarm)) }
   /** The tasks that have been started, and have not ended. */
   get tasks(): TestTask[] { return this.#tasks.map(({ name, key, input, attempts, outputs, checkpoint }) => structuredClone({ name, key, input, attempts, outputs, checkpoint })) }
   get closed(): boolean { return this.#closed }
@@ -74,13 +80,16 @@ export class TestSession<T extends SessionType> {
     return this.#run({ kind: 'query', name, input, identity: options?.identity })
   }
 
-  /** Lets time pass for alarms, and runs each alarm that is due. If a handler throws, it rejects, and the alarm stays set. */
+  /**
+   * Lets time pass for alarms, and runs each alarm that is due. A handler that throws is retried without delay, and then
+   * goes to `onFailure`. Where a node would keep the failure, `advance` rejects, and the next call runs the alarm again.
+   */
   async advance(ms: number): Promise<void> {
     const endMs = this.#nowMs + ms
     for (let alarm; (alarm = this.#alarms[0]) && alarm.dueMs <= endMs;) {
       const due = alarm
       this.#nowMs = Math.max(this.#nowMs, due.dueMs)
-      await this.#run({ kind: 'alarm', name: due.name, input: due.input }, () =>
+      await this.#runUntilApplied({ kind: 'alarm', name: due.name, input: due.input, request: due.request }, { input: due.input }, () =>
         this.#setAlarm(due.name, due.everyMs ? { ...due, dueMs: due.dueMs + due.everyMs } : undefined))
     }
     this.#nowMs = endMs
@@ -88,10 +97,14 @@ export class TestSession<T extends SessionType> {
 
   /**
    * Runs tasks and their `done` handlers, one after the other, until no task is left. Failed attempts are
-   * retried without delay. Calls may run meanwhile. It rejects if a `done` handler throws.
+   * retried without delay. Calls may run meanwhile. A `done` handler that throws is treated as in `advance`: where
+   * a node would keep the result, `runTasks` rejects, and the next call runs `done` again.
    */
   async runTasks(): Promise<void> {
-    for (let task; (task = this.#tasks.find(task => !task.cancellation));) await this.#runTask(task)
+    for (let task; (task = this.#tasks.find(task => !task.cancellation));) {
+      if (!task.ended) await this.#runTask(task)
+      if (task.ended) await this.#applyResult(task, task.ended)
+    }
   }
 
   async #runTask(task: TaskRecord): Promise<void> {
@@ -121,8 +134,33 @@ export class TestSession<T extends SessionType> {
       await this.#lastRun // A call that is running may still cancel the task.
       if (cancellation.cancelled) return
     } while (error && !error.permanent && task.attempts < maxAttempts)
-    this.#tasks = this.#tasks.filter(other => other !== task)
-    await this.#run({ kind: 'task_result', name, key, input: result, error: error && { code: error.code, message: error.message } })
+    task.ended = error ? { error: { code: error.code, message: error.message } } : { result: result ?? null }
+  }
+
+  async #applyResult(task: TaskRecord, ended: NonNullable<RunMessage['task']>): Promise<void> {
+    const { name, key, input } = task
+    this.#tasks = this.#tasks.filter(other => other !== task) // `done` may start its task again
+    try {
+      await this.#runUntilApplied({ kind: 'task_result', name, key, input: ended.result, error: ended.error, request: `result-of-${task.request}` }, { input, task: ended })
+    } catch (error) {
+      if (!this.#closed) this.#tasks = [...this.#tasks, { ...task, cancellation: undefined }]
+      throw error
+    }
+  }
+
+  // Runs an alarm or a `done` handler with its retries, and then `onFailure`, whose request also has the fields in `failure`.
+  async #runUntilApplied(request: Request, failure: Partial<Request>, beforeCommit?: () => void): Promise<void> {
+    for (let runs = 1; ; runs++) {
+      try {
+        return await this.#run(request, beforeCommit)
+      } catch (thrown) {
+        const { cause, code, message } = thrown as BatonError
+        const error: Failure = cause === undefined ? { code, message } : toFailure(cause)
+        if (runs < maxRuns && !error.permanent) continue
+        if (!this.#type.onFailure) throw thrown
+        return this.#run({ ...request, ...failure, kind: 'failure', error: { code: error.code, message: error.message }, request: `failure-of-${request.request}` }, beforeCommit)
+      }
+    }
   }
 
   // Handlers of a session run one after the other. `beforeCommit` runs if the handler has succeeded.
@@ -133,7 +171,7 @@ export class TestSession<T extends SessionType> {
       const tasks = this.tasks.map(task => request.kind === 'query' ? task : { ...task, checkpoint: undefined })
       const run: RunMessage = {
         ...request, type: 'run', id: 0, session: this.#id, input, version: '', tasks,
-        identity: request.identity ?? this.#identity, epoch: '1', request: `request-${++this.#requests}`,
+        identity: request.identity ?? this.#identity, epoch: '1', request: request.request ?? newKey(),
       }
       const outcome = await new Promise<Outcome>(resolve => runHandler(this.#type, run, this.#state, new Cancellation(), resolve))
       if (!outcome.ok) throw toClientError(outcome.thrown)
@@ -153,7 +191,7 @@ export class TestSession<T extends SessionType> {
       const running = tasks.find(task => task.name === name && task.key === key)
       if (cancel) tasks = tasks.filter(task => task !== running)
       else if (running) throw new BatonError('task_running', `the task "${name}" with the key "${key}" is running`)
-      else tasks = [...tasks, { name, key, input, attempts: 0, outputs: 0, emitted: 0, request: `task-${++this.#requests}` }]
+      else tasks = [...tasks, { name, key, input, attempts: 0, outputs: 0, emitted: 0, request: newKey() }]
     }
     return tasks
   }
@@ -172,9 +210,12 @@ export class TestSession<T extends SessionType> {
   }
 
   #setAlarm(name: string, alarm: TestAlarm | undefined): void {
-    this.#alarms = this.#alarms.filter(other => other.name !== name).concat(alarm ?? []).sort((a, b) => a.dueMs - b.dueMs)
+    this.#alarms = this.#alarms.filter(other => other.name !== name).concat(alarm ? { ...alarm, request: newKey() } : []).sort((a, b) => a.dueMs - b.dueMs)
   }
 }
+
+/** Returns the idempotency key of a new cause. */
+function newKey(): string { return randomBytes(16).toString('hex') }
 
 function toClientError(cause: unknown): BatonError {
   const { code, message } = toFailure(cause)

@@ -55,4 +55,5 @@ export const counter = defineSession({
       done: (tx, { result, error }) => error ? tx.push('failed', error.code) : add(tx, result),
     }),
   },
+  onFailure: (tx, failure) => tx.push('failure', failure),
 })

@@ -1,5 +1,5 @@
 // The app that e2e.js deploys and kills.
-import { defineSession, serve, task } from 'baton-sdk'
+import { defineSession, PermanentError, serve, task } from 'baton-sdk'
 import { counter } from './counter.js'
 
 const job = defineSession({
@@ -23,4 +23,20 @@ const job = defineSession({
   },
 })
 
-await serve({ tally: counter, job })
+// The handlers of an order fail until the call `fix`.
+function apply(tx, value) {
+  if (!tx.state.fixed) throw new PermanentError('a bug')
+  tx.push('applied', value)
+}
+const order = {
+  state: { fixed: false },
+  calls: {
+    pay(tx) { tx.startTask('charge', 9); tx.setAlarm('renew', { afterMs: 0, input: 'r' }) },
+    fix(tx) { tx.state.fixed = true },
+  },
+  alarms: { renew: apply },
+  tasks: { charge: task(() => 'receipt', { done: (tx, { result }) => apply(tx, result) }) },
+}
+const hooked = defineSession({ ...order, onFailure: (tx, failure) => tx.push('failure', failure) })
+
+await serve({ tally: counter, job, order: defineSession(order), hooked })

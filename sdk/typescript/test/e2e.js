@@ -6,6 +6,7 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 
 const repo = path => fileURLToPath(new URL(`../../../${path}`, import.meta.url))
@@ -173,6 +174,32 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     assert.deepEqual(values.sum, [0, 1].map(index => ({ key: 'a', attempt: 1, index, value: index + 1 })))
     assert.equal(values.count.at(-1), 5)
     assert.equal(await session.call('stop'), false)
+  })
+
+  await t.test('failed work goes to onFailure', async t => {
+    const { session, pushes } = await follow(t, 'hooked:1'), error = { code: 'handler_error', message: 'a bug' }
+    await session.call('pay')
+    const failures = [await nextValue(pushes, 'failure'), await nextValue(pushes, 'failure')]
+    assert.deepEqual(failures.sort((a, b) => a.kind.localeCompare(b.kind)), [
+      { kind: 'alarm', name: 'renew', input: 'r', error }, { kind: 'task', name: 'charge', input: 9, error, outcome: { key: '', result: 'receipt' } }])
+  })
+
+  await t.test('without onFailure it is kept, and an operator retries or discards it', async t => {
+    const { session, pushes } = await follow(t, 'order:1')
+    const kept = () => JSON.parse(baton('session', 'show', 'order:1', '--json')).contents.failures
+    await session.call('pay')
+    while (kept().length < 2) await sleep(20)
+    assert.match(baton('session', 'show', 'order:1'), /kept failure \w{16}, result of task "order:charge", key "", since .*: handler_error "a bug"/)
+    assert.equal(JSON.parse(baton('session', 'list', '--failures', '--json')).kept_failures, 2)
+    assert.throws(() => baton('session', 'retry', 'order:1'), /2 of 2 failures are still kept/)
+
+    await session.call('fix')
+    const { id } = kept().find(failure => failure.kind === 'alarm')
+    assert.match(baton('session', 'discard', 'order:1', '--failure', id), /alarm .*renew.*: discarded$/)
+    assert.throws(() => baton('session', 'retry', 'order:1', '--failure', id), /keeps no failure/)
+    assert.match(baton('session', 'retry', '--all'), /^order:1, .*: applied$/)
+    assert.deepEqual([await nextValue(pushes, 'applied'), kept()], ['receipt', []])
+    assert.match(baton('session', 'explain', 'order:1'), /discard[^]*retry/)
   })
 
   await t.test('an oversized result fails only its own call', async t => {

@@ -30,6 +30,39 @@ test('alarms and tasks run when the test lets them', async () => {
   assert.deepEqual([session.state.count, session.tasks], [7, []])
 })
 
+test('a failing handler keeps its key, goes to onFailure, and is otherwise kept', async () => {
+  let broken = true, charges = 0, keys = []
+  const apply = (tx, value) => {
+    keys.push(tx.fence.idempotencyKey)
+    if (broken) throw new Error('a bug')
+    tx.push('applied', value)
+  }
+  const definition = {
+    calls: { start(tx) { tx.startTask('charge', 9); tx.setAlarm('renew', { afterMs: 1, input: 'r' }) } },
+    alarms: { renew: apply },
+    tasks: { charge: task(() => ++charges, { done: (tx, { result }) => apply(tx, result) }) },
+  }
+  const kept = testSession(defineSession(definition))
+  await kept.call('start')
+  await assert.rejects(kept.runTasks(), { message: 'a bug' })
+  await assert.rejects(kept.advance(1), { message: 'a bug' })
+  await assert.rejects(kept.call('start'), { code: 'task_running' })
+  broken = false
+  await kept.runTasks()
+  await kept.advance(1)
+  assert.deepEqual([kept.pushes.map(push => push.value), keys.length, new Set(keys).size], [[1, 'r'], 14, 2])
+
+  broken = true
+  const hooked = testSession(defineSession({ ...definition, onFailure: (tx, failure) => tx.push('failure', failure) }))
+  await hooked.call('start')
+  await hooked.runTasks()
+  await hooked.advance(1)
+  const error = { code: 'handler_error', message: 'a bug' }
+  assert.deepEqual(hooked.pushes.map(push => push.value), [
+    { kind: 'task', name: 'charge', input: 9, error, outcome: { key: '', result: 2 } }, { kind: 'alarm', name: 'renew', input: 'r', error }])
+  assert.deepEqual([hooked.tasks, hooked.alarms], [[], []])
+})
+
 test('a task is retried from its checkpoint, and can be cancelled', async () => {
   const waiting = gate()
   const session = testSession(defineSession({

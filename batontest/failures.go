@@ -1,0 +1,31 @@
+package batontest
+
+import (
+	"context"
+	"errors"
+
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/store"
+)
+
+// KeptFailures settles, and returns the number of alarms, results of tasks and returned messages that a session keeps
+// because neither their handler nor a hook has applied them.
+func (c *Cluster) KeptFailures(session string) int { return len(c.listKept(session)) }
+
+// RetryFailures retries a session's kept failures as `baton session retry` does, and settles. It returns the
+// errors of the failures that are still kept.
+func (c *Cluster) RetryFailures(session string) (err error) {
+	c.t.Helper()
+	for _, kept := range c.listKept(session) {
+		_, failed := c.Backend().caller.RetryFailure(context.Background(), session, kept)
+		err = errors.Join(err, failed)
+	}
+	c.Settle()
+	return err
+}
+
+func (c *Cluster) listKept(session string) (list []worker.Kept) {
+	c.Settle()
+	c.world.log.View(func(st *store.Store) { list = worker.ListKept(st.Row(session)) })
+	return list
+}

@@ -1,0 +1,130 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
+)
+
+func newSessionRetryCmd(con *console) *cobra.Command {
+	return bindFailureCommand(con, &cobra.Command{
+		Use:   "retry [ID]",
+		Short: "Run the handlers of kept failures again",
+		Long: "A session keeps an alarm, a task's result or a returned message that neither its handler nor a hook has applied.\n" +
+			"This runs the handler once more, and then the failure hook. If both fail, the failure stays kept.",
+		Example: "  baton session retry order:7\n  baton session retry --all --prefix order:",
+	}, (*admin.Client).RetryFailures)
+}
+
+func newSessionDiscardCmd(con *console) *cobra.Command {
+	return bindFailureCommand(con, &cobra.Command{
+		Use:     "discard [ID]",
+		Short:   "Delete kept failures without running their handlers",
+		Example: "  baton session discard order:7 --failure 5f0c2a91d37b8e46",
+	}, (*admin.Client).DiscardFailures)
+}
+
+// failureCommand is a command that resolves the kept failures of one session, or of all.
+type failureCommand struct {
+	clusterFlags
+	con     *console
+	resolve func(*admin.Client, context.Context, admin.FailureRequest) ([]admin.FailureOutcome, error)
+
+	all             bool
+	prefix, failure string
+	resolved, left  int // numbers of failures
+}
+
+func bindFailureCommand(con *console, cmd *cobra.Command, resolve func(*admin.Client, context.Context, admin.FailureRequest) ([]admin.FailureOutcome, error)) *cobra.Command {
+	c := &failureCommand{con: con, resolve: resolve}
+	c.addFlags(cmd)
+	cmd.Args = cobra.MaximumNArgs(1)
+	cmd.Flags().StringVar(&c.failure, "failure", "", "only the failure with this id, as baton session show prints it")
+	cmd.Flags().BoolVar(&c.all, "all", false, "the failures of all sessions, instead of one session's")
+	cmd.Flags().StringVar(&c.prefix, "prefix", "", "with --all, only ids that begin with this")
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		if c.all == (len(args) == 1) || c.all && c.failure != "" || !c.all && c.prefix != "" {
+			return usageError{errors.New("give either a session's id, perhaps with --failure, or --all, perhaps with --prefix"), cmd.CommandPath()}
+		}
+		return c.run(ctx, args)
+	})
+	return cmd
+}
+
+func (c *failureCommand) run(ctx context.Context, ids []string) error {
+	a, err := c.dialAdmin(ctx)
+	if err != nil {
+		return err
+	}
+	defer a.Close()
+	if c.all {
+		err = c.resolveAll(ctx, a)
+	} else {
+		err = c.resolveSession(ctx, a, ids[0])
+	}
+	switch {
+	case err != nil:
+		return err
+	case c.left > 0:
+		return fmt.Errorf("%d of %d failures are still kept", c.left, c.left+c.resolved)
+	case c.resolved == 0:
+		c.con.logf("no failure is kept")
+	}
+	return nil
+}
+
+// resolveAll continues after the error of a session, so that one session cannot block the others.
+func (c *failureCommand) resolveAll(ctx context.Context, a *admin.Client) error {
+	for filter := (admin.SessionFilter{Failures: true, Prefix: c.prefix, Limit: sessionsListed}); ; {
+		timed, cancel := context.WithTimeout(ctx, c.timeout)
+		page, err := a.Sessions(timed, filter)
+		cancel()
+		if err != nil || len(page) == 0 {
+			return err
+		}
+		for _, s := range page {
+			switch err := c.resolveSession(ctx, a, s.ID); {
+			case err == nil, baton.CodeOf(err) == baton.CodeSessionClosed, baton.CodeOf(err) == baton.CodeSessionExpired:
+			case ctx.Err() != nil:
+				return err
+			default:
+				c.left += s.KeptFailures
+				c.con.logf("session %q: %v", s.ID, err)
+			}
+		}
+		filter.After = page[len(page)-1].ID
+	}
+}
+
+func (c *failureCommand) resolveSession(ctx context.Context, a *admin.Client, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	outcomes, err := c.resolve(a, ctx, admin.FailureRequest{ID: id, Failure: c.failure})
+	for _, o := range outcomes {
+		text := o.Outcome
+		if o.Outcome == admin.OutcomeFailed {
+			c.left, text = c.left+1, fmt.Sprintf("%s: %q", text, o.Error)
+		} else {
+			c.resolved++
+		}
+		c.con.print(o, func(w io.Writer) { fmt.Fprintf(w, "%s, %s: %s\n", id, formatFailure(o.Failure), text) })
+	}
+	return err
+}
+
+// formatFailure quotes the names, because clients may choose them.
+func formatFailure(f admin.FailureInfo) string {
+	switch f.Kind {
+	case admin.FailureOfResult:
+		return fmt.Sprintf("failure %s, result of task %q, key %q", f.ID, f.Name, f.Key)
+	case admin.FailureOfMessage:
+		return fmt.Sprintf("failure %s, message %q to %q", f.ID, f.Name, f.To)
+	}
+	return fmt.Sprintf("failure %s, alarm %q", f.ID, f.Name)
+}

@@ -1,0 +1,158 @@
+package worker
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Work without a caller is never dropped because its handler fails. It goes to the application's hook. Without a
+// hook, or if the hook fails too, it is kept in an alarm as a wire.KeptFailure. So it is bounded, moves and is backed up
+// like any alarm, and keeps its session from expiring.
+//
+//	work                         is kept in
+//	an alarm or a task's result  its own alarm, which is then not due
+//	a recurring alarm            its own alarm, which continues. Further failures are only counted
+//	a returned message           an alarm whose name begins with returnedPrefix
+//
+// An operator retries or discards a kept failure with a node's call of wire.ResolveMethod.
+
+const (
+	// keptUS is the delay of an alarm that only keeps a failure.
+	keptUS         = uint64(wire.AlarmDelayMax / time.Microsecond)
+	returnedPrefix = reservedPrefix + "returned/"
+	// KeptMessagesMax and keptMessageBytesMax bound the returned messages that a session keeps, so that they leave
+	// room for the application's own alarms and keys. The last message may exceed the bytes.
+	KeptMessagesMax     = 64
+	keptMessageBytesMax = wire.StateBytesMax / 8
+)
+
+// ErrNoFailureHook is the outcome of a failure hook that the application does not have.
+var ErrNoFailureHook error = wire.Errorf(wire.Code_UNKNOWN_METHOD, "the application has no hook for this failure")
+
+func isMissingHook(reply *wire.Reply) bool { return proto.Equal(reply, ErrorReply(ErrNoFailureHook)) }
+
+// hasFailureHook reports whether the application may have a hook for the failure of an alarm. Only an app
+// knows whether it has one.
+func (w *Worker) hasFailureHook(alarm string) bool {
+	return belongsToApp(alarm) || w.app.Hooks().AlarmFailure
+}
+
+// Kept is a kept failure, with the name of the alarm that holds it.
+type Kept struct {
+	Alarm string
+	*wire.KeptFailure
+}
+
+// ListKept returns the failures that a session keeps, the oldest first.
+func ListKept(row *wire.SessionRow) (list []Kept) {
+	for _, a := range row.GetAlarms() {
+		if a.GetKept() {
+			list = append(list, Kept{a.GetName(), decodeAlarmState(a).GetKept()})
+		}
+	}
+	slices.SortStableFunc(list, func(a, b Kept) int { return cmp.Compare(a.GetWallUs(), b.GetWallUs()) })
+	return list
+}
+
+// Task returns the task whose result is kept, if any.
+func (k Kept) Task() (id TaskID, ok bool) {
+	id.Name, id.Key, ok = parseTaskAlarm(k.Alarm)
+	return id, ok
+}
+
+// keepFailure turns the failure in an alarm's state into a kept failure.
+func (w *Worker) keepFailure(session, alarm string, state *wire.AlarmState) {
+	if state.Kept != nil {
+		state.Kept.Later++
+	} else {
+		state.Kept = &wire.KeptFailure{Cause: state.GetCause(), Error: state.GetFailure(), WallUs: w.cfg.Wall().UnixMicro()}
+		w.cfg.Logger.Error("a failure is kept: see baton session show, and baton session retry", "session", session, "alarm", alarm)
+	}
+	state.Failure = nil
+}
+
+// keepMessage returns the change that keeps a returned message, or nil if the session keeps too many.
+func (o *overlay) keepMessage(m *wire.Message, now time.Time) *wire.AlarmChange {
+	count, size := 0, 0
+	add := func(name string, payload []byte) {
+		if strings.HasPrefix(name, returnedPrefix) {
+			count, size = count+1, size+len(payload)
+		}
+	}
+	for _, a := range o.act.alarms {
+		add(a.GetName(), a.GetPayload())
+	}
+	for _, c := range o.alarms {
+		add(c.GetName(), c.GetPayload())
+	}
+	if count >= KeptMessagesMax || size >= keptMessageBytesMax {
+		return nil
+	}
+	kept := &wire.KeptFailure{
+		Cause: m.GetCause(), Error: &wire.Reply{Code: m.GetFailure(), Message: m.GetFailureText()}, WallUs: now.UnixMicro(), To: m.GetTo(), Method: m.GetMethod(),
+	}
+	c := &wire.AlarmChange{
+		Name: fmt.Sprintf("%s%016x", returnedPrefix, m.GetCause()), AfterUs: keptUS, Payload: m.GetPayload(), State: encodeAlarmState(&wire.AlarmState{Kept: kept}), Kept: true,
+	}
+	o.alarms = append(o.alarms, c)
+	return c
+}
+
+// resolveFailure is the handler of wire.ResolveMethod. It removes a kept failure, and runs the failure's handler or hook
+// in the same transaction, with the idempotency key of the earlier runs. Its reply is empty if the failure is not kept any more.
+func (g guard) resolveFailure(tx *Tx, payload []byte) ([]byte, error) {
+	req := &wire.ResolveFailure{}
+	if err := proto.Unmarshal(payload, req); err != nil {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "invalid request to resolve a failure")
+	}
+	a := tx.findAlarm(req.GetAlarm())
+	state := decodeAlarmState(a)
+	kept := state.GetKept()
+	if kept == nil || kept.GetCause() != req.GetCause() {
+		return nil, nil
+	}
+	change := &wire.AlarmChange{Name: a.GetName(), Cancel: true}
+	if state.Kept = nil; state.GetEveryUs() != 0 {
+		change = setAlarmAgain(a.GetName(), state, 0)
+		change.DueUs = a.GetDueUs()
+	}
+	tx.over.releaseAlarm(a, state)
+	err := tx.changeAlarm(change)
+	if err == nil && req.GetStep() != wire.ResolveFailure_STEP_DISCARD {
+		err = g.runKeptFailure(tx, a, state, kept, req.GetStep() == wire.ResolveFailure_STEP_HOOK)
+	}
+	return []byte{1}, err
+}
+
+// runKeptFailure runs the handler or the hook of a kept failure. A returned message has only a hook.
+func (g guard) runKeptFailure(tx *Tx, a *wire.Alarm, state *wire.AlarmState, kept *wire.KeptFailure, hook bool) error {
+	r, exists := &request{}, true
+	switch {
+	case kept.GetTo() != "":
+		r = tx.w.newMessageRequest(&wire.Message{
+			To: kept.GetTo(), Method: kept.GetMethod(), Payload: a.GetPayload(), Failure: kept.GetError().GetCode(), FailureText: kept.GetError().GetMessage(),
+		}, false)
+		tx.fence.Client, exists = r.messageClient(), r.outcome == nil
+	case hook:
+		tx.fence.Client, exists = r.aimAtAlarm(a, state, kept.GetError()), tx.w.hasFailureHook(a.GetName())
+	default:
+		tx.fence.Client = r.aimAtAlarm(a, state, nil)
+		if !belongsToApp(a.GetName()) && !tx.w.canRunAlarm(a) {
+			return wire.Errorf(wire.Code_UNKNOWN_METHOD, "the session's owner has no handler for %q: deploy a build that has it", a.GetName())
+		}
+	}
+	if !exists {
+		return ErrNoFailureHook
+	}
+	tx.fence.Seq = kept.GetCause()
+	_, err := g.invokeHandler(tx, r, bytes.Clone(r.payload))
+	return err
+}

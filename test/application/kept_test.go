@@ -1,0 +1,232 @@
+package application
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/server"
+)
+
+// deploy fails the handlers of some kinds of request, as a build with a bug does.
+type deploy struct{ broken atomic.Value }
+
+func (d *deploy) breakKinds(kinds ...server.RequestKind) { d.broken.Store(kinds) }
+
+func (d *deploy) middleware(next server.Invoker) server.Invoker {
+	return func(r server.Request) ([]byte, error) {
+		reply, err := next(r)
+		kinds, _ := d.broken.Load().([]server.RequestKind)
+		for _, kind := range kinds {
+			if r.Kind == kind {
+				return nil, errors.New(strings.Repeat("a bug ", 100))
+			}
+		}
+		return reply, err
+	}
+}
+
+func (a *app) wantKept(session string, want int) {
+	a.t.Helper()
+	if got := a.KeptFailures(session); got != want {
+		a.t.Fatalf("%s keeps %d failures, want %d", session, got, want)
+	}
+}
+
+func (a *app) retry(session string) {
+	a.t.Helper()
+	if err := a.RetryFailures(session); err != nil {
+		a.t.Fatal(err)
+	}
+}
+
+func registerCharge(mux *server.Mux) server.TypedTask[int] {
+	return server.Task(mux, "charge", func(_ *server.TaskCtx, cents int) (string, error) { return fmt.Sprint("receipt ", cents), nil },
+		func(tx *server.Tx, receipt string, _ error) error { return note(tx, "%s", receipt) })
+}
+
+func TestBadDeployLosesNothing(t *testing.T) {
+	for _, hooks := range []bool{false, true} {
+		t.Run(fmt.Sprint("hooks ", hooks), func(t *testing.T) {
+			var charge server.TypedTask[int]
+			d, keys := &deploy{}, &keyLog{}
+			run(t, func(mux *server.Mux) {
+				mux.Use(keys.middleware, d.middleware)
+				charge = registerCharge(mux)
+				mux.OnAlarm(func(tx *server.Tx, name string, payload []byte) error { return note(tx, "%s%s", name, payload) })
+				if hooks {
+					mux.OnAlarmFailure(func(tx *server.Tx, _ string, _ []byte, _ error) error { return note(tx, "hook") })
+				}
+			}, func(t *testing.T, a *app) {
+				d.breakKinds(server.KindTaskResult, server.KindAlarm, server.KindAlarmFailure)
+				s := a.open("s")
+				a.do(s, func(tx *server.Tx) error { return errors.Join(charge.Start(tx, 9), setAlarm(time.Minute)(tx)) })
+				a.Advance(10 * time.Minute)
+				wantCode(t, a.try(s, func(tx *server.Tx) error { return charge.Start(tx, 9) }), baton.CodeTaskRunning)
+				s.Leave()
+				a.Move("s")
+				a.CrashOwner("s")
+				a.Advance(48 * time.Hour) // longer than the TTL
+				wantCode(t, a.RetryFailures("s"), baton.CodeHandlerError)
+				a.wantKept("s", 2)
+
+				d.breakKinds()
+				a.retry("s")
+				a.retry("s")
+				a.wantJournal("s", "receipt 9", "a!")
+				for _, kind := range []server.RequestKind{server.KindTaskResult, server.KindAlarm} {
+					if got := keys.causes(kind); got != strings.Repeat("a", worker.AlarmAttempts+2) {
+						t.Errorf("the runs of kind %s have the keys %s", kind, got)
+					}
+				}
+				if a.Advance(48 * time.Hour); a.Owner("s") != "" {
+					t.Error("the session does not expire")
+				}
+			})
+		})
+	}
+}
+
+func TestFailureHookGetsTheResult(t *testing.T) {
+	var charge server.TypedTask[int]
+	d := &deploy{}
+	run(t, func(mux *server.Mux) {
+		mux.Use(d.middleware)
+		charge = registerCharge(mux)
+		mux.OnAlarmFailure(func(tx *server.Tx, name string, input []byte, why error) error {
+			result, err := tx.TaskResult()
+			return note(tx, "%s %s %s %s %v %v", name, tx.TaskKey(), input, result, err, baton.CodeOf(why))
+		})
+	}, func(t *testing.T, a *app) {
+		s := a.open("s")
+		d.breakKinds(server.KindTaskResult)
+		a.do(s, func(tx *server.Tx) error { return charge.WithKey("k").Start(tx, 1) })
+		a.AwaitTasks("s")
+		a.wantKept("s", 0)
+
+		d.breakKinds(server.KindTaskResult, server.KindAlarmFailure)
+		a.do(s, func(tx *server.Tx) error { return charge.WithKey("k").Start(tx, 2) })
+		a.AwaitTasks("s")
+		d.breakKinds(server.KindTaskResult)
+		a.retry("s")
+		a.wantJournal("s", `baton.task/charge/k k 1 "receipt 1" <nil> handler_error`, `baton.task/charge/k k 2 "receipt 2" <nil> handler_error`)
+	})
+}
+
+func TestRecurringAlarmKeepsItsFirstFailure(t *testing.T) {
+	d, keys := &deploy{}, &keyLog{}
+	run(t, func(mux *server.Mux) {
+		mux.Use(keys.middleware, d.middleware)
+		mux.OnAlarm(func(tx *server.Tx, _ string, payload []byte) error {
+			return note(tx, "%s at %s", payload, time.Now().UTC().Format("15:04"))
+		})
+	}, func(t *testing.T, a *app) {
+		s := a.open("s")
+		d.breakKinds(server.KindAlarm)
+		a.do(s, func(tx *server.Tx) error {
+			return tx.SetRecurringAlarm("tick", time.Now().Add(time.Second), time.Hour, []byte("!"))
+		})
+		a.Advance(90 * time.Minute)
+		d.breakKinds()
+		a.Advance(time.Hour)
+		a.wantKept("s", 1)
+		a.retry("s")
+		a.Advance(time.Hour)
+		a.wantKept("s", 0)
+		if a.wantJournal("s", "! at 02:00", "! at 02:30", "! at 03:00"); keys.causes(server.KindAlarm) != "aaaaaabbbbbbcad" {
+			t.Errorf("the runs have the keys %s", keys.causes(server.KindAlarm))
+		}
+
+		d.breakKinds(server.KindAlarm)
+		a.Advance(time.Hour)
+		a.wantKept("s", 1)
+		a.do(s, func(tx *server.Tx) error { tx.CancelAlarm("tick"); return nil })
+		a.wantKept("s", 0)
+	})
+}
+
+// The session has room for the result once, and then not for one more byte.
+func TestResultFitsInsteadOfItsCopy(t *testing.T) {
+	const size = 100_000
+	var answer server.TypedTask[none]
+	d := &deploy{}
+	run(t, func(mux *server.Mux) {
+		mux.Use(d.middleware)
+		answer = server.Task(mux, "answer", func(*server.TaskCtx, none) (string, error) { return strings.Repeat("a", size), nil },
+			func(tx *server.Tx, text string, err error) error {
+				return errors.Join(err, tx.Put("answer", []byte(text[:size-1000])))
+			})
+	}, func(t *testing.T, a *app) {
+		fill := func(tx *server.Tx) error {
+			for i, n := 0, wire.ValueBytesMax; n > 0; i++ {
+				if tx.Put(fmt.Sprint("fill", i), bytes.Repeat([]byte("f"), n)) != nil {
+					n /= 2
+				}
+			}
+			return nil
+		}
+		for id, wait := range map[string]time.Duration{"retried": 0, "kept": time.Hour} {
+			s := a.open(id)
+			d.breakKinds(server.KindTaskResult)
+			a.do(s, func(tx *server.Tx) error { return answer.Start(tx, none{}) })
+			a.do(s, fill)
+			a.Advance(wait)
+			d.breakKinds()
+			if a.Advance(time.Minute); wait > 0 {
+				a.wantKept(id, 1)
+				a.retry(id)
+			}
+			a.do(s, func(tx *server.Tx) error {
+				if _, ok := tx.Get("answer"); !ok {
+					t.Errorf("the session %q lacks the answer", id)
+				}
+				return nil
+			})
+		}
+	})
+}
+
+func TestReturnedMessagesAreKept(t *testing.T) {
+	const sent = worker.KeptMessagesMax + 6
+	texts := strings.Fields(strings.Repeat("x ", sent))
+	t.Run("the hook fails", func(t *testing.T) {
+		d, keys := &deploy{}, &keyLog{}
+		run(t, func(mux *server.Mux) { mux.Use(keys.middleware, d.middleware); registerMail(mux) }, func(t *testing.T, a *app) {
+			d.breakKinds(server.KindUndeliverable)
+			a.do(a.open("a"), send("nobody", texts...))
+			a.Advance(10 * time.Minute)
+			a.CrashOwner("a")
+			a.wantKept("a", worker.KeptMessagesMax) // the others wait in the inbox
+			d.breakKinds()
+			a.retry("a")
+			a.Advance(time.Minute)
+			a.wantKept("a", 0)
+			a.wantJournal("a", strings.Split(strings.Repeat(",x to nobody: unknown_session", sent)[1:], ",")...)
+			distinct := map[string]bool{}
+			for _, key := range keys.keys[server.KindUndeliverable] {
+				distinct[key] = true
+			}
+			if len(distinct) != sent {
+				t.Errorf("%d messages have %d keys", sent, len(distinct))
+			}
+		})
+	})
+	t.Run("there is no hook", func(t *testing.T) {
+		run(t, func(mux *server.Mux) {
+			server.HandleInternal(mux, tell, func(tx *server.Tx, text string) (none, error) { return none{}, note(tx, "%s", text) })
+		}, func(t *testing.T, a *app) {
+			s := a.open("a")
+			a.do(s, send("nobody", texts...))
+			a.do(s, send("a", "the inbox is not blocked"))
+			a.wantKept("a", worker.KeptMessagesMax)
+			a.wantJournal("a", "the inbox is not blocked")
+		})
+	})
+}

@@ -1,0 +1,27 @@
+package mutants
+
+func init() { All = append(All, keptFailures...) }
+
+// keptFailures takes out what keeps the work that no handler has applied.
+var keptFailures = []Mutant{
+	{
+		Name: "failed-result-dropped", Fault: "a result or alarm that no hook takes is dropped", Package: "test/application", Tests: "TestBadDeployLosesNothing",
+		Edits: []Edit{{"internal/worker/alarm_run.go", "return setAlarmAgain(name, state, keptUS)", "return nil"}},
+	},
+	{
+		Name: "result-counts-twice", Fault: "a result must fit beside its stored copy", Package: "test/application", Tests: "TestResultFitsInsteadOfItsCopy",
+		Edits: []Edit{{"internal/worker/alarm_run.go", "o.bytes -= alarmBytes(a)", "_ = a"}},
+	},
+	{
+		Name: "failure-needs-room", Fault: "a full session cannot record a failure", Package: "test/application", Tests: "TestResultFitsInsteadOfItsCopy",
+		Edits: []Edit{{"store/write.go", "!recordsFailureOnly(c, bytes)", "true"}},
+	},
+	{
+		Name: "kept-failure-has-new-key", Fault: "an operator's retry has another idempotency key", Package: "test/application", Tests: "TestBadDeployLosesNothing",
+		Edits: []Edit{{"internal/worker/kept.go", "\ttx.fence.Seq = kept.GetCause()\n", ""}},
+	},
+	{
+		Name: "returned-message-dropped", Fault: "a message whose hook fails is dropped once 64 are kept", Package: "test/application", Tests: "TestReturnedMessagesAreKept",
+		Edits: []Edit{{"internal/worker/message.go", "(r.seq != d.unkept || !isMissingHook(reply))", "r.seq != d.unkept"}},
+	},
+}
