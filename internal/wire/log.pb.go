@@ -3774,7 +3774,7 @@ type Message struct {
 	SlotRecord     uint64 `protobuf:"varint,601,opt,name=slot_record,json=slotRecord,proto3" json:"slot_record,omitempty"`
 	// cause is the number from which the idempotency keys of the message's handlers derive. Unlike id, it
 	// stays the same in every queue and cell.
-	Cause         uint64 `protobuf:"fixed64,650,opt,name=cause,proto3" json:"cause,omitempty"`
+	Cause         uint64 `protobuf:"varint,650,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4098,7 +4098,7 @@ type AlarmState struct {
 	ScheduledUs uint64                 `protobuf:"varint,4,opt,name=scheduled_us,json=scheduledUs,proto3" json:"scheduled_us,omitempty"` // log time for which a recurring alarm was due, while it is retried
 	// cause is a random number from which the idempotency keys of the alarm's or task's handlers derive. Retries
 	// keep it. Each occurrence of a recurring alarm has its own.
-	Cause             uint64       `protobuf:"fixed64,5,opt,name=cause,proto3" json:"cause,omitempty"`
+	Cause             uint64       `protobuf:"varint,5,opt,name=cause,proto3" json:"cause,omitempty"`
 	Kept              *KeptFailure `protobuf:"bytes,6,opt,name=kept,proto3" json:"kept,omitempty"`
 	Attempts          uint32       `protobuf:"varint,11,opt,name=attempts,proto3" json:"attempts,omitempty"` // attempts that have begun
 	Checkpoint        []byte       `protobuf:"bytes,12,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
@@ -4215,7 +4215,7 @@ func (x *AlarmState) GetTraceparent() string {
 // It waits for an operator.
 type KeptFailure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cause         uint64                 `protobuf:"fixed64,1,opt,name=cause,proto3" json:"cause,omitempty"`
+	Cause         uint64                 `protobuf:"varint,1,opt,name=cause,proto3" json:"cause,omitempty"`
 	Error         *Reply                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"` // of the handler's last run; for a message, the reason of its return
 	WallUs        int64                  `protobuf:"varint,3,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"`
 	Later         uint64                 `protobuf:"varint,4,opt,name=later,proto3" json:"later,omitempty"` // occurrences of a recurring alarm that have failed since, and are not kept
@@ -4296,7 +4296,7 @@ func (x *KeptFailure) GetMethod() string {
 type ResolveFailure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Alarm         string                 `protobuf:"bytes,1,opt,name=alarm,proto3" json:"alarm,omitempty"`
-	Cause         uint64                 `protobuf:"fixed64,2,opt,name=cause,proto3" json:"cause,omitempty"` // the call does nothing unless the alarm keeps this failure
+	Cause         uint64                 `protobuf:"varint,2,opt,name=cause,proto3" json:"cause,omitempty"` // the call does nothing unless the alarm keeps this failure
 	Step          ResolveFailure_Step    `protobuf:"varint,3,opt,name=step,proto3,enum=baton.wire.v1.ResolveFailure_Step" json:"step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -12526,7 +12526,7 @@ type Presence_Member struct {
 	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Identity string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`
 	// cause is not 0 while the member's join or leave hook is pending. It is a random number, as in AlarmState.
-	Cause         uint64 `protobuf:"fixed64,3,opt,name=cause,proto3" json:"cause,omitempty"`
+	Cause         uint64 `protobuf:"varint,3,opt,name=cause,proto3" json:"cause,omitempty"`
 	Joining       bool   `protobuf:"varint,4,opt,name=joining,proto3" json:"joining,omitempty"` // the pending hook is the join hook
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -12587,9 +12587,9 @@ func (x *Presence_Member) GetJoining() bool {
 
 type Suspects_Run struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cause         uint64                 `protobuf:"fixed64,1,opt,name=cause,proto3" json:"cause,omitempty"` // a hash of the handler's idempotency key
-	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`  // in which the run began
-	Last          bool                   `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`    // if this owner crashes during the run, the handler does not run again
+	Cause         uint64                 `protobuf:"varint,1,opt,name=cause,proto3" json:"cause,omitempty"` // a hash of the handler's idempotency key
+	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"` // in which the run began
+	Last          bool                   `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`   // if this owner crashes during the run, the handler does not run again
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12926,13 +12926,13 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0fslot_generation\x18\xd8\x04 \x01(\x04R\x0eslotGeneration\x12 \n" +
 	"\vslot_record\x18\xd9\x04 \x01(\x04R\n" +
 	"slotRecord\x12\x15\n" +
-	"\x05cause\x18\x8a\x05 \x01(\x06R\x05cause\"\xaa\x01\n" +
+	"\x05cause\x18\x8a\x05 \x01(\x04R\x05cause\"\xaa\x01\n" +
 	"\bPresence\x128\n" +
 	"\amembers\x18\x01 \x03(\v2\x1e.baton.wire.v1.Presence.MemberR\amembers\x1ad\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x14\n" +
-	"\x05cause\x18\x03 \x01(\x06R\x05cause\x12\x18\n" +
+	"\x05cause\x18\x03 \x01(\x04R\x05cause\x12\x18\n" +
 	"\ajoining\x18\x04 \x01(\bR\ajoining\"l\n" +
 	"\bDelivery\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12-\n" +
@@ -12951,7 +12951,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\afailure\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\afailure\x12\x19\n" +
 	"\bevery_us\x18\x03 \x01(\x04R\aeveryUs\x12!\n" +
 	"\fscheduled_us\x18\x04 \x01(\x04R\vscheduledUs\x12\x14\n" +
-	"\x05cause\x18\x05 \x01(\x06R\x05cause\x12.\n" +
+	"\x05cause\x18\x05 \x01(\x04R\x05cause\x12.\n" +
 	"\x04kept\x18\x06 \x01(\v2\x1a.baton.wire.v1.KeptFailureR\x04kept\x12\x1a\n" +
 	"\battempts\x18\v \x01(\rR\battempts\x12\x1e\n" +
 	"\n" +
@@ -12961,7 +12961,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06result\x18\x0e \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12 \n" +
 	"\vtraceparent\x18\x0f \x01(\tR\vtraceparent\"\xa6\x01\n" +
 	"\vKeptFailure\x12\x14\n" +
-	"\x05cause\x18\x01 \x01(\x06R\x05cause\x12*\n" +
+	"\x05cause\x18\x01 \x01(\x04R\x05cause\x12*\n" +
 	"\x05error\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\x05error\x12\x17\n" +
 	"\awall_us\x18\x03 \x01(\x03R\x06wallUs\x12\x14\n" +
 	"\x05later\x18\x04 \x01(\x04R\x05later\x12\x0e\n" +
@@ -12969,7 +12969,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06method\x18\x06 \x01(\tR\x06method\"\xaf\x01\n" +
 	"\x0eResolveFailure\x12\x14\n" +
 	"\x05alarm\x18\x01 \x01(\tR\x05alarm\x12\x14\n" +
-	"\x05cause\x18\x02 \x01(\x06R\x05cause\x126\n" +
+	"\x05cause\x18\x02 \x01(\x04R\x05cause\x126\n" +
 	"\x04step\x18\x03 \x01(\x0e2\".baton.wire.v1.ResolveFailure.StepR\x04step\"9\n" +
 	"\x04Step\x12\x10\n" +
 	"\fSTEP_HANDLER\x10\x00\x12\r\n" +
@@ -13280,7 +13280,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bSuspects\x12/\n" +
 	"\x04runs\x18\x01 \x03(\v2\x1b.baton.wire.v1.Suspects.RunR\x04runs\x1aE\n" +
 	"\x03Run\x12\x14\n" +
-	"\x05cause\x18\x01 \x01(\x06R\x05cause\x12\x14\n" +
+	"\x05cause\x18\x01 \x01(\x04R\x05cause\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\bR\x04last\"\"\n" +
 	"\n" +
