@@ -213,6 +213,11 @@ test-redis: build ## Express, Django, PHP, scs, ioredis and go-redis against thr
 	test/redis/setup.sh
 	cd test/redis && PATH=$$PWD/.redis/bin:$$PATH $(GO) test -count=1 -v -timeout 15m .
 
+.PHONY: test-damage
+test-damage: ## each kind of file of a voter is damaged in each way while all nodes crash: in the simulation, then on real processes
+	$(GOTEST) -count=1 -run 'TestDamagedVoter$$' ./test/sim
+	$(GOTEST) -count=1 -v ./test/damage
+
 .PHONY: test-upgrade
 test-upgrade: ## a live cluster from the commit in RELEASE, or HEAD, to a higher feature level, back, forward, finalized, and to two cells
 	BATON_UPGRADE=1 $(GO) test -count=1 -v -timeout 20m ./test/upgrade

@@ -10,7 +10,7 @@ import (
 const certWarning = 30 * 24 * time.Hour
 
 // Advice returns warnings that need an operator's action even if the cluster is healthy:
-// unreadable sessions, a pending jump of log time, drained nodes, expiring certificates and wrong clocks.
+// unreadable sessions, a pending jump of log time, drained nodes, damaged files, expiring certificates and wrong clocks.
 func (st *Status) Advice() (out []string) {
 	takes := "no sessions"
 	if !slices.ContainsFunc(st.Nodes, func(n NodeStatus) bool { return n.State == "active" }) {
@@ -38,6 +38,9 @@ func (st *Status) Advice() (out []string) {
 		}
 		if !n.CertificateEnd.IsZero() && time.Until(n.CertificateEnd) < certWarning {
 			out = append(out, fmt.Sprintf("the certificate of %s ends on %s: baton pki renew", n.Name, n.CertificateEnd.Format(time.DateOnly)))
+		}
+		for _, dir := range n.SetAside {
+			out = append(out, fmt.Sprintf("%s had damaged files, and has replaced them: check its disk, then delete %s", n.Name, dir))
 		}
 		if n.ClockAheadUS != 0 {
 			out = append(out, fmt.Sprintf("the clock of %s differs from those of most nodes by %s: set it right", n.Name, (time.Duration(n.ClockAheadUS)*time.Microsecond).Round(time.Second)))

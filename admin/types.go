@@ -105,9 +105,11 @@ type NodeStatus struct {
 	DrainedBy string `json:"drained_by,omitempty"`
 	// LeaseLeftUS is how long the node may still serve reads under its lease. At 0 it confirms
 	// every read with the voters.
-	LeaseLeftUS  int64      `json:"lease_left_us"`
-	Reachable    bool       `json:"reachable"`
-	Faults       []Fault    `json:"faults"` // why it cannot do its work although it responds
+	LeaseLeftUS int64   `json:"lease_left_us"`
+	Reachable   bool    `json:"reachable"`
+	Faults      []Fault `json:"faults"` // why it cannot do its work although it responds
+	// SetAside holds the directories in which the node has kept damaged files.
+	SetAside     []string   `json:"set_aside,omitempty"`
 	Endpoint     Endpoint   `json:"endpoint"`
 	Sessions     int        `json:"sessions"`
 	Attached     int        `json:"attached"`

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/pki"
@@ -17,6 +18,14 @@ import (
 
 // defaultVoters is the number of voters without --target-voters.
 const defaultVoters = 3
+
+// checkFounding calls server.CheckFounding.
+func (s *startFlags) checkFounding(ctx context.Context, con *console) error {
+	backups, _ := s.backup.config() // the flags were validated
+	return server.CheckFounding(ctx, server.Config{Data: s.data, PKI: s.pki, MgmtAddr: s.mgmtAddr, Join: s.join, Backups: backups}, func(d time.Duration) {
+		con.logf("the data directory is empty: listening for %v, in case this machine belongs to a cluster already", d)
+	})
+}
 
 // obtainCertificate gives a node its certificate at its first start: from a new authority with
 // --init, and otherwise with a join token, if there is one.

@@ -50,6 +50,9 @@ func newRecoverCmd(con *console) *cobra.Command {
 			fmt.Fprintf(con.Stdout, "node %s holds:\n", out.Node)
 			printSnapshotText(con.Stdout, out.Before)
 			fmt.Fprintf(con.Stdout, "its log ends in term %d at index %d\nits cluster's other servers: %s\n", out.Log.Term, out.Log.Index, strings.Join(out.Lost, ", "))
+			if out.Damage != "" {
+				fmt.Fprintf(con.Stdout, "entries behind that index may be lost, because %s\n", out.Damage)
+			}
 		}
 		if !yes {
 			return markPrintedIf(con.global.json, localError{errors.New(

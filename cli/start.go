@@ -68,7 +68,7 @@ func (p *program) newStartCmd() *cobra.Command {
 		Args: cobra.NoArgs,
 	}
 	f := cmd.Flags()
-	f.BoolVar(&s.init, "init", false, "be the first node of a new cluster: create its CA, and print the command with which other machines\njoin; later starts continue that cluster")
+	f.BoolVar(&s.init, "init", false, "be the first node of a new cluster: create its CA, and print the command with which other machines\njoin; later starts continue that cluster. The first start listens for an existing cluster for ten seconds")
 	f.StringVar(&s.name, "name", "", "the node's name; PKI holds NAME.crt and NAME.key (default: its name so far, or the host name)")
 	f.StringVar(&s.data, "data", "", "data directory, for this node alone (default: ~/.local/state/baton; for root "+systemDataDir+")")
 	f.StringVar(&s.userAddr, "user-addr", defaultUserListen, "where clients connect (QUIC, UDP)")
@@ -271,7 +271,10 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 	for _, name := range p.unknown {
 		log.Warn("an environment variable matches no flag: see baton start --help", "name", name)
 	}
-	if err := obtainCertificate(ctx, &p.console, s, log); err != nil {
+	if err = s.checkFounding(ctx, &p.console); err == nil {
+		err = obtainCertificate(ctx, &p.console, s, log)
+	}
+	if err != nil {
 		if ctx.Err() != nil {
 			return nil // interrupted before any node responded
 		}

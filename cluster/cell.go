@@ -27,6 +27,7 @@ type cellFinder struct {
 // survey holds the responses of one round of discovery.
 type survey struct {
 	own, others []*wire.FindResp // from nodes of this cell, and of other cells
+	damaged     []*wire.FindResp // from nodes of this cell that run no Raft
 	silent      []string         // as of queryPeers
 	refused     error
 }
@@ -58,6 +59,8 @@ func (s *survey) add(cell string, answers []*wire.FindResp) {
 	for _, a := range answers {
 		switch {
 		case a.GetCellRemoved(): // a new cell may have its name
+		case a.GetDamaged() && a.GetCell() == cell:
+			s.damaged = append(s.damaged, a)
 		case a.GetCell() != cell:
 			s.others = append(s.others, a)
 		case !slices.ContainsFunc(s.own, func(b *wire.FindResp) bool { return b.GetNode() == a.GetNode() }):
@@ -96,10 +99,12 @@ func (s survey) firstLeader() *wire.FindResp {
 // describe adds this node's knowledge of cells to its response to req.
 func (f *cellFinder) describe(req *wire.FindReq, resp *wire.FindResp) {
 	resp.Cell, resp.LogId, resp.CellRemoved = f.name, f.c.record.LogID(), f.c.record.isCellRemoved()
+	if resp.Leads = f.c.group.LeaderTerm() != nil; resp.Leads {
+		f.c.fsm.View(func(st *store.Store) { resp.HasCells = st.Cells().Enabled() })
+	}
 	if req.GetCell() == f.name || len(resp.GetClusterId()) == 0 {
 		return
 	}
-	resp.Leads = f.c.group.LeaderTerm() != nil
 	f.c.fsm.View(func(st *store.Store) {
 		cells := st.Cells()
 		var workers []*wire.WorkerRow

@@ -57,7 +57,8 @@ type Cluster struct {
 // waits for the cluster. ctx bounds only Open.
 //
 // Errors: BAD_REQUEST (configuration), SNAPSHOT_BAD, WRONG_CLUSTER, UNAVAILABLE
-// (the log file is locked), INTERNAL (the log is damaged or missing). On an
+// (the log file is locked), INTERNAL (the log is damaged or missing). For damage
+// they wrap raftlog.ErrDamaged; see Damaged. On an
 // error nothing is left running.
 func Open(ctx context.Context, config Config) (*Cluster, error) {
 	cfg, err := config.withDefaults()
@@ -186,6 +187,9 @@ func (c *Cluster) recordVoters(events []store.Event) {
 			c.formerVoters.applyConfig(now, config, voters, e.Kind == store.EventRestored)
 		})
 		c.timeKeeper.notifyVotersChanged()
+		if e.Kind == store.EventVoters && len(voters) > 1 {
+			c.group.GoUnlessClosing(c.recordPeers)
+		}
 		if err := c.record.recordVoters(len(voters)); err != nil { // syncs only when the cluster reaches a new size
 			c.group.StopOnFatalError(err)
 		}

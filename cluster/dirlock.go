@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -70,10 +71,12 @@ func LockDir(dir string) (*DirLock, error) {
 
 // checkFormat refuses a data directory that this build cannot read. It changes nothing.
 func checkFormat(dir string) error {
-	var id Identity
-	found, err := readJSON(dir, nodeFile, &id)
+	id, found, err := readIdentity(dir)
+	if errors.Is(err, errNoChecksum) { // as in the formats that were never released
+		found, err = readJSON(dir, nodeFile, &id)
+	}
 	switch {
-	case err != nil || !found || !idPattern.MatchString(id.ID): // Identity reports damage
+	case err != nil || !found || !idPattern.MatchString(id.ID): // LoadOrCreateIdentity reports damage
 		return nil
 	case id.Format < dirFormat:
 		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s is from before release 0.2, whose formats differ, and was left unchanged: "+
@@ -81,8 +84,7 @@ func checkFormat(dir string) error {
 	case id.Format > dirFormat:
 		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s has format %d, this build reads %d: use the version that wrote it, or a later one", dir, id.Format, dirFormat)
 	}
-	var record recordData
-	if _, err := readJSON(dir, recordFile, &record); err == nil && record.Level > wire.FeatureLevel { // OpenRecord reports damage
+	if record, _, err := readRecord(dir); err == nil && record.Level > wire.FeatureLevel { // OpenRecord reports damage
 		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s has feature level %d, this build reads up to %d, and nothing was changed: "+
 			"start the newer build, because a finalized upgrade cannot be undone", dir, record.Level, wire.FeatureLevel)
 	}
@@ -96,33 +98,55 @@ var idPattern = regexp.MustCompile(`^[0-9a-f]{16}$`)
 
 // LoadOrCreateIdentity returns the directory's identity, and creates it if the directory is
 // new. It fails with NAME_IN_USE if the directory belongs to a node with
-// another name, and with INTERNAL if the identity is unreadable.
+// another name. If identity or record are damaged or missing, the error wraps raftlog.ErrDamaged.
 func (l *DirLock) LoadOrCreateIdentity(name string) (Identity, error) {
-	var id Identity
-	found, err := readJSON(l.dir, nodeFile, &id)
-	if err != nil {
-		return Identity{}, wire.Errorf(wire.Code_INTERNAL, "the identity of the data directory is unreadable: %w", err)
-	}
-	if found {
-		if !idPattern.MatchString(id.ID) {
-			return Identity{}, wire.Errorf(wire.Code_INTERNAL, "%s holds no node id: restore it, or start with an empty directory",
-				filepath.Join(l.dir, nodeFile))
-		}
-		if name != "" && id.Name != name {
-			return Identity{}, wire.Errorf(wire.Code_NAME_IN_USE,
-				"the data directory %s belongs to node %q, not to %q: give each node a directory of its own", l.dir, id.Name, name)
+	id, found, err := readIdentity(l.dir)
+	switch {
+	case err != nil:
+		return Identity{}, err
+	case found && name != "" && id.Name != name:
+		return Identity{}, wire.Errorf(wire.Code_NAME_IN_USE,
+			"the data directory %s belongs to node %q, not to %q: give each node a directory of its own", l.dir, id.Name, name)
+	case found:
+		if _, err := os.Stat(filepath.Join(l.dir, recordFile)); err != nil { // it is created first
+			return Identity{}, raftlog.DamagedFileError(l.dir, err)
 		}
 		return id, nil
-	}
-	if strings.TrimSpace(name) == "" {
+	case !IsNewDir(l.dir):
+		return Identity{}, raftlog.DamagedFileError(l.dir, nodeFile+" is missing")
+	case strings.TrimSpace(name) == "":
 		return Identity{}, wire.Errorf(wire.Code_BAD_REQUEST, "a new node needs a name")
 	}
-	var raw [8]byte
-	if _, err := rand.Read(raw[:]); err != nil {
-		return Identity{}, wire.Errorf(wire.Code_INTERNAL, "no randomness for a node id: %w", err)
+	if err := writeRecord(l.dir, recordData{}); err != nil {
+		return Identity{}, err
 	}
-	id = Identity{ID: hex.EncodeToString(raw[:]), Name: name, Format: dirFormat}
-	if err := writeJSON(l.dir, nodeFile, id); err != nil {
+	return createIdentity(l.dir, name)
+}
+
+// IsNewDir reports whether no node has used a data directory, which need not exist.
+func IsNewDir(dir string) bool {
+	_, hasIdentity, identityErr := readIdentity(dir)
+	record, _, recordErr := readRecord(dir)
+	return !hasIdentity && identityErr == nil && record.isBlank() && recordErr == nil && !hasRaftFiles(dir)
+}
+
+// readIdentity reads and verifies the identity file. Its errors are those of raftlog.DamagedFileError.
+func readIdentity(dir string) (id Identity, found bool, err error) {
+	if found, err = readCheckedJSON(dir, nodeFile, &id); err != nil {
+		return Identity{}, found, err
+	}
+	return id, found, nil
+}
+
+func newNodeID() string {
+	var raw [8]byte
+	_, _ = rand.Read(raw[:]) // it never fails
+	return hex.EncodeToString(raw[:])
+}
+
+func createIdentity(dir, name string) (Identity, error) {
+	id := Identity{ID: newNodeID(), Name: name, Format: dirFormat}
+	if err := writeCheckedJSON(dir, nodeFile, &id); err != nil {
 		return Identity{}, wire.Errorf(wire.Code_INTERNAL, "the node's identity cannot be written: %w", err)
 	}
 	return id, nil

@@ -86,6 +86,7 @@ func (c *Cluster) findCluster(ctx context.Context) {
 func (c *Cluster) watchMembership(ctx context.Context) {
 	for env.Sleep(ctx, c.cfg.Clock, c.cfg.Timings.RPC) == nil {
 		c.group.Transport().CloseConnsToRemovedServers()
+		c.recordPeers()
 		if id, _ := c.Leader(); id != "" {
 			c.settled.recordOutcome(nil)
 			continue
@@ -93,6 +94,22 @@ func (c *Cluster) watchMembership(ctx context.Context) {
 		if err := c.findClusterOnce(ctx); c.settled.recordOutcome(err) && ctx.Err() == nil {
 			c.cfg.Log.Warn("this node hears no leader", "why", err)
 		}
+	}
+}
+
+// recordPeers records the addresses of the other servers, at which this node finds its cluster if it loses its log.
+func (c *Cluster) recordPeers() {
+	var addrs []string
+	for _, s := range c.Servers() {
+		if s.ID != c.cfg.ID && env.IsHostPort(s.Addr) {
+			addrs = append(addrs, s.Addr)
+		}
+	}
+	if !c.inConfiguration() {
+		return
+	}
+	if err := c.record.setPeers(addrs); err != nil {
+		c.group.StopOnFatalError(err)
 	}
 }
 
@@ -116,7 +133,7 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 	if err := cmp.Or(found.refused, c.cell.checkLogs(found)); err != nil {
 		return err
 	}
-	answers, silent := found.own, found.silent
+	answers := found.own
 	var live *wire.FindResp
 	others := false // another node is in a cluster, which may not have an id yet
 	removed := false
@@ -159,9 +176,11 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 	case c.inConfiguration() && live.GetLeaderAddr() != "":
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the leader at %s has not reached this node yet", live.GetLeaderAddr())
 	case c.inConfiguration():
-		return leaderlessError(silent)
+		return c.leaderlessError(found)
 	case live != nil:
 		return c.join(ctx, live)
+	case len(found.damaged) > 0: // their cluster has existed, so no other may form
+		return c.leaderlessError(found)
 	case others:
 		return wire.Errorf(wire.Code_UNAVAILABLE, "a cluster is being formed; it has no leader yet")
 	case !c.knowsNoCluster():
@@ -170,10 +189,18 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 	return c.formCluster(ctx, found)
 }
 
-// leaderlessError returns the error for a node without a leader, given the addresses that do not
-// respond.
-func leaderlessError(silent []string) error {
-	if len(silent) > 0 {
+// leaderlessError returns the error for a node without a leader.
+func (c *Cluster) leaderlessError(found survey) error {
+	var lost []string
+	for _, a := range slices.Concat(found.damaged, found.own) {
+		if a.GetDamaged() || a.GetEmpty() && slices.ContainsFunc(c.Servers(), func(s Server) bool { return s.Voter && s.Addr == a.GetAddr() && s.ID != a.GetNode() }) {
+			lost = append(lost, a.GetName())
+		}
+	}
+	if len(lost) > 0 {
+		return wire.Errorf(wire.Code_UNAVAILABLE, "the files of %s are damaged or gone; %s", strings.Join(lost, " and "), waitForIntactNodes(found.silent))
+	}
+	if silent := found.silent; len(silent) > 0 {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "no leader was heard; without an answer: %s", strings.Join(silent, ", "))
 	}
 	return wire.Errorf(wire.Code_UNAVAILABLE, "no leader was heard, although all nodes answer: are disks or processors slow? See FSYNC_P99 in `baton status`")
@@ -187,9 +214,12 @@ func (c *Cluster) commitOwnAddress(ctx context.Context) error {
 // peerAddrs returns the configured addresses and the addresses of known servers, without this
 // node's address.
 func (c *Cluster) peerAddrs() []string {
-	out := slices.Clone(c.cfg.Join)
-	for _, s := range c.Servers() {
+	out, servers := slices.Clone(c.cfg.Join), c.Servers()
+	for _, s := range servers {
 		out = append(out, s.Addr)
+	}
+	if len(servers) == 0 {
+		out = append(out, c.record.peers()...)
 	}
 	slices.Sort(out)
 	out = slices.Compact(out)

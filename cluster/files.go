@@ -1,12 +1,16 @@
 package cluster
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/baton-cluster/baton/internal/raftlog"
 )
@@ -49,23 +53,64 @@ func writeJSON(dir, name string, v any) error {
 
 // readJSON fills v from dir/name and reports whether the file was there.
 func readJSON(dir, name string, v any) (bool, error) {
-	f, err := os.Open(filepath.Join(dir, name))
-	if errors.Is(err, os.ErrNotExist) {
-		return false, nil
-	}
-	if err != nil {
+	data, found, err := readStateFile(dir, name)
+	if !found || err != nil {
 		return false, err
-	}
-	defer func() { _ = f.Close() }()
-	data, err := io.ReadAll(io.LimitReader(f, stateFileBytesMax+1))
-	if err != nil {
-		return false, err
-	}
-	if len(data) > stateFileBytesMax {
-		return false, fmt.Errorf("%s is larger than %d bytes", f.Name(), stateFileBytesMax)
 	}
 	if err := json.Unmarshal(data, v); err != nil {
-		return false, fmt.Errorf("cannot parse %s: %w", f.Name(), err)
+		return false, fmt.Errorf("cannot parse %s: %w", filepath.Join(dir, name), err)
 	}
 	return true, nil
+}
+
+func readStateFile(dir, name string) (data []byte, found bool, err error) {
+	f, err := os.Open(filepath.Join(dir, name))
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, false, nil
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	defer func() { _ = f.Close() }()
+	if data, err = io.ReadAll(io.LimitReader(f, stateFileBytesMax+1)); err == nil && len(data) > stateFileBytesMax {
+		err = fmt.Errorf("%s is larger than %d bytes", f.Name(), stateFileBytesMax)
+	}
+	return data, true, err
+}
+
+// A checked file is a JSON object whose last member is the checksum of the bytes before it. So a build can verify a file
+// with fields that it does not know.
+const checksumMember = ",\n  \"checksum\": \""
+
+var errNoChecksum = errors.New("it has no checksum")
+
+func appendChecksum(body []byte) []byte {
+	return fmt.Appendf(slices.Clip(body), "%s%016x\"\n}\n", checksumMember, xxhash.Sum64(body))
+}
+
+// writeCheckedJSON is writeJSON with a checksum. v must be encoded with at least one member.
+func writeCheckedJSON(dir, name string, v any) error {
+	data, err := json.MarshalIndent(v, "", "  ")
+	if err != nil {
+		return err
+	}
+	return writeFileSync(dir, name, appendChecksum(bytes.TrimSuffix(data, []byte("\n}"))))
+}
+
+// readCheckedJSON is readJSON for a file of writeCheckedJSON. Its errors are those of raftlog.DamagedFileError.
+func readCheckedJSON(dir, name string, v any) (bool, error) {
+	data, found, err := readStateFile(dir, name)
+	switch body, _, hasChecksum := bytes.Cut(data, []byte(checksumMember)); {
+	case !found || err != nil:
+	case !hasChecksum:
+		err = errNoChecksum
+	case !bytes.Equal(data, appendChecksum(body)):
+		err = errors.New("its checksum is wrong")
+	default:
+		err = json.Unmarshal(data, v)
+	}
+	if err != nil {
+		return found, raftlog.DamagedFileError(filepath.Join(dir, name), err)
+	}
+	return found, nil
 }

@@ -55,11 +55,8 @@ func (l *DirLock) WasCopied() (bool, error) {
 	}
 	var last placeData
 	found, err := readJSON(l.dir, placeFile, &last)
-	if err != nil {
-		return false, wire.Errorf(wire.Code_INTERNAL, "where the data directory was last used is unreadable: %w", err)
-	}
-	if !found {
-		return false, nil
+	if err != nil || !found {
+		return err != nil, nil // with a damaged file the directory counts as copied, which costs only a check
 	}
 	return last.Inode != now.GetInode() || last.Boot == now.GetBoot() && last.Device != now.GetDevice(), nil
 }

@@ -67,7 +67,7 @@ func TestPlaceTellsACopy(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(other, placeFile), []byte("garbage"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := third.WasCopied(); err == nil {
-		t.Error("an unreadable place is taken")
+	if copied, err := third.WasCopied(); err != nil || !copied {
+		t.Errorf("with an unreadable place, it is no copy: %v", err)
 	}
 }

@@ -54,10 +54,10 @@ type promises struct {
 func (c *Cluster) openPromises(stable raft.StableStore) error {
 	data, err := stable.Get(withdrawnKey)
 	if err != nil && err.Error() != "not found" { // compare the text, because raft exports no error for a missing key
-		return raftlog.DamagedLogError(c.cfg.Dir, err)
+		return raftlog.DamagedFileError(c.cfg.Dir, err)
 	}
 	if len(data)%8 != 0 {
-		return raftlog.DamagedLogError(c.cfg.Dir, "the withdrawals of leases are cut off")
+		return raftlog.DamagedFileError(c.cfg.Dir, "the withdrawals of leases are cut off")
 	}
 	var withdrawn []uint64
 	for ; len(data) > 0; data = data[8:] {
@@ -80,13 +80,13 @@ func (c *Cluster) readLeaseBounds(stable raft.StableStore) (bound time.Duration,
 	data, err := stable.Get(boundKey)
 	switch {
 	case err != nil && err.Error() != "not found":
-		return 0, 0, raftlog.DamagedLogError(c.cfg.Dir, err)
+		return 0, 0, raftlog.DamagedFileError(c.cfg.Dir, err)
 	case len(data) == 0 && c.hadState: // an earlier version did not write it
 		return lease.TMax, 0, nil
 	case len(data) == 0: // a server without any state has a new id, and has promised nothing
 		return 0, 0, nil
 	case len(data) != 16:
-		return 0, 0, raftlog.DamagedLogError(c.cfg.Dir, "the bounds of leases are cut off")
+		return 0, 0, raftlog.DamagedFileError(c.cfg.Dir, "the bounds of leases are cut off")
 	}
 	return min(durationOf(binary.BigEndian.Uint64(data)), lease.TMax), binary.BigEndian.Uint64(data[8:]), nil
 }

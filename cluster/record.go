@@ -3,10 +3,12 @@ package cluster
 import (
 	"cmp"
 	"encoding/hex"
+	"path/filepath"
 	"slices"
 	"sync"
 
 	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -24,7 +26,7 @@ type recordData struct {
 	CellRemoved bool `json:"cell_removed,omitempty"`
 	// Member is set once this node has been in a Raft configuration. From then on
 	// an empty log means that the log was lost.
-	Member bool `json:"member,omitempty"`
+	Member bool `json:"member"`
 	// Recovering is the hexadecimal id of the new cluster and log while Recover converts
 	// this directory. A node refuses to start while it is set.
 	Recovering string `json:"reborn,omitempty"`
@@ -40,6 +42,29 @@ type recordData struct {
 	// the ids of the servers with which that node wants to bootstrap.
 	VoteFor     string   `json:"pledged_to,omitempty"`
 	VoteServers []string `json:"pledged_servers,omitempty"`
+	// Peers holds the management addresses of the other servers.
+	Peers []string `json:"peers,omitempty"`
+}
+
+// isBlank reports whether the node has not begun to form or join a cluster.
+func (d recordData) isBlank() bool {
+	return d.ClusterID == "" && !d.Member && d.VoteFor == "" && d.Level == 0 && d.Recovering == ""
+}
+
+// readRecord reads and verifies the record file. Its errors are those of raftlog.DamagedFileError.
+func readRecord(dir string) (d recordData, found bool, err error) {
+	found, err = readCheckedJSON(dir, recordFile, &d)
+	if id, hexErr := hex.DecodeString(d.ClusterID); err == nil && (hexErr != nil || len(id) != 0 && len(id) != wire.IDBytes) {
+		err = raftlog.DamagedFileError(filepath.Join(dir, recordFile), "it holds no cluster id")
+	}
+	return d, found, err
+}
+
+func writeRecord(dir string, d recordData) error {
+	if err := writeCheckedJSON(dir, recordFile, &d); err != nil {
+		return wire.Errorf(wire.Code_INTERNAL, "the cluster record cannot be written: %w", err)
+	}
+	return nil
 }
 
 // Record is a node's persistent knowledge of its cluster, besides Raft's own files. Each
@@ -54,16 +79,13 @@ type Record struct {
 // OpenRecord reads the record of a data directory. If there is none, the first
 // change creates it.
 func OpenRecord(dir string) (*Record, error) {
-	r := &Record{dir: dir}
-	if _, err := readJSON(dir, recordFile, &r.d); err != nil {
-		return nil, wire.Errorf(wire.Code_INTERNAL, "the cluster record is unreadable: %w", err)
+	d, _, err := readRecord(dir)
+	if err != nil {
+		return nil, err
 	}
-	if r.d.ClusterID != "" {
-		id, err := hex.DecodeString(r.d.ClusterID)
-		if err != nil || len(id) != wire.IDBytes {
-			return nil, wire.Errorf(wire.Code_INTERNAL, "%s/%s holds no cluster id: restore the file, or start with an empty directory", dir, recordFile)
-		}
-		r.id = id
+	r := &Record{dir: dir, d: d}
+	if d.ClusterID != "" {
+		r.id, _ = hex.DecodeString(d.ClusterID)
 	}
 	return r, nil
 }
@@ -72,8 +94,8 @@ func OpenRecord(dir string) (*Record, error) {
 func (r *Record) updateAndSync(fn func(*recordData)) error {
 	next := r.d
 	fn(&next)
-	if err := writeJSON(r.dir, recordFile, next); err != nil {
-		return wire.Errorf(wire.Code_INTERNAL, "the cluster record cannot be written: %w", err)
+	if err := writeRecord(r.dir, next); err != nil {
+		return err
 	}
 	r.d = next
 	return nil
@@ -203,6 +225,21 @@ func (r *Record) recordVoters(n int) error {
 		return nil
 	}
 	return r.updateAndSync(func(d *recordData) { d.Voters = n })
+}
+
+func (r *Record) peers() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.d.Peers
+}
+
+func (r *Record) setPeers(addrs []string) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if slices.Equal(addrs, r.d.Peers) {
+		return nil
+	}
+	return r.updateAndSync(func(d *recordData) { d.Peers = addrs })
 }
 
 func (r *Record) level() uint32 {

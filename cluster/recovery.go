@@ -1,12 +1,15 @@
 package cluster
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -32,6 +35,9 @@ func OpenOffline(lock *DirLock, disk raftlog.Disk) (*Offline, error) {
 		disk = raftlog.WALDisk{}
 	}
 	rec, err := OpenRecord(lock.Dir())
+	if errors.Is(err, raftlog.ErrDamaged) { // a recovery writes a new record
+		rec, err = &Record{dir: lock.Dir()}, nil
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -47,29 +53,32 @@ type Survivor struct {
 	Index, Term uint64
 	// Servers are the other servers in its Raft configuration.
 	Servers []Server
-	id      Identity
-	addr    string
+	// Damage is set if the log or the snapshots are damaged. State then has only the entries before the damage.
+	Damage   error
+	snapshot string // the id of the snapshot from which State was read
+	id       Identity
+	addr     string
 }
 
 // Read returns the state after all entries of the directory's log. That
 // includes every entry that this server acknowledged, and may include entries
-// that never committed. It returns BAD_REQUEST if the directory is not a
+// that never committed. If the files are damaged, it returns what can be read. It returns BAD_REQUEST if the directory is not a
 // server's, and otherwise the errors of Open.
 func (o *Offline) Read() (s *Survivor, err error) {
 	s = &Survivor{}
 	if o.record.hasLeft() {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the node of %s has left its cluster permanently: it knows nothing of what came after", o.lock.Dir())
 	}
-	if s.id, err = o.lock.LoadOrCreateIdentity(""); err != nil {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%s is not the data directory of a node: %w", o.lock.Dir(), err)
+	var found bool
+	if s.id, found, err = readIdentity(o.lock.Dir()); err != nil || !found {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%s is not the data directory of a node: %v", o.lock.Dir(), cmp.Or(err, errors.New("it has no "+nodeFile)))
 	}
 	s.Name = s.id.Name
-	logs, _, snaps, closer, err := o.disk.Open(o.lock.Dir())
-	if err != nil {
-		return nil, err
+	conf, err := s.loadIntact(o.disk, o.lock.Dir())
+	if errors.Is(err, raftlog.ErrDamaged) {
+		s.Damage = err
+		conf, err = s.salvage(o.lock.Dir())
 	}
-	defer func() { _ = closer.Close() }()
-	conf, err := s.load(o.lock.Dir(), logs, snaps)
 	if err != nil {
 		return nil, err
 	}
@@ -81,40 +90,81 @@ func (o *Offline) Read() (s *Survivor, err error) {
 		s.Servers = append(s.Servers, Server{ID: string(srv.ID), Addr: string(srv.Address), Voter: srv.Suffrage == raft.Voter})
 	}
 	if s.addr == "" || len(s.State.Cluster().GetClusterId()) == 0 {
+		if s.Damage != nil {
+			return nil, s.lostError()
+		}
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "node %s in %s has never been in a cluster: there is nothing to recover", s.Name, o.lock.Dir())
 	}
 	return s, nil
 }
 
-// load reads the newest snapshot and applies the log entries after it.
-func (s *Survivor) load(dir string, logs raft.LogStore, snaps raft.SnapshotStore) (conf raft.Configuration, err error) {
-	defer func() {
-		if p := recover(); p != nil { // the state machine stops at an entry that it cannot read
-			err = raftlog.DamagedLogError(dir, p)
-		}
-	}()
-	f := fsm.New(nil)
+// loadIntact reads the newest snapshot and all entries after it.
+func (s *Survivor) loadIntact(disk raftlog.Disk, dir string) (conf raft.Configuration, err error) {
+	logs, _, snaps, closer, err := disk.Open(dir)
+	if err != nil {
+		return conf, err
+	}
+	defer func() { _ = closer.Close() }()
 	listed, err := snaps.List()
 	if err != nil {
 		return conf, raftlog.BadSnapshotError(dir, err)
 	}
 	if len(listed) > 0 {
-		meta, r, err := snaps.Open(listed[0].ID)
+		s.snapshot = listed[0].ID
+	}
+	return s.load(dir, logs, snaps)
+}
+
+// salvage reads the damaged files from each snapshot and from the log's beginning, and keeps the state that reaches furthest.
+func (s *Survivor) salvage(dir string) (conf raft.Configuration, err error) {
+	logs, snaps, err := raftlog.Salvage(dir)
+	if err != nil {
+		return conf, err
+	}
+	listed, _ := snaps.List()
+	s.State, s.Index, s.Term = nil, 0, 0
+	for _, meta := range append(listed, &raft.SnapshotMeta{}) {
+		from := Survivor{snapshot: meta.ID}
+		if c, _ := from.load(dir, logs, snaps); from.Index > s.Index { // an error ends the state
+			s.State, s.Index, s.Term, s.snapshot, conf = from.State, from.Index, from.Term, from.snapshot, c
+		}
+	}
+	if s.State == nil {
+		return conf, s.lostError()
+	}
+	return conf, nil
+}
+
+func (s *Survivor) lostError() error {
+	return wire.Errorf(wire.CodeOf(s.Damage), "%s; too little is left to recover: use another node, or restore a backup", wire.AsError(s.Damage).Message)
+}
+
+// load reads s.snapshot, if that is set, and applies the log entries after it. After an error s has the state before the error.
+func (s *Survivor) load(dir string, logs raft.LogStore, snaps raft.SnapshotStore) (conf raft.Configuration, err error) {
+	f := fsm.New(nil)
+	defer func() {
+		if p := recover(); p != nil { // the state machine stops at an entry that it cannot read
+			err = wire.Errorf(wire.Code_INTERNAL, "%v", p)
+		}
+		f.View(func(st *store.Store) { s.State = st })
+	}()
+	if s.snapshot != "" {
+		meta, r, err := snaps.Open(s.snapshot)
 		if err == nil {
 			err = f.Restore(r)
 		}
 		if err != nil {
-			return conf, raftlog.BadSnapshotError(listed[0].ID, err)
+			return conf, raftlog.BadSnapshotError(s.snapshot, err)
 		}
 		s.Index, s.Term, conf = meta.Index, meta.Term, meta.Configuration
 	}
 	first, err := logs.FirstIndex()
 	if err != nil {
-		return conf, raftlog.DamagedLogError(dir, err)
+		return conf, raftlog.DamagedFileError(dir, err)
 	}
 	last, err := logs.LastIndex()
 	if err != nil {
-		return conf, raftlog.DamagedLogError(dir, err)
+		return conf, raftlog.DamagedFileError(dir, err)
 	}
 	if last > s.Index && first > s.Index+1 {
 		return conf, raftlog.BadSnapshotError(dir, fmt.Errorf("the log begins at %d, but the newest snapshot ends at %d", first, s.Index))
@@ -122,7 +172,7 @@ func (s *Survivor) load(dir string, logs raft.LogStore, snaps raft.SnapshotStore
 	for i := s.Index + 1; i <= last; i++ {
 		var l raft.Log
 		if err := logs.GetLog(i, &l); err != nil {
-			return conf, raftlog.DamagedLogError(dir, err)
+			return conf, raftlog.DamagedFileError(dir, err)
 		}
 		switch l.Type {
 		case raft.LogCommand:
@@ -133,7 +183,6 @@ func (s *Survivor) load(dir string, logs raft.LogStore, snaps raft.SnapshotStore
 		}
 		s.Index, s.Term = l.Index, l.Term
 	}
-	f.View(func(st *store.Store) { s.State = st })
 	return conf, nil
 }
 
@@ -170,6 +219,11 @@ type Keys func(clusterID []byte, generation uint64) (root []byte, err error)
 // Recover turns a survivor into a single-node cluster, or into the only node of its cell. If it is
 // interrupted, run it again: a node refuses to start until it has completed.
 func (o *Offline) Recover(s *Survivor, b store.Recovery, keys Keys) error {
+	if s.Damage != nil {
+		if err := o.replaceDamagedFiles(s, time.UnixMicro(b.WallUS)); err != nil {
+			return err
+		}
+	}
 	if o.record.d.Recovering != "" && o.record.d.Recovering == groupIDOf(s.State) {
 		return o.writeRecovered(s.State, s.Index, s.Term, s.id, s.addr, false) // an interrupted run has written the snapshot already
 	}
@@ -183,6 +237,41 @@ func (o *Offline) Recover(s *Survivor, b store.Recovery, keys Keys) error {
 		return err
 	}
 	return o.writeRecovered(s.State, b.Index, s.Term, s.id, s.addr, true)
+}
+
+// replaceDamagedFiles sets the log and the snapshots aside, and leaves one snapshot of the survivor's state. Each step
+// leaves files from which Read gets the same state.
+func (o *Offline) replaceDamagedFiles(s *Survivor, now time.Time) error {
+	dir := o.lock.Dir()
+	if o.record.d.Recovering == "" { // no node may start on the directory from now on
+		if err := o.record.updateAndSync(func(d *recordData) { d.Recovering = "damaged" }); err != nil {
+			return err
+		}
+	}
+	aside, err := os.MkdirTemp(dir, setAsideName(now))
+	if err != nil {
+		return setAsideError(err)
+	}
+	snapshots, _ := os.ReadDir(filepath.Join(dir, raftlog.SnapshotDir))
+	for _, e := range snapshots {
+		if e.Name() == s.snapshot {
+			continue
+		}
+		if err := moveAside(dir, aside, filepath.Join(raftlog.SnapshotDir, e.Name())); err != nil {
+			return err
+		}
+	}
+	snaps, err := raftlog.OpenSnapshots(dir)
+	if err == nil {
+		err = writeRecoverySnapshot(snaps, s.Index, s.Term, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(s.id.ID), Address: raft.ServerAddress(s.addr)}, s.State)
+	}
+	if err != nil {
+		return wire.Errorf(wire.Code_INTERNAL, "the state that was read cannot be written: %w", err)
+	}
+	if err := moveAside(dir, aside, raftlog.LogDir); err != nil {
+		return err
+	}
+	return setAsideError(os.Mkdir(filepath.Join(dir, raftlog.LogDir), 0o700))
 }
 
 // restoredTerm is the term of a state that was restored into a new cluster.

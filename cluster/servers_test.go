@@ -372,7 +372,8 @@ func TestIDsAreNotUsedAgain(t *testing.T) {
 	if err := victim.open(3, addrs...); wire.CodeOf(err) != wire.Code_INTERNAL {
 		t.Errorf("without its log: %v", err)
 	}
-	lost("wal", "snapshots", recordFile)
+	lost("wal", "snapshots")
+	must(t, writeRecord(victim.dir, recordData{})) // an older copy of itself
 	victim.mustOpen(3, addrs...)
 	if err := victim.c.WaitReady(testCtx(t)); wire.CodeOf(err) != wire.Code_ID_USED {
 		t.Errorf("without its log and its memory of it: %v", err)

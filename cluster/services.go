@@ -175,7 +175,7 @@ func (c *Cluster) checkIDReuse(req *wire.JoinReq) error {
 		return nil
 	}
 	return wire.Errorf(wire.Code_ID_USED, "node id %s was in use in this cluster, and its data is lost: it may have voted, so it cannot come back; "+
-		"remove the data directory whole, its %s too: the node then joins as a new one", req.GetNode(), nodeFile)
+		"remove the data directory whole, its %s too, and start the node with --join and without --init", req.GetNode(), nodeFile)
 }
 
 // removeReplacedServer removes a server that a new node replaces (a node whose disk was wiped has a new

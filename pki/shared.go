@@ -59,3 +59,6 @@ func saveSharedKey(dir string, key []byte) error {
 	}
 	return replaceFiles(dir, append(operator, sharedMarker))
 }
+
+// IssuedByHand reports whether dir has an authority that InitShared did not create.
+func IssuedByHand(dir string) bool { return exists(dir, caName+certSuffix) && !exists(dir, sharedFile) }

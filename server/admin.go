@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/journal"
 	"github.com/baton-cluster/baton/internal/operator"
@@ -61,6 +62,7 @@ func (n *Node) checkReady() error {
 func (n *Node) localStatus() operator.LocalStatus {
 	left, _ := n.keeper.LeaseLeft(n.worker.Incarnation())
 	l := operator.LocalStatus{Faults: n.Faults(), LeaseUS: left.Microseconds(), ClockUS: n.members.ClockAhead().Microseconds()}
+	l.SetAside = cluster.SetAsideDirs(n.cfg.Data)
 	l.CertEnd, _ = n.identity.NotAfter()
 	if n.apps != nil {
 		l.Apps = n.apps.Stats().Connected

@@ -86,7 +86,7 @@ func (n *Node) applyLimits(ctx context.Context) error {
 	last, configured := map[string]uint64{}, map[string]uint64{}
 	remembered, err := n.lock.ReadFile(limitsFile, &last)
 	if err != nil {
-		return wire.Errorf(wire.Code_INTERNAL, "the limits that the node last started with cannot be read: %w", err)
+		n.cfg.Log.Warn("the limits that the node last started with cannot be read, so its flags change no limit", "err", err)
 	}
 	initial := n.cfg
 	initial.Lease = 0

@@ -27,6 +27,7 @@ import (
 	"github.com/baton-cluster/baton/internal/monitor"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/roster"
 	"github.com/baton-cluster/baton/internal/task"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -116,20 +117,39 @@ type Node struct {
 // cluster in time), NAME_IN_USE, WRONG_CLUSTER, WRONG_VERSION, PREDECESSOR_ALIVE (the
 // data directory is a copy, and its original runs), ID_USED (the node has left its
 // cluster, or has lost its data), KEYS_UNREADABLE (PKI and Data are of two clusters),
-// SNAPSHOT_BAD, INTERNAL (the data cannot be read).
+// SNAPSHOT_BAD, INTERNAL (the data is damaged, and no leader was found).
+//
+// If the node's files are damaged, Open waits until the other nodes have a leader. It then moves
+// the files to a subdirectory of Data, and joins under a new id.
 //
 // With a Config that has only a Mux, the node is embedded: see [Config].
 func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
-	n := &Node{stopped: make(chan struct{})}
+	var embedded *embedding
 	if cfg.isEmbedded() {
-		if n.embedding, err = embed(&cfg); err != nil {
+		if embedded, err = embed(&cfg); err != nil {
 			return nil, err
 		}
 	}
-	if n.cfg, err = cfg.check(); err != nil {
-		n.embedding.removeTempDir()
+	if cfg, err = cfg.check(); err != nil {
+		embedded.removeTempDir()
 		return nil, err
 	}
+	n, err := openNode(ctx, cfg, embedded)
+	switch {
+	case !errors.Is(err, raftlog.ErrDamaged):
+		return n, err
+	case embedded != nil:
+		return nil, cluster.AloneError(err, cfg.Data)
+	}
+	if err := repairDamagedNode(ctx, cfg, err); err != nil {
+		return nil, err
+	}
+	return openNode(ctx, cfg, nil)
+}
+
+// openNode is Open for a checked configuration, without the repair of damaged files.
+func openNode(ctx context.Context, cfg Config, embedded *embedding) (*Node, error) {
+	n := &Node{cfg: cfg, embedding: embedded, stopped: make(chan struct{})}
 	n.afterClose.add(n.embedding.removeTempDir)
 	if !n.cfg.NoGCTuning {
 		n.afterClose.add(gctune.Start())

@@ -148,7 +148,9 @@ type Recovery struct {
 	// highest term, and then the highest index: that log has every acknowledged
 	// write that any survivor has. A log with a lower term may be longer and
 	// still lack such writes.
-	Log    LogEnd       `json:"log"`
+	Log LogEnd `json:"log"`
+	// Damage describes damaged files. The node then lacks the entries behind the damage, which Log does not count.
+	Damage string       `json:"damage,omitempty"`
 	Before SnapshotInfo `json:"before"` // the survivor's state
 	After  SnapshotInfo `json:"after"`  // the new cluster; empty if nothing was done
 }
@@ -164,7 +166,7 @@ type Recovery struct {
 // a new log. That cell serves once it has reconciled with all other cells.
 //
 // Errors: UNAVAILABLE (a node runs on the directory), BAD_REQUEST (it is not a
-// data directory), SNAPSHOT_BAD, INTERNAL (the data is damaged). Call it again
+// data directory), SNAPSHOT_BAD, INTERNAL (too little of the data can be read). Call it again
 // if it was interrupted.
 func Recover(c NewCluster, dry bool) (Recovery, error) {
 	var out Recovery
@@ -182,6 +184,9 @@ func Recover(c NewCluster, dry bool) (Recovery, error) {
 		return out, err
 	}
 	out = Recovery{Node: s.Name, Lost: []string{}, Log: LogEnd{s.Term, s.Index}, Before: snapshotInfo(s.State)}
+	if s.Damage != nil {
+		out.Damage = wire.AsError(s.Damage).Message
+	}
 	for _, srv := range s.Servers {
 		out.Lost = append(out.Lost, srv.Addr)
 	}

@@ -111,7 +111,7 @@ func (g *Group) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 	}
 	if err != nil {
 		_ = closer.Close()
-		return nil, nil, raftlog.DamagedLogError(g.cfg.Dir, err)
+		return nil, nil, raftlog.DamagedFileError(g.cfg.Dir, err)
 	}
 	return &guardedSnapshots{snaps, &g.health, g.guard, &g.boundary}, stable, nil
 }
@@ -139,23 +139,22 @@ func (g *Group) restoreNewestSnapshot(snaps raft.SnapshotStore) (uint64, error) 
 }
 
 // checkDisk verifies that the log reaches back to the newest snapshot, which ends at
-// upTo, and that a node that was a member has not lost its log.
+// upTo, and that the node has not lost its log together with its vote.
 func (g *Group) checkDisk(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore, upTo uint64) error {
 	first, err := logs.FirstIndex()
 	if err != nil {
-		return raftlog.DamagedLogError(g.cfg.Dir, err)
+		return raftlog.DamagedFileError(g.cfg.Dir, err)
 	}
 	if first > upTo+1 {
 		return raftlog.BadSnapshotError(g.cfg.Dir, fmt.Errorf("the log begins at %d, but the newest snapshot ends at %d", first, upTo))
 	}
 	g.hadState, err = raft.HasExistingState(logs, stable, snaps)
 	if err != nil {
-		return raftlog.DamagedLogError(g.cfg.Dir, err)
+		return raftlog.DamagedFileError(g.cfg.Dir, err)
 	}
-	if !g.hadState && g.cfg.WasMember {
-		return wire.Errorf(wire.Code_INTERNAL,
-			"node %s has been a server of its cluster, but its raft log in %s is missing: it may have voted, so its id must not be used again; "+
-				"restore the directory, or remove it whole: the node then joins as a new one", g.cfg.ID, g.cfg.Dir)
+	// Raft stores a term before any entry or snapshot.
+	if term, _ := stable.GetUint64([]byte(raftlog.TermKey)); term == 0 && (g.hadState || g.cfg.WasMember) {
+		return raftlog.DamagedFileError(g.cfg.Dir, fmt.Errorf("node %s has been a server of its cluster, but its raft log is missing", g.cfg.ID))
 	}
 	return nil
 }
@@ -188,7 +187,14 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 	r, err := newRaft(conf, termChecker{g.fsm}, g.log, stable, snaps, g.trans)
 	if err != nil {
 		_ = g.trans.Close()
+		if cause := g.fatal.Load(); cause != nil { // an entry could not be read
+			return *cause
+		}
 		return err
+	}
+	// Mark the entries that a crash has left above the mark, before this server can acknowledge them.
+	if g.hadState {
+		_ = stable.SetUint64(probeKey, 0) // on an error the guard sets g.fatal
 	}
 	g.raft = r
 	g.opened.Store(r)
@@ -243,7 +249,7 @@ func newRaft(conf *raft.Config, f raft.FSM, logs raft.LogStore, stable raft.Stab
 	snaps raft.SnapshotStore, trans raft.Transport) (r *raft.Raft, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = wire.Errorf(wire.Code_INTERNAL, "raft cannot start on this log: %v; remove this node's data directory: it then joins as a new node", p)
+			err = wire.Errorf(wire.Code_INTERNAL, "raft cannot start on this log: %v", p)
 		}
 	}()
 	r, err = raft.NewRaft(conf, f, logs, stable, snaps, trans)

@@ -120,7 +120,8 @@ var probeKey = []byte("baton-probe")
 
 // probeStableStore writes to the stable store periodically, through the guard that times
 // all writes. It does so even while the log is busy, because the stable store
-// is a separate file whose failure would otherwise show only in an election.
+// is a separate file whose failure would otherwise show only in an election. The write also
+// updates the log's mark, and fails if the files have been deleted.
 func (g *Group) probeStableStore(ctx context.Context, stable raft.StableStore) {
 	for n := uint64(1); ; n++ {
 		if g.sleepAndDetectPause(ctx, g.cfg.Timings.Probe) != nil {

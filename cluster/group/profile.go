@@ -64,7 +64,8 @@ type Timings struct {
 	// election. It is less than Stall.
 	IsolateAfter time.Duration
 	// Probe is how often a node writes to its stable store, to detect a hanging
-	// or failing store before an election needs it.
+	// or failing store before an election needs it. It must stay below ten seconds, because
+	// the write also updates the log's mark (P2).
 	Probe time.Duration
 	// Compact is how often a node checks whether its log has grown enough for a snapshot.
 	Compact time.Duration

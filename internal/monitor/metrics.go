@@ -5,6 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -62,6 +63,7 @@ var (
 	metricFences     = newMetricDesc("fences_total", "Fences of this node's director.")
 	metricClock      = newMetricDesc("clock_ahead_seconds", "How far this node's clock is ahead of those of most nodes; negative: behind. 0 for less than two seconds.")
 	metricTimeJump   = newMetricDesc("time_jump_seconds", "Jumps of log time after outages: all that were applied, and the jump that waits for an operator.", "state")
+	metricSetAside   = newMetricDesc("damaged_directories", "Directories in which this node has set damaged files aside, and which an operator has not deleted yet.")
 	metricCert       = newMetricDesc("certificate_end_timestamp_seconds", "Expiry of the node's certificate and of its authority's.", "of")
 )
 
@@ -71,7 +73,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricReady, metricFault, metricLeader, metricVoters, metricTerm, metricCommit, metricApplied, metricLast, metricContact, metricWrites,
 		metricBytes, metricFsync, metricCommitTime, metricEntries, metricCommands, metricPending, metricSessions, metricUnreadable, metricOwned, metricKeys, metricBudget, metricKeyQuota,
 		metricLease, metricHandshake, metricConns, metricRefused, metricDenied, metricUserPaced, metricRevoked, metricAlarms, metricFences, metricClock, metricTimeJump, metricCert,
-		metricDisk, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
+		metricDisk, metricSetAside, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
 		metricHTTPRequests, metricHTTPPending, metricHTTPStreams, metricHTTPGaps,
 		metricAlarmRuns, metricMessages, metricInboxes, metricKept, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricTimeouts,
 		metricRecords, metricRecordBytes, metricReplays, metricKeyRefusals, metricHistoryBytes,
@@ -99,6 +101,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	if free, err := raftlog.FreeBytes(m.cfg.Data); err == nil {
 		to.gauge(metricDisk, float64(free))
 	}
+	to.gauge(metricSetAside, float64(len(cluster.SetAsideDirs(m.cfg.Data))))
 	if limit := memoryLimit(os.DirFS("/")); limit > 0 {
 		to.gauge(metricMemory, float64(limit))
 	}

@@ -17,13 +17,14 @@ import (
 
 // LocalStatus holds the figures of a node that come neither from Raft nor from the director.
 type LocalStatus struct {
-	Faults  []admin.Fault      `json:"faults,omitempty"`
-	LeaseUS int64              `json:"lease_left_us"`
-	Conns   admin.ConnCounts   `json:"conns"`
-	CertEnd time.Time          `json:"certificate_end,omitzero"`
-	ClockUS int64              `json:"clock_ahead_us,omitempty"`
-	Apps    int                `json:"apps,omitempty"`
-	Backup  admin.BackupStatus `json:"backup,omitzero"`
+	Faults   []admin.Fault      `json:"faults,omitempty"`
+	LeaseUS  int64              `json:"lease_left_us"`
+	Conns    admin.ConnCounts   `json:"conns"`
+	CertEnd  time.Time          `json:"certificate_end,omitzero"`
+	ClockUS  int64              `json:"clock_ahead_us,omitempty"`
+	Apps     int                `json:"apps,omitempty"`
+	SetAside []string           `json:"set_aside,omitempty"`
+	Backup   admin.BackupStatus `json:"backup,omitzero"`
 }
 
 // nodeReport is one node's contribution to a Status.
@@ -80,7 +81,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 			}
 			ns.Sessions, ns.Attached = counts.Owned[w.GetId()], counts.OwnedAttached[w.GetId()]
 			ns.Reachable, ns.AppliedIndex, ns.FsyncP99US, ns.LogWrites, ns.Batch = asked, l.Applied, l.FsyncP99, l.Writes, l.Batch
-			ns.LeaseLeftUS, ns.Apps = l.LeaseUS, l.Apps
+			ns.LeaseLeftUS, ns.Apps, ns.SetAside = l.LeaseUS, l.Apps, l.SetAside
 			ns.Conns, ns.CertificateEnd, ns.ClockAheadUS = l.Conns, l.CertEnd, l.ClockUS
 			out.Nodes = append(out.Nodes, ns)
 		}

@@ -175,7 +175,7 @@ func TestWALFailedSyncIsNoMark(t *testing.T) {
 	if sync() == nil || closer.Close() == nil {
 		t.Error("a failed sync is not reported")
 	}
-	if l.mark != 0 {
-		t.Errorf("the log is said to reach %d", l.mark)
+	if l.vote.state.Load().Mark != 0 {
+		t.Errorf("the log is said to reach %d", l.vote.state.Load().Mark)
 	}
 }

@@ -70,7 +70,10 @@ func (g *Guard) runWithTimeLimit(what string, fn func() error) (err error) {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic in %s: %v\n%s", what, p, debug.Stack())
 		}
-		if err != nil {
+		if errors.Is(err, errRemoved) {
+			g.broken.Store(true)
+			g.Fail(wire.Errorf(wire.Code_INTERNAL, "%v: this node stops, because what it acknowledges is on no disk", err))
+		} else if err != nil {
 			g.broken.Store(true)
 			g.Fail(wire.Errorf(wire.Code_INTERNAL, "the disk failed a write (%s): %v; this node stops: check the disk%s", what, err, g.freeSpaceHint()))
 		}
@@ -132,7 +135,7 @@ func (g *Guard) runRead(fn func() error) (err error) {
 			err = fmt.Errorf("panic in read: %v\n%s", p, debug.Stack())
 		}
 		if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
-			g.Fail(wire.Errorf(wire.Code_INTERNAL, "the raft log cannot be read: %v; this node stops: check the disk; if the log is damaged, remove this node's data directory: it then joins as a new node", err))
+			g.Fail(DamagedFileError(g.Dir, fmt.Errorf("the raft log cannot be read: %w", err)))
 		}
 	}()
 	return fn()

@@ -15,10 +15,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Raft's names for the snapshot directory, the suffix of an unfinished
-// snapshot, and a snapshot's data file.
+// Raft's names for the suffix of an unfinished snapshot, and a snapshot's data file.
 const (
-	snapshotDir      = "snapshots"
 	unfinishedSuffix = ".tmp"
 	stateFile        = "state.bin"
 )
@@ -26,9 +24,9 @@ const (
 // snapshotsKept keeps the newest snapshot and its predecessor.
 const snapshotsKept = 2
 
-// openSnapshots opens and checks the snapshot store under dir, and removes
+// OpenSnapshots opens and checks the snapshot store under dir, and removes
 // unfinished snapshots.
-func openSnapshots(dir string) (raft.SnapshotStore, error) {
+func OpenSnapshots(dir string) (raft.SnapshotStore, error) {
 	files, err := raft.NewFileSnapshotStoreWithLogger(dir, snapshotsKept, hclog.NewNullLogger())
 	if err != nil {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the snapshots under %s cannot be opened: %w", dir, err)
@@ -36,7 +34,7 @@ func openSnapshots(dir string) (raft.SnapshotStore, error) {
 	if err := checkSnapshotDirs(dir, files); err != nil {
 		return nil, err
 	}
-	tidy := &tidySnapshots{SnapshotStore: files, dir: filepath.Join(dir, snapshotDir), writing: map[string]bool{}, flush: flushRange}
+	tidy := &tidySnapshots{SnapshotStore: files, dir: filepath.Join(dir, SnapshotDir), writing: map[string]bool{}, flush: flushRange}
 	if err := tidy.removeUnfinished(); err != nil {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "an unfinished snapshot under %s cannot be removed: %w", dir, err)
 	}
@@ -131,7 +129,7 @@ func (s *tidySink) Cancel() error {
 func checkSnapshotDirs(dir string, store *raft.FileSnapshotStore) error {
 	listed, err := store.List()
 	if err != nil {
-		return BadSnapshotError(filepath.Join(dir, snapshotDir), err)
+		return BadSnapshotError(filepath.Join(dir, SnapshotDir), err)
 	}
 	var newest snapshotName
 	known := map[string]bool{}
@@ -140,15 +138,15 @@ func checkSnapshotDirs(dir string, store *raft.FileSnapshotStore) error {
 		n, ok := parseSnapshotName(m.ID)
 		if !ok || n.index != m.Index || n.term != m.Term {
 			// Nothing else would detect this: raft's checksum covers only the state.
-			return BadSnapshotError(filepath.Join(dir, snapshotDir, m.ID), errors.New("its metadata does not match its name"))
+			return BadSnapshotError(filepath.Join(dir, SnapshotDir, m.ID), errors.New("its metadata does not match its name"))
 		}
 		if n.isNewerThan(newest) {
 			newest = n
 		}
 	}
-	entries, err := os.ReadDir(filepath.Join(dir, snapshotDir))
+	entries, err := os.ReadDir(filepath.Join(dir, SnapshotDir))
 	if err != nil {
-		return BadSnapshotError(filepath.Join(dir, snapshotDir), err)
+		return BadSnapshotError(filepath.Join(dir, SnapshotDir), err)
 	}
 	for _, e := range entries {
 		// Only a snapshot newer than all valid snapshots matters: a crash may leave
@@ -157,7 +155,7 @@ func checkSnapshotDirs(dir string, store *raft.FileSnapshotStore) error {
 		if !e.IsDir() || known[e.Name()] || !ok || !n.isNewerThan(newest) {
 			continue
 		}
-		return BadSnapshotError(filepath.Join(dir, snapshotDir, e.Name()), errors.New("its metadata is unreadable"))
+		return BadSnapshotError(filepath.Join(dir, SnapshotDir, e.Name()), errors.New("its metadata is unreadable"))
 	}
 	return nil
 }
@@ -173,15 +171,4 @@ func parseSnapshotName(s string) (n snapshotName, ok bool) {
 
 func (n snapshotName) isNewerThan(o snapshotName) bool {
 	return cmp.Or(cmp.Compare(n.term, o.term), cmp.Compare(n.index, o.index), cmp.Compare(n.millis, o.millis)) > 0
-}
-
-// BadSnapshotError returns the error for a snapshot that is damaged, or that only a
-// newer build can read. In the second case the advice is to keep the data.
-func BadSnapshotError(what string, why error) error {
-	if wire.CodeOf(why) == wire.Code_WRONG_VERSION {
-		return wire.Errorf(wire.Code_WRONG_VERSION,
-			"the data was written by a newer version of Baton: start that version on it, or a later one; nothing is damaged, so do not remove the directory (%s: %s)", what, wire.AsError(why).Message)
-	}
-	return wire.Errorf(wire.Code_SNAPSHOT_BAD,
-		"the snapshot %s is damaged: %v; remove this node's data directory and start it again: it then joins as a new node and gets the state from the other nodes", what, why)
 }

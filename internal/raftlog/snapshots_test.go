@@ -45,17 +45,17 @@ func (s *fullSink) end(end func() error) error {
 // and the one that is being written beside it stays whole.
 func TestUnfinishedSnapshotsAreRemoved(t *testing.T) {
 	dir := t.TempDir()
-	killed := filepath.Join(dir, snapshotDir, "3-7-1700000000000"+unfinishedSuffix)
+	killed := filepath.Join(dir, SnapshotDir, "3-7-1700000000000"+unfinishedSuffix)
 	must(t, os.MkdirAll(killed, 0o700))
 	must(t, os.WriteFile(filepath.Join(killed, "state.bin"), []byte("half"), 0o600))
-	snaps, err := openSnapshots(dir)
+	snaps, err := OpenSnapshots(dir)
 	must(t, err)
 	tidy := snaps.(*tidySnapshots)
 	disk := &fullSnapshots{SnapshotStore: tidy.SnapshotStore}
 	tidy.SnapshotStore = disk
 	left := func(want int) {
 		t.Helper()
-		dirs, err := filepath.Glob(filepath.Join(dir, snapshotDir, "*"+unfinishedSuffix))
+		dirs, err := filepath.Glob(filepath.Join(dir, SnapshotDir, "*"+unfinishedSuffix))
 		if err != nil || len(dirs) != want {
 			t.Fatalf("unfinished: %v %v, want %d", dirs, err, want)
 		}
@@ -95,7 +95,7 @@ func TestUnfinishedSnapshotsAreRemoved(t *testing.T) {
 // TestSnapshotGoesToTheDiskEarly: when a snapshot is synced at its end, little of it is left to
 // be written. The log's writes would wait for that.
 func TestSnapshotGoesToTheDiskEarly(t *testing.T) {
-	snaps, err := openSnapshots(t.TempDir())
+	snaps, err := OpenSnapshots(t.TempDir())
 	must(t, err)
 	begun := int64(0)
 	snaps.(*tidySnapshots).flush = func(file *os.File, from, to int64) {

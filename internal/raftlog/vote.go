@@ -1,51 +1,135 @@
 package raftlog
 
 import (
+	"encoding/binary"
+	"encoding/json"
 	"errors"
-	"io"
+	"maps"
 	"os"
-	"path/filepath"
-	"time"
+	"sync/atomic"
 
-	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"github.com/hashicorp/raft-wal/metadb"
-	"go.etcd.io/bbolt"
+	"github.com/cespare/xxhash/v2"
 )
 
-const (
-	voteFile = "vote.db"
-	// voteLockTimeout bounds the wait for the file's lock; bbolt's default is to wait forever.
-	voteLockTimeout = time.Second
-)
+// voteKey is the only key of a VoteStore.
+var voteKey = []byte("state")
 
-// VoteStore holds Raft's term and vote, and the voter's lease promises. Each write is synced.
-type VoteStore interface {
-	raft.StableStore
-	io.Closer
+// errNotFound has the text by which raft recognizes a key without a value.
+var errNotFound = errors.New("not found")
+
+// voteState is all that the vote file holds. It is stored as one value with a checksum, because bbolt has none for
+// its keys and values.
+type voteState struct {
+	Values map[string][]byte `json:"values"`
+	// Mark is an index that the log has reached, and Snapshot the index of a complete snapshot. A start that finds
+	// less than either has lost entries.
+	Mark     uint64 `json:"mark"`
+	Snapshot uint64 `json:"snapshot"`
 }
 
-// OpenVoteStore opens the vote file in the log's directory. The file is created before the log's
-// metadata, so a log without it is damaged: a node that had lost its vote could vote twice in a
-// term.
-func (osBeside) OpenVoteStore(path string) (VoteStore, error) {
-	file := filepath.Join(path, voteFile)
-	hasLog, err := fileExists(filepath.Join(path, metadb.FileName))
+// vote implements raft.StableStore. Each write also records how far the log is synced, so a node's periodic write
+// keeps the mark current without any sync for each entry.
+type vote struct {
+	store VoteStore
+	// check is called after each write.
+	check func() error
+	// synced is the index up to which the log is synced. Invariant: it is lowered, and the mark with it, before entries are removed
+	// from the log's end.
+	synced atomic.Uint64
+	state  atomic.Pointer[voteState] // as on disk; immutable
+	// writing serializes the writes. It is not a mutex, behind which virtual time would not pass.
+	writing chan struct{}
+	closed  bool // guarded by writing
+}
+
+// readVote reads the state of store. found is false if store is empty.
+func readVote(store VoteStore) (v *vote, found bool, err error) {
+	v = &vote{store: store, check: func() error { return nil }, writing: make(chan struct{}, 1)}
+	state := &voteState{}
+	v.state.Store(state)
+	raw, err := store.Get(voteKey)
+	if err != nil || len(raw) == 0 {
+		return v, false, ignoreNotFound(err)
+	}
+	body, sum := raw[:max(0, len(raw)-walSumSize)], raw[max(0, len(raw)-walSumSize):]
+	if len(sum) < walSumSize || binary.BigEndian.Uint64(sum) != xxhash.Sum64(body) {
+		return nil, true, errors.New("the checksum of its vote is wrong")
+	}
+	return v, true, json.Unmarshal(body, state)
+}
+
+func ignoreNotFound(err error) error {
+	if err != nil && err.Error() == errNotFound.Error() {
+		return nil
+	}
+	return err
+}
+
+// update applies change, which may be nil, and syncs the state with the current mark.
+func (v *vote) update(change func(*voteState)) error {
+	v.writing <- struct{}{}
+	defer func() { <-v.writing }()
+	if v.closed {
+		return os.ErrClosed
+	}
+	next := *v.state.Load()
+	if next.Mark = v.synced.Load(); change != nil {
+		change(&next)
+	}
+	body, err := json.Marshal(next)
+	if err == nil {
+		err = v.store.Set(voteKey, binary.BigEndian.AppendUint64(body, xxhash.Sum64(body)))
+	}
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if info, err := os.Stat(file); hasLog && (err != nil || info.Size() == 0) {
-		return nil, DamagedLogError(path, errors.Join(err, errors.New(voteFile+" is missing or empty")))
+	v.state.Store(&next)
+	return v.check()
+}
+
+// close waits for a write in progress, and closes the store.
+func (v *vote) close() error {
+	v.writing <- struct{}{}
+	defer func() { <-v.writing }()
+	v.closed = true
+	return v.store.Close()
+}
+
+// lowerMark records that the log may end at index from now on.
+func (v *vote) lowerMark(index uint64) error {
+	v.writing <- struct{}{} // waits for a write that has read the former index
+	v.synced.Store(min(v.synced.Load(), index))
+	<-v.writing
+	if v.state.Load().Mark <= index {
+		return nil
 	}
-	if err := checkBoltLength(file); err != nil {
-		return nil, DamagedLogError(file, err)
+	return v.update(nil)
+}
+
+func (v *vote) Get(key []byte) ([]byte, error) {
+	value, ok := v.state.Load().Values[string(key)]
+	if !ok {
+		return nil, errNotFound
 	}
-	db, err := raftboltdb.New(raftboltdb.Options{Path: file, BoltOptions: &bbolt.Options{Timeout: voteLockTimeout}})
-	if err != nil {
-		return nil, DamagedLogError(file, err)
+	return value, nil
+}
+
+func (v *vote) Set(key, value []byte) error {
+	return v.update(func(s *voteState) {
+		values := map[string][]byte{}
+		maps.Copy(values, s.Values)
+		values[string(key)], s.Values = append([]byte{}, value...), values
+	})
+}
+
+func (v *vote) GetUint64(key []byte) (uint64, error) {
+	value, err := v.Get(key)
+	if len(value) != 8 {
+		return 0, err
 	}
-	if err := SyncDir(path); err != nil {
-		return nil, errors.Join(err, db.Close())
-	}
-	return db, nil
+	return binary.BigEndian.Uint64(value), nil
+}
+
+func (v *vote) SetUint64(key []byte, n uint64) error {
+	return v.Set(key, binary.BigEndian.AppendUint64(nil, n))
 }

@@ -29,7 +29,7 @@ type osBeside struct{}
 
 func (osBeside) NewMetaStore() types.MetaStore { return &metadb.BoltMetaDB{} }
 
-func (osBeside) OpenSnapshots(dir string) (raft.SnapshotStore, error) { return openSnapshots(dir) }
+func (osBeside) OpenSnapshots(dir string) (raft.SnapshotStore, error) { return OpenSnapshots(dir) }
 
 // PrepareDir creates the directory durably: a log that vanished with its directory
 // entry would look like a new node's. It checks the metadata file before bbolt
@@ -42,6 +42,9 @@ func (osBeside) PrepareDir(path string) error {
 		return err
 	}
 	if !there {
+		if had, _ := fileExists(filepath.Join(filepath.Dir(path), SnapshotDir)); had { // it is created after the log's directory
+			return DamagedFileError(filepath.Dir(path), "the directory of its log is missing")
+		}
 		if err := os.MkdirAll(path, 0o700); err != nil {
 			return err
 		}
@@ -49,15 +52,17 @@ func (osBeside) PrepareDir(path string) error {
 	}
 	meta := filepath.Join(path, metadb.FileName)
 	if there, err = fileExists(meta); err != nil {
-		return DamagedLogError(path, err)
+		return DamagedFileError(path, err)
 	}
-	if there {
+	if info, serr := os.Stat(meta); serr == nil && info.Size() == 0 { // bbolt would fill it
+		err = errors.New("its metadata, " + metadb.FileName + ", are empty")
+	} else if there {
 		err = checkBoltLength(meta)
-	} else if segments, gerr := filepath.Glob(filepath.Join(path, "*.wal")); gerr != nil || len(segments) > 0 {
+	} else if segments, gerr := filepath.Glob(filepath.Join(path, segmentPattern)); gerr != nil || len(segments) > 0 {
 		err = errors.Join(gerr, errors.New("its metadata, "+metadb.FileName+", are gone"))
 	}
 	if err != nil {
-		return DamagedLogError(path, err)
+		return DamagedFileError(path, err)
 	}
 	return SyncDir(path)
 }

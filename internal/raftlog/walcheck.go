@@ -31,31 +31,32 @@ const (
 
 var walCRC = crc32.MakeTable(crc32.Castagnoli)
 
-// checkAndRepairWAL detects damage that the library would miss or mistake for the log's
-// end, and repairs the effects of a crash. It returns the last index in the
-// last segment, or 0 if that segment is empty.
-func checkAndRepairWAL(path string, files types.VFS, meta types.MetaStore) (end uint64, err error) {
+// checkedWAL is the result of checkWAL.
+type checkedWAL struct {
+	last uint64 // the index of the last entry; 0 if the log is empty
+	// repair removes the effects of a crash.
+	repair func() error
+}
+
+// checkWAL detects damage that the library would miss or mistake for the log's end. It changes nothing.
+func checkWAL(path string, files types.VFS, meta types.MetaStore) (found checkedWAL, err error) {
 	state, err := meta.Load(path)
-	if err != nil {
-		return 0, err
-	}
+	found.repair = func() error { return nil }
 	for i, s := range state.Segments {
 		last := i == len(state.Segments)-1
 		switch {
-		case s.ID >= state.NextSegmentID, last != s.SealTime.IsZero():
-			return 0, errors.New("its metadata are damaged")
+		case err != nil:
+		case s.ID >= state.NextSegmentID, last != s.SealTime.IsZero(), s.Codec != walCodecID, s.SizeLimit > segment.MaxEntrySize:
+			err = errors.New("its metadata are damaged")
 		case !last && s.MaxIndex+1 != state.Segments[i+1].BaseIndex:
-			return 0, fmt.Errorf("its segments leave a gap after entry %d", s.MaxIndex)
+			err = fmt.Errorf("its segments leave a gap after entry %d", s.MaxIndex)
 		case !last:
-			err = checkSealedSegment(path, files, s)
+			found.last, err = s.MaxIndex, checkSealedSegment(path, files, s)
 		default:
-			end, err = checkAndRepairTail(path, files, meta, state)
-		}
-		if err != nil {
-			return 0, err
+			err = found.checkTail(path, files, meta, state)
 		}
 	}
-	return end, nil
+	return found, err
 }
 
 // checkSealedSegment checks only a sealed segment's length: each record is checked
@@ -76,54 +77,62 @@ func checkSealedSegment(path string, files types.VFS, s types.SegmentInfo) error
 	return nil
 }
 
-// checkAndRepairTail checks the last segment. It repairs four states that a crash or a
+// checkTail checks the last segment. It plans the repair of four states that a crash or a
 // full disk may leave: a missing file, a file that is not fully allocated, a
 // torn append, and a full segment that the metadata does not record as sealed.
-func checkAndRepairTail(path string, files types.VFS, meta types.MetaStore, state types.PersistentState) (end uint64, err error) {
+func (c *checkedWAL) checkTail(path string, files types.VFS, meta types.MetaStore, state types.PersistentState) error {
 	s := state.Segments[len(state.Segments)-1]
 	name := segment.FileName(s)
 	data, err := readSegment(files, path, name, int(s.SizeLimit))
 	if errors.Is(err, os.ErrNotExist) {
-		return 0, nil // a segment is added to the metadata before its file is created
+		return nil // a segment is added to the metadata before its file is created
 	}
 	if err != nil {
-		return 0, err
+		return err
 	}
 	if uint64(len(data)) < uint64(s.SizeLimit) {
 		if len(bytes.TrimRight(data, "\x00")) == 0 {
 			// Nothing is written before the file is fully allocated. Delete it: the
 			// library recreates a missing segment at full size, but would continue in
 			// a short file.
-			return 0, files.Delete(path, name)
+			c.repair = func() error { return files.Delete(path, name) }
+			return nil
 		}
-		return 0, fmt.Errorf("segment %s has %d bytes, not %d: it is truncated", name, len(data), s.SizeLimit)
+		return fmt.Errorf("segment %s has %d bytes, not %d: it is truncated", name, len(data), s.SizeLimit)
 	}
 	tail := scanSegment(data)
 	if tail.damage != 0 {
-		return 0, fmt.Errorf("segment %s is damaged after byte %d: whole entries follow at byte %d", name, tail.end, tail.damage)
+		return fmt.Errorf("segment %s is damaged after byte %d: whole entries follow at byte %d", name, tail.end, tail.damage)
 	}
+	if tail.entries > 0 {
+		c.last = s.BaseIndex + uint64(tail.entries) - 1
+	}
+	c.repair = func() error {
+		if err := repairTail(path, name, files, data, tail); err != nil || tail.index == 0 {
+			return err
+		}
+		// Seal the full segment, or the library would reject every append forever.
+		return meta.CommitState(withRotatedSegment(state, c.last, tail.index))
+	}
+	return nil
+}
+
+// repairTail makes the last segment, whose content is data, end durably with its last complete append.
+func repairTail(path, name string, files types.VFS, data []byte, tail segmentTail) error {
 	if rest := len(bytes.TrimRight(data[tail.end:], "\x00")); rest > 0 {
 		// Zero the stale bytes after the end, so that the next start cannot mistake
 		// them for entries.
 		if err := writeDurably(files, path, name, int64(tail.end), make([]byte, rest)); err != nil {
-			return 0, err
+			return err
 		}
 	}
 	if tail.entries == 0 {
-		return 0, nil
+		return nil
 	}
 	// Rewrite and sync the newest append, which counts from now on. It may never
 	// have been synced: the process was killed first, or the kernel discarded it
 	// after an error.
-	if err := writeDurably(files, path, name, int64(tail.last), data[tail.last:tail.end]); err != nil {
-		return 0, err
-	}
-	end = s.BaseIndex + uint64(tail.entries) - 1
-	if tail.index == 0 {
-		return end, nil
-	}
-	// Seal the full segment, or the library would reject every append forever.
-	return end, meta.CommitState(withRotatedSegment(state, end, tail.index))
+	return writeDurably(files, path, name, int64(tail.last), data[tail.last:tail.end])
 }
 
 // withRotatedSegment returns state with its last segment sealed at end, and a new segment

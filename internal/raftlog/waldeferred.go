@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/types"
@@ -16,16 +17,27 @@ var _ UnsyncedStore = (*walLog)(nil)
 func (l *walLog) StoreUnsynced(logs []*raft.Log) (sync func() error, err error) {
 	l.files.setDeferNext(true)
 	defer l.files.setDeferNext(false)
-	if err := l.StoreLogs(logs); err != nil {
+	if err := l.WAL.StoreLogs(logs); err != nil {
 		return nil, err
 	}
-	return l.files.runDeferredSync, nil
+	last := logs[len(logs)-1].Index
+	return func() error {
+		if err := l.files.runDeferredSync(); err != nil {
+			return err
+		}
+		return l.recordSynced(last)
+	}, nil
 }
 
 // deferredFiles is a VFS that can defer a sync until later. It also removes
 // files in the background.
 type deferredFiles struct {
 	types.VFS
+	segmentBytes int64
+	// markDue is set by a write that begins or lengthens a segment.
+	markDue atomic.Bool
+	newest  atomic.Pointer[string] // the name of the segment that was last opened for writing
+
 	mu        sync.Mutex
 	deferNext bool // defer the next sync
 	deferred  *deferredSync
@@ -48,6 +60,7 @@ func (d *deferredFiles) Create(dir, name string, size uint64) (types.WritableFil
 		}
 		return nil, err
 	}
+	d.newest.Store(&name)
 	return deferredFile{f, d}, nil
 }
 
@@ -80,6 +93,7 @@ func (d *deferredFiles) OpenWriter(dir, name string) (types.WritableFile, error)
 	if err != nil {
 		return nil, err
 	}
+	d.newest.Store(&name)
 	return deferredFile{f, d}, nil
 }
 
@@ -115,6 +129,13 @@ func (d *deferredFiles) runDeferredSync() error {
 type deferredFile struct {
 	types.WritableFile
 	files *deferredFiles
+}
+
+func (f deferredFile) WriteAt(b []byte, at int64) (int, error) {
+	if at == 0 || at+int64(len(b)) > f.files.segmentBytes {
+		f.files.markDue.Store(true)
+	}
+	return f.WritableFile.WriteAt(b, at)
 }
 
 func (f deferredFile) Sync() error {

@@ -10,7 +10,10 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/hashicorp/go-hclog"
@@ -28,7 +31,7 @@ import (
 // raft-wal does not verify records when it reads them, and treats the first
 // invalid byte of a segment as the end of the log. So this wrapper adds a
 // checksum to each record, and checks the segments before the library opens
-// them (checkAndRepairWAL).
+// them (checkWAL).
 type WALDisk struct {
 	// Files holds the segments; tests replace it to inject faults into single
 	// writes and syncs. The first Sync of a file also makes its directory entry
@@ -40,7 +43,7 @@ type WALDisk struct {
 }
 
 const (
-	walDir = "wal"
+	segmentPattern = "*.wal"
 	// walSegmentBytes is a segment's size. Disk space is freed a segment at a
 	// time, and the last segment is read whole at startup.
 	walSegmentBytes = 32 << 20
@@ -50,17 +53,11 @@ const (
 	walSumSize = 8
 )
 
-// walMarkKey is the metadata key of the mark: an index that the log is known to
-// have reached.
-var walMarkKey = []byte("baton-log-reached")
-
-// Open implements Disk. Damage results in an error that names the directory,
-// never in a panic or a shorter log. Only a last append that a crash has torn,
-// and that was therefore never acknowledged, is discarded.
+// Open implements Disk. Damage results in an error that names the directory, never in a panic or a shorter log, and
+// leaves the log and the vote as they are. Only a last append that a crash has torn, and that was therefore never
+// acknowledged, is discarded.
 func (d WALDisk) Open(dir string) (logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore, closer io.Closer, err error) {
-	path := filepath.Join(dir, walDir)
-	// Close everything on every error: a later Open would wait forever for a lock
-	// that this process holds.
+	path := filepath.Join(dir, LogDir)
 	files, beside := d.Files, d.Beside
 	if files == nil {
 		files = zeroingFiles{fs.New()}
@@ -68,95 +65,115 @@ func (d WALDisk) Open(dir string) (logs raft.LogStore, stable raft.StableStore, 
 	if beside == nil {
 		beside = osBeside{}
 	}
-	deferred := &deferredFiles{VFS: files}
-	meta := &walMeta{beside.NewMetaStore(), deferred}
-	var w *wal.WAL
-	var vote VoteStore
+	l := &walLog{files: &deferredFiles{VFS: files, segmentBytes: int64(cmp.Or(d.SegmentBytes, walSegmentBytes))}}
+	meta := &walMeta{beside.NewMetaStore(), l.files}
+	var store VoteStore
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = DamagedLogError(path, p)
+			err = DamagedFileError(path, p)
 		}
-		if err != nil {
+		if err != nil { // close everything: a later Open would wait forever for a lock that this process holds
 			logs, stable, snaps, closer = nil, nil, nil, nil
-			if w != nil {
-				_ = w.Close()
+			if l.WAL != nil {
+				_ = l.WAL.Close()
 			}
 			_ = meta.Close()
-			if vote != nil {
-				_ = vote.Close()
+			if store != nil {
+				_ = store.Close()
 			}
 		}
 	}()
 	if err := beside.PrepareDir(path); err != nil {
 		return nil, nil, nil, nil, err
 	}
-	if vote, err = beside.OpenVoteStore(path); err != nil {
+	if store, err = beside.OpenVoteStore(path); err != nil {
 		return nil, nil, nil, nil, err
-	}
-	end, err := checkAndRepairWAL(path, files, meta)
-	if err != nil {
-		return nil, nil, nil, nil, DamagedLogError(path, err)
-	}
-	w, err = wal.Open(path, wal.WithLogger(hclog.NewNullLogger()), wal.WithMetaStore(meta),
-		wal.WithSegmentFiler(walFiler{segment.NewFiler(path, deferred)}), wal.WithCodec(walCodec{}), wal.WithSegmentSize(cmp.Or(d.SegmentBytes, walSegmentBytes)))
-	if err != nil {
-		return nil, nil, nil, nil, DamagedLogError(path, err)
-	}
-	l := &walLog{WAL: w, files: deferred, vote: vote}
-	if err := l.checkLogEnds(end); err != nil {
-		return nil, nil, nil, nil, DamagedLogError(path, err)
 	}
 	if snaps, err = beside.OpenSnapshots(dir); err != nil {
 		return nil, nil, nil, nil, err
 	}
-	return l, vote, snaps, l, nil
+	if err := l.open(path, store, meta, snaps); err != nil {
+		return nil, nil, nil, nil, DamagedFileError(path, err)
+	}
+	return l, l.vote, markedSnapshots{snaps, l.vote}, l, nil
 }
 
-// walLog adds integrity checks and deferred syncs to the library's log.
+// walLog adds integrity checks, deferred syncs and the mark to the library's log.
 type walLog struct {
 	*wal.WAL
-	files *deferredFiles
-	vote  io.Closer
-	mu    sync.Mutex
-	mark  uint64 // the log is known to reach this index; a copy of the value under walMarkKey
-	once  sync.Once
-	err   error // result of Close
+	files    *deferredFiles
+	vote     *vote
+	appended atomic.Bool // since Open
+	once     sync.Once
+	err      error // result of Close
 }
 
 var _ raft.MonotonicLogStore = (*walLog)(nil)
 
-// checkLogEnds detects a log that has lost its end. It compares the last index with l.mark,
-// which the log is known to have reached, and with end, the last index that checkAndRepairWAL
-// found (0 for none). It also reads the first and last entries.
-func (l *walLog) checkLogEnds(end uint64) error {
+// open checks the vote and the segments, and only then repairs the effects of a crash and opens the log.
+func (l *walLog) open(path string, store VoteStore, meta *walMeta, snaps raft.SnapshotStore) (err error) {
+	var hasVote bool
+	if l.vote, hasVote, err = readVote(store); err != nil {
+		return err
+	}
+	if !hasVote {
+		if names, err := l.files.ListDir(path); err != nil || slices.ContainsFunc(names, isSegmentName) {
+			return cmp.Or(err, errors.New("its vote is missing"))
+		}
+		if err := l.vote.update(nil); err != nil {
+			return writeError{err}
+		}
+	}
+	found, err := checkWAL(path, l.files.VFS, meta)
+	if err != nil {
+		return err
+	}
+	listed, err := snaps.List()
+	if err != nil {
+		return err
+	}
+	var snapshot uint64
+	if len(listed) > 0 {
+		snapshot = listed[0].Index
+	}
+	if err := l.vote.state.Load().checkMark(found.last, snapshot); err != nil {
+		return err
+	}
+	if err := found.repair(); err != nil {
+		return writeError{err}
+	}
+	l.WAL, err = wal.Open(path, wal.WithLogger(hclog.NewNullLogger()), wal.WithMetaStore(meta),
+		wal.WithSegmentFiler(walFiler{segment.NewFiler(path, l.files)}), wal.WithCodec(walCodec{}), wal.WithSegmentSize(int(l.files.segmentBytes)))
+	if err != nil && !errors.Is(err, wal.ErrCorrupt) {
+		return writeError{err}
+	} else if err != nil {
+		return err
+	}
+	l.vote.synced.Store(found.last)
+	l.vote.check = func() error { return l.files.checkNewestSegment(path) }
+	return l.checkEntries(found.last, snapshot)
+}
+
+func isSegmentName(name string) bool { return strings.HasSuffix(name, segmentPattern[1:]) }
+
+// checkEntries checks that the library's log ends at end, as the segments do. It reads the last entry, and those
+// that a snapshot covers: Raft reads the others when it starts.
+func (l *walLog) checkEntries(end, snapshot uint64) error {
 	first, err := l.FirstIndex()
 	if err != nil {
 		return err
 	}
 	last, err := l.LastIndex()
-	if err != nil {
-		return err
-	}
-	raw, err := l.Get(walMarkKey)
-	if err != nil {
-		return err
-	}
-	if len(raw) != 0 && len(raw) != 8 {
-		return errors.New("its metadata are damaged")
-	}
-	if len(raw) == 8 {
-		l.mark = binary.BigEndian.Uint64(raw)
-	}
 	switch {
-	case last < l.mark:
-		return fmt.Errorf("it ends at entry %d, but had reached %d", last, l.mark)
-	case end != 0 && end != last:
+	case err != nil:
+		return err
+	case last != end:
 		return fmt.Errorf("it ends at entry %d, but its last segment at %d", last, end)
 	}
-	for _, index := range []uint64{first, last} {
-		if index == 0 {
-			continue
+	for index := first; index != 0 && index <= last; index++ {
+		if index > max(first, snapshot) {
+			index = last
 		}
 		if err := l.GetLog(index, new(raft.Log)); err != nil {
 			return fmt.Errorf("entry %d: %w", index, err)
@@ -183,41 +200,14 @@ func (l *walLog) GetLog(index uint64, out *raft.Log) error {
 	return nil
 }
 
-// DeleteRange removes entries. Before it removes the newest entries it clears l.mark, so that
-// the next start does not mistake the shorter log for damage.
-func (l *walLog) DeleteRange(lo, hi uint64) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if hi >= l.mark && l.mark > 0 {
-		if err := l.setMark(0); err != nil {
-			return err
-		}
-	}
-	return l.WAL.DeleteRange(lo, hi)
-}
-
-func (l *walLog) setMark(index uint64) error {
-	if err := l.Set(walMarkKey, binary.BigEndian.AppendUint64(nil, index)); err != nil {
-		return err
-	}
-	l.mark = index
-	return nil
-}
-
-// Close records the last index on disk, so that after a clean stop even the last append cannot
-// vanish undetected.
+// Close writes the mark, so that after a clean stop even the last append cannot vanish undetected.
 func (l *walLog) Close() error {
 	l.once.Do(func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		last, err := l.LastIndex()
-		if serr := l.files.runDeferredSync(); err == nil {
-			err = serr
+		err := l.files.runDeferredSync()
+		if err == nil && l.appended.Load() {
+			err = l.vote.update(nil)
 		}
-		if err == nil && last != l.mark {
-			err = l.setMark(last)
-		}
-		l.err = errors.Join(err, l.WAL.Close(), l.vote.Close())
+		l.err = errors.Join(err, l.WAL.Close(), l.vote.close())
 		l.files.removals.Wait()
 	})
 	return l.err

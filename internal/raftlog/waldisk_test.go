@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -89,7 +90,7 @@ func must(t testing.TB, err error) {
 // tailFile is the segment that is being written.
 func tailFile(t *testing.T, dir string) string {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join(dir, walDir, "*.wal"))
+	files, err := filepath.Glob(filepath.Join(dir, LogDir, "*.wal"))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("segments %v %v", files, err)
 	}
@@ -216,7 +217,7 @@ func refused(t *testing.T, dir string) {
 		_ = l.Close()
 		return
 	}
-	if wire.CodeOf(err) != wire.Code_INTERNAL || !strings.Contains(err.Error(), "remove this node's data directory") {
+	if wire.CodeOf(err) != wire.Code_INTERNAL || !errors.Is(err, ErrDamaged) {
 		t.Errorf("%v", err)
 	}
 	// The refusal left nothing open: the second is the same, and no wait for ever.
@@ -234,7 +235,7 @@ func TestWALFlippedBits(t *testing.T) {
 	const n = 30 // an old segment and a begun one
 	for _, clean := range []bool{true, false} {
 		dir := filled(t, n, clean)
-		files, err := filepath.Glob(filepath.Join(dir, walDir, "*.wal"))
+		files, err := filepath.Glob(filepath.Join(dir, LogDir, "*.wal"))
 		must(t, err)
 		if len(files) != 2 {
 			t.Fatalf("%d segments, want 2", len(files))
@@ -305,7 +306,7 @@ func flippedBit(t *testing.T, dir, what string, atLeast uint64) {
 
 func TestWALDamage(t *testing.T) {
 	const n = 60
-	meta := filepath.Join(walDir, metadb.FileName)
+	meta := filepath.Join(LogDir, metadb.FileName)
 	for name, damage := range map[string]func(t *testing.T, dir string){
 		"the last segment is cut short": func(t *testing.T, dir string) { must(t, os.Truncate(tailFile(t, dir), 500)) },
 		"the last segment is empty":     func(t *testing.T, dir string) { must(t, os.Truncate(tailFile(t, dir), 0)) },
@@ -313,9 +314,9 @@ func TestWALDamage(t *testing.T) {
 		"an old segment is cut short":   func(t *testing.T, dir string) { must(t, os.Truncate(firstFile(t, dir), 100)) },
 		"an old segment lost its index": func(t *testing.T, dir string) { must(t, os.Truncate(firstFile(t, dir), 3000)) },
 		"an old segment is missing":     func(t *testing.T, dir string) { must(t, os.Remove(firstFile(t, dir))) },
-		"the vote is missing":           func(t *testing.T, dir string) { must(t, os.Remove(filepath.Join(dir, walDir, voteFile))) },
-		"the vote is empty":             func(t *testing.T, dir string) { must(t, os.Truncate(filepath.Join(dir, walDir, voteFile), 0)) },
-		"the vote is cut short":         func(t *testing.T, dir string) { must(t, os.Truncate(filepath.Join(dir, walDir, voteFile), 9000)) },
+		"the vote is missing":           func(t *testing.T, dir string) { must(t, os.Remove(filepath.Join(dir, LogDir, voteFile))) },
+		"the vote is empty":             func(t *testing.T, dir string) { must(t, os.Truncate(filepath.Join(dir, LogDir, voteFile), 0)) },
+		"the vote is cut short":         func(t *testing.T, dir string) { must(t, os.Truncate(filepath.Join(dir, LogDir, voteFile), 9000)) },
 		"the metadata is missing":       func(t *testing.T, dir string) { must(t, os.Remove(filepath.Join(dir, meta))) },
 		"the metadata are cut short":    func(t *testing.T, dir string) { must(t, os.Truncate(filepath.Join(dir, meta), 9000)) },
 		"the metadata are zeros": func(t *testing.T, dir string) {
@@ -333,7 +334,7 @@ func TestWALDamage(t *testing.T) {
 
 func firstFile(t *testing.T, dir string) string {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join(dir, walDir, "*.wal"))
+	files, err := filepath.Glob(filepath.Join(dir, LogDir, "*.wal"))
 	if err != nil || len(files) < 2 {
 		t.Fatalf("segments %v %v", files, err)
 	}
@@ -520,7 +521,7 @@ func TestWALAppendsBesideRemovals(t *testing.T) {
 	must(t, logs.StoreLog(testEntry(101)))
 	close(appended)
 	must(t, closer.Close())
-	if left, err := filepath.Glob(filepath.Join(dir, walDir, "*.wal")); err != nil || len(left) > 2 {
+	if left, err := filepath.Glob(filepath.Join(dir, LogDir, "*.wal")); err != nil || len(left) > 2 {
 		t.Errorf("left: %v %v", left, err)
 	}
 	wholeLog(t, dir, 100, 101)
@@ -615,8 +616,8 @@ func TestWALStable(t *testing.T) {
 func TestWALMark(t *testing.T) {
 	dir := filled(t, 10, true)
 	l := mustWAL(t, dir)
-	if l.mark != 10 {
-		t.Errorf("the mark is %d", l.mark)
+	if mark := l.vote.state.Load().Mark; mark != 10 {
+		t.Errorf("the mark is %d", mark)
 	}
 	must(t, l.DeleteRange(8, 10)) // a conflict: then ending at 7 is right
 	crashed := crash(t, dir)
@@ -633,7 +634,7 @@ func FuzzScanSegment(f *testing.F) {
 		must(f, l.StoreLog(testEntry(i)))
 	}
 	must(f, l.Close())
-	files, err := filepath.Glob(filepath.Join(dir, walDir, "*.wal"))
+	files, err := filepath.Glob(filepath.Join(dir, LogDir, "*.wal"))
 	must(f, err)
 	for _, path := range files {
 		data, err := os.ReadFile(path)
@@ -747,6 +748,91 @@ func TestWALSyncsWhatItAnswers(t *testing.T) {
 		must(t, logs.StoreLogs([]*raft.Log{testEntry(i)}))
 		if !files.has(t, testEntry(i)) {
 			t.Errorf("entry %d is not synced", i)
+		}
+	}
+}
+
+// TestWALLostEndAfterACrash: a log that has lost entries which a crash cannot take is refused, and stays as it is.
+func TestWALLostEndAfterACrash(t *testing.T) {
+	blankFrom := func(at int) func(*testing.T, string) {
+		return func(t *testing.T, dir string) {
+			edit(t, tailFile(t, dir), func(b []byte) []byte { clear(b[at:]); return b })
+		}
+	}
+	for name, c := range map[string]struct {
+		probed bool
+		damage func(*testing.T, string)
+	}{
+		"the last segment is missing":      {false, func(t *testing.T, dir string) { must(t, os.Remove(tailFile(t, dir))) }},
+		"the last segment is blank":        {false, blankFrom(0)},
+		"its end is blank after the probe": {true, blankFrom(600)},
+	} {
+		for _, deferred := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, ", deferred sync: ", deferred), func(t *testing.T) {
+				dir := t.TempDir()
+				l := mustWAL(t, dir)
+				for i := uint64(1); i <= 40; i++ {
+					if !deferred {
+						must(t, l.StoreLog(testEntry(i)))
+						continue
+					}
+					sync, err := l.StoreUnsynced([]*raft.Log{testEntry(i)})
+					must(t, err)
+					must(t, sync())
+				}
+				if c.probed {
+					must(t, l.vote.SetUint64([]byte("probe"), 1))
+				}
+				crashed := crash(t, dir)
+				must(t, l.Close())
+				c.damage(t, crashed)
+				for range 2 {
+					if _, err := openWAL(crashed); !errors.Is(err, ErrDamaged) {
+						t.Fatalf("error %v, want damage", err)
+					}
+				}
+			})
+		}
+	}
+}
+
+// TestWALLostSnapshot: a follower has installed a snapshot in place of its log, and loses it.
+func TestWALLostSnapshot(t *testing.T) {
+	dir := filled(t, 10, true)
+	logs, _, snaps, closer, err := WALDisk{SegmentBytes: testSegment}.Open(dir)
+	must(t, err)
+	sink, err := snaps.Create(1, 100, 2, raft.Configuration{}, 1, nil)
+	must(t, err)
+	must(t, sink.Close())
+	must(t, logs.DeleteRange(1, 10))
+	crashed := crash(t, dir)
+	must(t, closer.Close())
+	must(t, mustWAL(t, dir).Close())
+	must(t, os.RemoveAll(filepath.Join(crashed, SnapshotDir)))
+	if _, err := openWAL(crashed); !errors.Is(err, ErrDamaged) {
+		t.Errorf("error %v, want damage", err)
+	}
+}
+
+func TestWALChangedVote(t *testing.T) {
+	dir := t.TempDir()
+	l := mustWAL(t, dir)
+	must(t, l.vote.Set([]byte("LastVoteCand"), []byte("aaa")))
+	must(t, l.Close())
+	edit(t, filepath.Join(dir, LogDir, voteFile), func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("YWFh"), []byte("YWFi")) }) // base64
+	if _, err := openWAL(dir); !errors.Is(err, ErrDamaged) {
+		t.Errorf("error %v, want damage", err)
+	}
+}
+
+// TestOnlyLostContentIsDamage: a node must not give up its files because it lacks a permission or a resource.
+func TestOnlyLostContentIsDamage(t *testing.T) {
+	for cause, want := range map[error]bool{
+		syscall.EACCES: false, syscall.EMFILE: false, syscall.ENOSPC: false, writeError{syscall.EIO}: false,
+		syscall.ENOENT: true, syscall.EIO: true, io.ErrUnexpectedEOF: true,
+	} {
+		if err := DamagedFileError("wal", &os.PathError{Op: "open", Path: "wal", Err: cause}); errors.Is(err, ErrDamaged) != want {
+			t.Errorf("%v: damage is %v", err, !want)
 		}
 	}
 }

@@ -636,8 +636,10 @@ type FindResp struct {
 	Cell         string                 `protobuf:"bytes,510,opt,name=cell,proto3" json:"cell,omitempty"`                                      // as in PeerHello
 	LogId        []byte                 `protobuf:"bytes,511,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"`                       // as in PeerHello
 	CellRemoved  bool                   `protobuf:"varint,512,opt,name=cell_removed,json=cellRemoved,proto3" json:"cell_removed,omitempty"`    // the node's cell has been removed from the cluster
+	Leads        bool                   `protobuf:"varint,513,opt,name=leads,proto3" json:"leads,omitempty"`                                   // the node is its cell's leader, and has applied all earlier entries
+	Damaged      bool                   `protobuf:"varint,700,opt,name=damaged,proto3" json:"damaged,omitempty"`                               // the node's files are damaged, so it runs no Raft; its id is random
+	HasCells     bool                   `protobuf:"varint,701,opt,name=has_cells,json=hasCells,proto3" json:"has_cells,omitempty"`             // its cluster has had a second cell; only from a leader
 	// Only for a requester of another cell:
-	Leads         bool     `protobuf:"varint,513,opt,name=leads,proto3" json:"leads,omitempty"`                             // the node is its cell's leader, and has applied all earlier entries
 	CellListed    bool     `protobuf:"varint,514,opt,name=cell_listed,json=cellListed,proto3" json:"cell_listed,omitempty"` // the cluster has a cell of the requester's name
 	Referrals     []string `protobuf:"bytes,515,rep,name=referrals,proto3" json:"referrals,omitempty"`                      // addresses of that cell's nodes or, if none is known, of the first cell's
 	NodeNames     []string `protobuf:"bytes,516,rep,name=node_names,json=nodeNames,proto3" json:"node_names,omitempty"`     // of all nodes of the cluster; only from a leader to an empty node
@@ -799,6 +801,20 @@ func (x *FindResp) GetCellRemoved() bool {
 func (x *FindResp) GetLeads() bool {
 	if x != nil {
 		return x.Leads
+	}
+	return false
+}
+
+func (x *FindResp) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
+func (x *FindResp) GetHasCells() bool {
+	if x != nil {
+		return x.HasCells
 	}
 	return false
 }
@@ -4484,7 +4500,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04addr\x18\x03 \x01(\tR\x04addr\x12\x16\n" +
 	"\x06expect\x18\x04 \x01(\rR\x06expect\x12\x14\n" +
 	"\x05empty\x18\x05 \x01(\bR\x05empty\x12\x13\n" +
-	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\"\xca\x04\n" +
+	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\"\x83\x05\n" +
 	"\bFindResp\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -4506,7 +4522,9 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\x12\x16\n" +
 	"\x06log_id\x18\xff\x03 \x01(\fR\x05logId\x12\"\n" +
 	"\fcell_removed\x18\x80\x04 \x01(\bR\vcellRemoved\x12\x15\n" +
-	"\x05leads\x18\x81\x04 \x01(\bR\x05leads\x12 \n" +
+	"\x05leads\x18\x81\x04 \x01(\bR\x05leads\x12\x19\n" +
+	"\adamaged\x18\xbc\x05 \x01(\bR\adamaged\x12\x1c\n" +
+	"\thas_cells\x18\xbd\x05 \x01(\bR\bhasCells\x12 \n" +
 	"\vcell_listed\x18\x82\x04 \x01(\bR\n" +
 	"cellListed\x12\x1d\n" +
 	"\treferrals\x18\x83\x04 \x03(\tR\treferrals\x12\x1e\n" +

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	batoncluster "github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/test/damage"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/nemesis"
@@ -65,6 +67,8 @@ func (c *cluster) Damage(i int, kind nemesis.Kind, pick uint64) (what string, su
 	snapshot, snapErr := newestSnapshot(c.data(i))
 	segment, synced, logErr := lastSegment(c.data(i))
 	switch kind {
+	case nemesis.LoseFile:
+		return loseFile(c.data(i), rng)
 	case nemesis.FlipSnap:
 		if snapErr != nil {
 			return "", false, snapErr
@@ -178,37 +182,29 @@ func cut(path string, rng *rand.Rand) (string, bool, error) {
 	return fmt.Sprintf("%s of %d bytes is cut to %d", filepath.Base(path), size, to), filepath.Ext(path) != ".db", os.Truncate(path, to)
 }
 
-// Refuses starts node i and waits until it ends, as it must if sure, or serves. To
-// serve what it cannot trust is a violation, and so is to end without saying which
-// file is damaged.
-func (c *cluster) Refuses(ctx context.Context, i int, sure bool) (refused bool, err error) {
-	before := fileSize(c.logPath(i))
-	if err := c.start(i, true); err != nil {
-		return false, err
+// loseFile damages a file whose loss the node must notice, whenever it has crashed.
+func loseFile(dir string, rng *rand.Rand) (string, bool, error) {
+	file := damage.Files[0] // the newest segment, which holds the last writes
+	if rng.IntN(2) == 0 {
+		file = damage.Files[rng.IntN(len(damage.Files))]
 	}
-	p := c.proc(i)
-	err = proc.Poll(ctx, 50*time.Millisecond, func() error {
-		if p.Ended() {
-			return nil
-		}
-		now, err := c.control[i].Process(ctx)
-		if err == nil && !now.Serves {
-			err = errors.New("it neither serves nor ends")
-		}
-		return err
-	})
+	ways := slices.DeleteFunc(slices.Clone(damage.Ways), func(w damage.Way) bool { return w.InPlace })
+	way := ways[rng.IntN(len(ways))]
+	path, err := file.Find(dir)
 	if err != nil {
-		return false, err
+		return "", false, err
 	}
-	if !p.Ended() {
-		if sure {
-			c.complain("corruption", mesh.Node(i)+" serves on damaged files")
-		}
-		return false, nil
+	_, _, hasNoAppends := lastSegment(dir)
+	return file.Name + ", " + way.Name, file == damage.Files[0] && hasNoAppends == nil, way.Apply(path)
+}
+
+// CheckReplaced implements nemesis.World. It deletes the files that were set aside, as an operator would.
+func (c *cluster) CheckReplaced(i int) {
+	aside := batoncluster.SetAsideDirs(c.data(i))
+	if len(aside) == 0 {
+		c.complain("corruption", mesh.Node(i)+" serves on damaged files")
 	}
-	said := proc.Tail(c.logPath(i), fileSize(c.logPath(i))-before)
-	if !strings.Contains(said, "damaged") && !strings.Contains(said, "remove this node's data directory") {
-		c.complain("corruption", mesh.Node(i)+" ended on damaged files without saying so: "+said)
+	for _, dir := range aside {
+		_ = os.RemoveAll(dir) // otherwise the next damage would pass this check
 	}
-	return true, nil
 }

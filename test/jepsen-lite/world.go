@@ -112,10 +112,7 @@ func (c *cluster) Kill(i int) error {
 }
 
 // Start starts node i.
-func (c *cluster) Start(i int) error { return c.start(i, false) }
-
-// start: mayEnd, if it is no death should the node end by itself.
-func (c *cluster) start(i int, mayEnd bool) error {
+func (c *cluster) Start(i int) error {
 	var enter func() (func() error, error)
 	if c.spaces != nil {
 		enter = func() (func() error, error) { return c.spaces.Join(mesh.Node(i)) }
@@ -125,7 +122,7 @@ func (c *cluster) start(i int, mayEnd bool) error {
 		return err
 	}
 	c.mu.Lock()
-	c.procs[i], c.expected[i] = p, mayEnd
+	c.procs[i], c.expected[i] = p, false
 	c.mu.Unlock()
 	go func() {
 		<-p.Done()

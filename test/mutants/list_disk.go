@@ -7,8 +7,8 @@ var disk = []Mutant{
 	{
 		Name: "unsynced", Fault: "the log is not synced before it is answered", Package: "internal/raftlog", Tests: "TestWALSyncsWhatItAnswers", Storm: "power-cut,power-cut-in-sync",
 		Edits: []Edit{
-			{"internal/raftlog/waldisk.go", "segment.NewFiler(path, deferred)", "segment.NewFiler(path, unsyncedFiles{deferred})"},
-			{"internal/raftlog/waldisk.go", "// walLog adds integrity checks and deferred syncs to the library's log.", `type unsyncedFiles struct{ types.VFS }
+			{"internal/raftlog/waldisk.go", "segment.NewFiler(path, l.files)", "segment.NewFiler(path, unsyncedFiles{l.files})"},
+			{"internal/raftlog/waldisk.go", "// walLog adds integrity checks, deferred syncs and the mark to the library's log.", `type unsyncedFiles struct{ types.VFS }
 
 func (f unsyncedFiles) Create(dir, name string, size uint64) (types.WritableFile, error) {
 	w, err := f.VFS.Create(dir, name, size)
@@ -24,7 +24,7 @@ type unsyncedFile struct{ types.WritableFile }
 
 func (unsyncedFile) Sync() error { return nil }
 
-// walLog adds integrity checks and deferred syncs to the library's log.`},
+// walLog adds integrity checks, deferred syncs and the mark to the library's log.`},
 		},
 	},
 	{
@@ -53,11 +53,11 @@ func (unsyncedFile) Sync() error { return nil }
 	},
 	{
 		Name: "marks-unsynced", Fault: "a log is said to reach as far as an append whose sync failed", Package: "internal/raftlog", Tests: "TestWALFailedSyncIsNoMark",
-		Edits: []Edit{{"internal/raftlog/waldisk.go", "if serr := l.files.runDeferredSync(); err == nil {", "if serr := error(nil); err == nil {"}},
+		Edits: []Edit{{"internal/raftlog/waldeferred.go", "last := logs[len(logs)-1].Index\n", "last := logs[len(logs)-1].Index\n\t_ = l.recordSynced(last)\n"}},
 	},
 	{
 		Name: "newest-unsynced", Fault: "what a killed process had not synced counts after its restart", Package: "internal/raftlog", Tests: "TestWALNewestAppendIsSyncedAtStart", Storm: "crash,power-cut-in-sync",
-		Edits: []Edit{{"internal/raftlog/walcheck.go", "if err := writeDurably(files, path, name, int64(tail.last), data[tail.last:tail.end]); err != nil {", "if err != nil {"}},
+		Edits: []Edit{{"internal/raftlog/walcheck.go", "return writeDurably(files, path, name, int64(tail.last), data[tail.last:tail.end])", "return nil"}},
 	},
 	{
 		Name: "torn-append", Fault: "an append that a crash tore is taken for whole", Package: "internal/raftlog", Tests: "TestWALTornAppend", Storm: "power-cut-in-sync",
@@ -77,11 +77,11 @@ func (unsyncedFile) Sync() error { return nil }
 	},
 	{
 		Name: "segment-full-for-ever", Fault: "a segment that is full, and not listed so, is written to", Package: "internal/raftlog", Tests: "TestWALFullSegmentAtCrash", Storm: "crash-next-segment",
-		Edits: []Edit{{"internal/raftlog/walcheck.go", "return end, meta.CommitState(withRotatedSegment(state, end, tail.index))", "return end, nil"}},
+		Edits: []Edit{{"internal/raftlog/walcheck.go", "return meta.CommitState(withRotatedSegment(state, c.last, tail.index))", "return nil"}},
 	},
 	{
 		Name: "small-is-damaged", Fault: "a log that found no room for a segment is taken for damaged", Package: "internal/raftlog", Tests: "TestWALFullDisk",
-		Edits: []Edit{{"internal/raftlog/walcheck.go", "return 0, files.Delete(path, name)", "_ = files.Delete"}},
+		Edits: []Edit{{"internal/raftlog/walcheck.go", "c.repair = func() error { return files.Delete(path, name) }\n\t\t\treturn nil", "_ = files.Delete"}},
 	},
 	{
 		Name: "snapshot-end-unknown", Fault: "the log store does not answer for the last index of the newest snapshot", Package: "cluster", Tests: "TestFollowerKeepsUpAfterSnapshot",

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/baton-cluster/baton"
@@ -108,22 +107,18 @@ func TestSlowDiskOfTheLeader(t *testing.T) {
 	})
 }
 
-// TestRotIsToBlame: a node that did not start on rot was right to, even if the disk
-// has been restored before anybody looks.
-func TestRotIsToBlame(t *testing.T) {
+// TestRottenNodeJoinsAnew: a node does not start on rot, and comes back as a new server.
+func TestRottenNodeJoinsAnew(t *testing.T) {
 	scene(t, func(s *stage) {
 		m := s.followers()[0]
+		former := m.running().ID()
 		for m.stop(false); !m.disk.mustNotice(); {
 			m.disk.rot()
 		}
 		m.boot()
-		synctest.Wait()
-		if fell, why := m.fallen(); !fell || !damaged(why) {
-			s.violation("%s has started on rot: %v", m.name, why)
+		if s.healthy(); m.running().ID() == former {
+			s.violation("%s has started on rot", m.name)
 		}
-		m.disk.heal()
-		s.restartFallen()
-		s.healthy()
 	})
 }
 

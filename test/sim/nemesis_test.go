@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/raftlog"
 )
 
 // fault is one kind of trouble. start makes it, and returns what ends it.
@@ -202,13 +202,8 @@ var faults = []fault{
 		return func() {} // a list does not change often
 	}},
 	{"disk-full", func(n *nemesis) func() { return n.breakDisk(syscall.ENOSPC, false) }},
-	{"bit-flip", func(n *nemesis) func() {
-		m := n.machine()
-		boot := n.crash(m)
-		what := m.disk.rot()
-		n.w.note("a bit flips on the disk of %s: %s", m.name, what)
-		return boot
-	}},
+	{"bit-flip", func(n *nemesis) func() { return n.damage((*platter).rot) }},
+	{"lost-segment", func(n *nemesis) func() { return n.damage((*platter).loseSegment) }},
 	{"drain", func(n *nemesis) func() {
 		m := n.machine()
 		n.w.note("drain %s", m.name)
@@ -259,6 +254,35 @@ func (n *nemesis) crash(m *machine) func() {
 	return func() {
 		n.w.note("start %s", m.name)
 		m.boot()
+	}
+}
+
+// damage harms the disk of one machine while it is down, or while all are. P2 allows that for a minority, so
+// it only happens while the cluster is healthy.
+func (n *nemesis) damage(harm func(*platter) string) (end func()) {
+	var st admin.Status
+	n.ask(func(ctx context.Context, a *admin.Client) (err error) {
+		st, err = a.Status(ctx)
+		return err
+	})
+	victim, all := n.machine(), n.rng.IntN(2) == 0
+	var boots []func()
+	for _, i := range n.rng.Perm(len(n.w.machines)) {
+		if m := n.w.machines[i]; all || m == victim {
+			boots = append(boots, n.crash(m))
+		}
+	}
+	if st.Healthy && len(st.Nodes) == len(n.w.machines) {
+		for _, m := range n.w.machines {
+			m.disk.restore() // earlier rot that no start has noticed
+		}
+		n.w.note("the disk of %s is damaged: %s", victim.name, harm(victim.disk))
+	}
+	return func() {
+		for _, boot := range boots {
+			boot()
+			time.Sleep(time.Duration(n.rng.Int64N(int64(3 * time.Second))))
+		}
 	}
 }
 
@@ -337,10 +361,8 @@ func (w *world) restartFallen() {
 		if fell, why := m.fallen(); fell {
 			w.note("%s had stopped by itself: %v", m.name, why)
 			m.end()
-			switch rotten := m.disk.restore(); {
-			case rotten:
-				w.count("bit-flip-noticed")
-			case damaged(why):
+			switch {
+			case damaged(why) && !m.disk.isRotten():
 				w.violation("%s takes its disk for damaged, which it is not: %v", m.name, why)
 			case blames(why) && m.disk.well():
 				w.violation("%s takes its disk for bad, which it is not: %v", m.name, why)
@@ -376,10 +398,7 @@ func (w *world) move(ctx context.Context, ids []string, rng *rand.Rand, done *sy
 }
 
 // damaged reports that an error blames what the disk holds.
-func damaged(err error) bool {
-	return wire.CodeOf(err) == wire.Code_SNAPSHOT_BAD || err != nil &&
-		(strings.Contains(err.Error(), "cannot be opened") || strings.Contains(err.Error(), "cannot be read"))
-}
+func damaged(err error) bool { return errors.Is(err, raftlog.ErrDamaged) }
 
 // blames reports that an error says that the disk failed.
 func blames(err error) bool {

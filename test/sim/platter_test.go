@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -41,16 +42,18 @@ type platter struct {
 	stable map[string][]byte
 	snaps  []*snapshot // the newest last
 
-	session int           // rises with each start of a process: an earlier one does nothing more
-	fail    error         // what writes come to
-	stall   chan struct{} // closed: writes go on
-	part    part          // of the disk, that fail and stall are about
-	syncs   bool          // of what fails, only syncs do: writes are taken, and forgotten
-	flipped []flip
-	wrong   string // what the present start has overlooked
-	ill     bool   // it has failed or hung since the present start
-	rotten  bool   // as the present start found it
-	doomed  int    // the next sync of so many bytes is met by a power cut; 0: none
+	session  int           // rises with each start of a process: an earlier one does nothing more
+	fail     error         // what writes come to
+	stall    chan struct{} // closed: writes go on
+	part     part          // of the disk, that fail and stall are about
+	syncs    bool          // of what fails, only syncs do: writes are taken, and forgotten
+	node     []byte        // the identity of the node whose files these are
+	flipped  []flip
+	lostFile bool   // see loseSegment
+	wrong    string // what the present start has overlooked
+	ill      bool   // it has failed or hung since the present start
+	rotten   bool   // as the present start found it
+	doomed   int    // the next sync of so many bytes is met by a power cut; 0: none
 	// The next change of the list of segments is met by a crash.
 	doomedList bool
 	lucky      bool              // no crash comes by itself
@@ -111,9 +114,18 @@ func newPlatter(seed uint64, told func(string), die func()) *platter {
 
 // Open implements raftlog.Disk.
 func (d *platter) Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
+	node, _ := os.ReadFile(filepath.Join(dir, "node.json"))
 	d.mu.Lock()
+	if d.node != nil && !bytes.Equal(d.node, node) { // the node has set its files aside
+		d.files, d.meta, d.stable, d.snaps, d.flipped, d.lostFile = map[string]*file{}, types.PersistentState{}, map[string][]byte{}, nil, nil, false
+		if !d.rotten {
+			d.wrong = "after it had set intact files aside"
+		}
+		d.told("set-aside")
+	}
+	d.node = node
 	d.session++
-	d.ill, d.rotten = d.fail != nil || d.stall != nil, len(d.flipped) > 0
+	d.ill, d.rotten = d.fail != nil || d.stall != nil, len(d.flipped) > 0 || d.lostFile
 	v := &platterView{d, d.session}
 	d.mu.Unlock()
 	logs, stable, snaps, closer, err := raftlog.WALDisk{Files: v, Beside: v, SegmentBytes: platterSegment}.Open(dir)

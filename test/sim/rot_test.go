@@ -56,6 +56,26 @@ func (d *platter) rot() string {
 	return fmt.Sprintf("%s at %d", what, f.at)
 }
 
+// loseSegment removes or blanks the newest segment, if it has an append before its last: the last may not have been
+// acknowledged.
+func (d *platter) loseSegment() string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.meta.Segments) == 0 {
+		return ""
+	}
+	name := wal.FileName(d.meta.Segments[len(d.meta.Segments)-1])
+	if f := d.files[name]; f == nil || f.last == 0 {
+		return ""
+	}
+	if d.lostFile = true; d.rng.IntN(2) == 0 {
+		delete(d.files, name)
+		return name + " is missing"
+	}
+	d.files[name] = &file{data: make([]byte, platterSegment), named: true}
+	return name + " is blank"
+}
+
 // isRead reports whether a start reads that byte of a segment: all of the last one
 // is checked, and of the others raft reads every entry that is not in the newest
 // snapshot. d.mu is held.
@@ -103,7 +123,6 @@ func entryAt(data []byte, base uint64, at int) uint64 {
 func (d *platter) inspect() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.wrong = ""
 	for _, name := range slices.Sorted(maps.Keys(d.files)) {
 		f := d.files[name]
 		for _, e := range slices.Concat(f.dirty, f.lost) {
@@ -125,19 +144,26 @@ func (d *platter) mustNotice() bool {
 }
 
 func (d *platter) mustNoticeLocked() bool {
-	return slices.ContainsFunc(d.flipped, func(f flip) bool { return f.must })
+	return d.lostFile || slices.ContainsFunc(d.flipped, func(f flip) bool { return f.must })
 }
 
-// overlooked is what a start must have noticed, "" if nothing.
-func (d *platter) overlooked() string {
+// overlooked is what a start has done wrong since the last call, "" if nothing.
+func (d *platter) overlooked() (what string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.wrong
+	what, d.wrong = d.wrong, ""
+	return what
 }
 
-// restore brings back what rotted, as from a mirror, and reports whether anything
-// had when the present start read it.
-func (d *platter) restore() (was bool) {
+// isRotten reports whether the present start has found damaged files.
+func (d *platter) isRotten() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.rotten
+}
+
+// restore brings back what rotted, as from a mirror.
+func (d *platter) restore() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, f := range d.flipped {
@@ -146,5 +172,4 @@ func (d *platter) restore() (was bool) {
 		}
 	}
 	d.flipped = nil
-	return d.rotten
 }

@@ -21,18 +21,19 @@ import (
 
 // world is one cluster with its clients, in a synctest bubble.
 type world struct {
-	t        *testing.T
-	seed     uint64
-	grade    grade
-	profile  string
-	lease    time.Duration
-	start    time.Time
-	rng      *rand.Rand
-	net      *network
-	dir      string
-	machines []*machine
-	clients  []*client
-	jobs     sync.WaitGroup
+	t         *testing.T
+	seed      uint64
+	grade     grade
+	profile   string
+	lease     time.Duration
+	start     time.Time
+	rng       *rand.Rand
+	net       *network
+	dir       string
+	machines  []*machine
+	clients   []*client
+	jobs      sync.WaitGroup
+	realFiles bool // the nodes use realFiles, and not their platters
 	// confirmMove is the ConfirmMove of the nodes that start from now on.
 	confirmMove func(context.Context, server.MoveOffer) server.Confirmation
 	// install, if set, adds to the application of each node.
@@ -96,6 +97,9 @@ func (w *world) config(m *machine) server.Config {
 		Name: m.name, Cell: m.cell, Data: filepath.Join(w.dir, m.name), PKI: w.pki(), UserAddr: m.user(), MgmtAddr: m.mgmt(), RedisAddr: m.redis(),
 		Join: join, Expect: votersCount, TargetVoters: votersCount, ReplaceDeadAfter: replaceAfter, Mux: w.application(), Authorize: server.Anyone, Network: w.host(m.ip), Clock: m.clock, Disk: m.disk, HoldNotice: m.hold,
 		ConfirmMove: w.confirmMove,
+	}
+	if w.realFiles {
+		cfg.Disk = realFiles
 	}
 	if w.install != nil {
 		w.install(w, cfg.Mux)

@@ -29,9 +29,6 @@ const (
 	// settleLimit is how long a node may take to end, or to be well again: it waits
 	// for a hanging disk twice as long as for one write.
 	settleLimit = time.Minute
-	// refuseLimit is how long a node may take to find that its files are damaged. It
-	// ends the wait only of a node that neither ends nor serves.
-	refuseLimit = time.Minute
 	// rejoinLimit is how long the next fault of this kind waits for a node that lost
 	// its data to have a vote again.
 	rejoinLimit = 2 * time.Minute
@@ -82,7 +79,7 @@ func (r *Runner) stallLeader(ctx context.Context, f Fault) {
 const stallHead = 200 * time.Millisecond
 
 // forget has a node lose its data: at once, or because they are damaged, which it
-// must notice, and say, before it serves anything. It comes back with none.
+// must notice before it serves anything. It comes back with none.
 func (r *Runner) forget(ctx context.Context, f Fault, node int) {
 	select {
 	case r.memory <- struct{}{}:
@@ -95,37 +92,53 @@ func (r *Runner) forget(ctx context.Context, f Fault, node int) {
 		r.logf("no %s: %v", f.Kind, err)
 		return
 	}
-	if !r.damage(ctx, f, node) {
-		return
-	}
+	sure := r.damage(ctx, f, node)
 	for end := r.Now() + int64(rejoinLimit); r.World.Whole(ctx) != nil && r.Now() < end; {
 		if !r.sleep(ctx, time.Second) {
 			return
 		}
 	}
-	r.try(r.World.Whole(ctx), "%s has its vote again", mesh.Node(node))
+	if r.try(r.World.Whole(ctx), "%s has its vote again", mesh.Node(node)) && sure {
+		r.World.CheckReplaced(node)
+	}
 }
 
-// damage reports whether the node has started without its data.
-func (r *Runner) damage(ctx context.Context, f Fault, node int) (wiped bool) {
-	defer r.take(node)()
-	name := mesh.Node(node)
-	w := r.World
-	r.try(w.Kill(node), "kill %s", name)
-	defer func() { r.try(w.Start(node), "start %s", name) }()
-	if f.Kind != Wipe {
-		what, sure, err := w.Damage(node, f.Kind, f.Pick)
-		if !r.try(err, "%s %s: %s", f.Kind, name, what) {
-			return false
+// damage kills the node, damages its files and starts it. It reports whether the node must notice the damage.
+func (r *Runner) damage(ctx context.Context, f Fault, node int) (sure bool) {
+	w, down := r.World, []int{node}
+	if f.Kind == LoseFile { // the node after the victim lacks the last writes, and starts before those that have them
+		down = nil
+		for i := range w.Nodes() {
+			defer r.take(i)() // always in this order, to avoid a deadlock
+			down = append(down, (node+i)%w.Nodes())
 		}
-		start, cancel := context.WithTimeout(context.WithoutCancel(ctx), refuseLimit)
-		defer cancel()
-		refused, err := w.Refuses(start, node, sure)
-		r.try(err, "%s on damaged files: refused %v", name, refused)
-		r.try(w.Kill(node), "kill %s", name) // it restarts on the damaged data, wherever it serves
+		r.try(w.Kill(down[1]), "kill %s", mesh.Node(down[1]))
+		r.sleep(ctx, f.For/2)
+	} else {
+		defer r.take(node)()
 	}
-	return r.try(w.Wipe(node), "wipe %s", name)
+	for at, i := range down {
+		if at != 1 {
+			r.try(w.Kill(i), "kill %s", mesh.Node(i))
+		}
+	}
+	if f.Kind == Wipe {
+		r.try(w.Wipe(node), "wipe %s", mesh.Node(node))
+	} else {
+		what, noticeable, err := w.Damage(node, f.Kind, f.Pick)
+		sure = r.try(err, "%s %s: %s", f.Kind, mesh.Node(node), what) && noticeable
+	}
+	for at, i := range down {
+		if at == 2 {
+			r.sleep(ctx, electionTime)
+		}
+		r.try(w.Start(i), "start %s", mesh.Node(i))
+	}
+	return sure
 }
+
+// electionTime is long enough for two nodes to start and elect a leader.
+const electionTime = 4 * time.Second
 
 // clocks puts all nodes' clocks out of step, in rate or date.
 func (r *Runner) clocks(ctx context.Context, f Fault, rng *rand.Rand) {

@@ -98,7 +98,7 @@ func (w *world) Whole(context.Context) error                       { return nil 
 func (w *world) Damage(int, Kind, uint64) (string, bool, error) {
 	return "a bit", true, nil
 }
-func (w *world) Refuses(_ context.Context, n int, _ bool) (bool, error) { return true, w.Start(n) }
+func (w *world) CheckReplaced(int) {}
 func (w *world) Wipe(n int) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

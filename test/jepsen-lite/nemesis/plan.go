@@ -49,6 +49,7 @@ const (
 	FlipLog   Kind = "flip-log"     // a bit of a killed node's log is flipped
 	FlipSnap  Kind = "flip-snap"    // a bit of its newest snapshot
 	CutFile   Kind = "cut-file"     // its log, its log's metadata, or a snapshot is cut short
+	LoseFile  Kind = "lose-file"    // a node is down, then all crash, and a file of another is missing, cut or blank
 	Wipe      Kind = "wipe"         // its data directory is removed: a new voter comes in its place
 	Skew      Kind = "clock-skew"   // each node's clock runs at another rate
 	Step      Kind = "clock-step"   // wall clocks jump by up to a day
@@ -67,7 +68,7 @@ const (
 var Kinds = []Kind{
 	Kill, Pause, Isolate, CutOff, OneWayIn, OneWayOut, Halves, Ring, Bridge, ClientCut, Slow, Lossy,
 	Sever, MoveLead, MoveVote, Drain, Migrate, Roll, KillAll, PauseKill, Flap, KillTwice, FenceLate, Late, Oversleep,
-	Reorder, Rate, DiskFull, SyncFail, DiskStall, FlipLog, FlipSnap, CutFile, Wipe, Skew, Step, Sleep, Jobs,
+	Reorder, Rate, DiskFull, SyncFail, DiskStall, FlipLog, FlipSnap, CutFile, LoseFile, Wipe, Skew, Step, Sleep, Jobs,
 	NoMemory, Alone, Service, OldProofs, AppDeploy, AppKill,
 }
 

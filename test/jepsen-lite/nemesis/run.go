@@ -58,11 +58,10 @@ type World interface {
 	// node's memory of its votes: no second node may lose its own meanwhile.
 	Whole(ctx context.Context) error
 	// Damage does what the kind says to the files of a node that does not run, and
-	// says what; sure, if the node must then refuse to start.
+	// says what; sure, if the node must then not serve under its id.
 	Damage(node int, kind Kind, pick uint64) (what string, sure bool, err error)
-	// Refuses starts the node on damaged files and is nil if it ends with a clear
-	// error, as it must if sure.
-	Refuses(ctx context.Context, node int, sure bool) (refused bool, err error)
+	// CheckReplaced reports a violation if a node that serves has not set its damaged files aside.
+	CheckReplaced(node int)
 	// Wipe removes the data of a node that does not run.
 	Wipe(node int) error
 }
@@ -211,7 +210,7 @@ func (r *Runner) inflict(ctx context.Context, f Fault) {
 		r.service(ctx, f, node)
 	case OldProofs:
 		r.oldProofs(ctx, f)
-	case FlipLog, FlipSnap, CutFile, Wipe:
+	case FlipLog, FlipSnap, CutFile, LoseFile, Wipe:
 		r.forget(ctx, f, node)
 	case Skew, Step:
 		r.clocks(ctx, f, rng)

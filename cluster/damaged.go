@@ -1,0 +1,212 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/raftlog"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// damagedPeersMax bounds the addresses that a damaged node queries.
+const damagedPeersMax = 256
+
+// DamagedConfig configures NewDamaged. All fields but Cell and Join are required.
+type DamagedConfig struct {
+	Lock            *DirLock
+	Cause           error // wraps raftlog.ErrDamaged
+	Name, Advertise string
+	Cell            string // as configured
+	Join            []string
+	Timings         Timings
+	Network         env.Network
+	Clock           env.Clock
+	Log             *slog.Logger
+}
+
+// Damaged is a node whose files are damaged. It runs no Raft, because with its vote a server that lacks acknowledged
+// entries could become leader (P2). A leader that is elected without it has all of them. Then the node sets its
+// files aside, and joins under a new id.
+//
+// Until then it changes no file: if too many nodes are damaged, an operator recovers from what is left.
+type Damaged struct {
+	cfg DamagedConfig
+	// ID is random, so that no other node takes this one for the server that it was.
+	ID string
+	// formerID is empty if it is unknown, and so are the fields of record.
+	formerID string
+	record   recordData
+
+	mu      sync.Mutex
+	addrs   []string
+	waiting string // describes the last round of queries
+}
+
+// NewDamaged returns cfg.Cause, with advice, if the node has never known another node.
+func NewDamaged(cfg DamagedConfig) (*Damaged, error) {
+	d := &Damaged{cfg: cfg, ID: newNodeID(), waiting: "it looks for a leader"}
+	former, _, _ := readIdentity(cfg.Lock.dir)
+	record, found, err := readRecord(cfg.Lock.dir)
+	if d.formerID = former.ID; err == nil {
+		d.record = record
+	}
+	d.addAddrs(slices.Concat(cfg.Join, d.record.Peers)...)
+	if found && err == nil && len(d.addrs) == 0 {
+		return nil, AloneError(cfg.Cause, cfg.Lock.dir)
+	}
+	return d, nil
+}
+
+// AloneError adds the advice for a node without peers to an error that wraps raftlog.ErrDamaged.
+func AloneError(cause error, dir string) error {
+	return wire.Errorf(wire.CodeOf(cause), "%s; no other node has the data: restore a backup, or keep what can be read with `baton recover --data %s`",
+		wire.AsError(cause).Message, dir).WithCause(cause)
+}
+
+// ClusterID returns the id of the node's cluster, or nil if it is unknown.
+func (d *Damaged) ClusterID() []byte {
+	id, _ := hex.DecodeString(d.record.ClusterID)
+	return slices.Clip(id)
+}
+
+// Describe says what is damaged, and what the node waits for.
+func (d *Damaged) Describe() string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return fmt.Sprintf("%s does not vote, because %s; %s", d.cfg.Name, wire.AsError(d.cfg.Cause).Message, d.waiting)
+}
+
+// RegisterPeerCalls lets other nodes learn of the damage.
+func (d *Damaged) RegisterPeerCalls(services *peer.Services) {
+	peer.RegisterFunc(services, methodFind, func(_ context.Context, req *wire.FindReq) (*wire.FindResp, error) {
+		d.addAddrs(req.GetAddr())
+		return &wire.FindResp{Node: d.ID, Name: d.cfg.Name, Addr: d.cfg.Advertise, Cell: d.cell(), Damaged: true}, nil
+	})
+}
+
+func (d *Damaged) cell() string {
+	if cell := cmp.Or(d.record.Cell, d.cfg.Cell); cell != wire.FirstCellName {
+		return cell
+	}
+	return ""
+}
+
+func (d *Damaged) addAddrs(addrs ...string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, addr := range addrs {
+		if addr != "" && addr != d.cfg.Advertise && !slices.Contains(d.addrs, addr) && len(d.addrs) < damagedPeersMax {
+			d.addrs = append(d.addrs, addr)
+		}
+	}
+}
+
+// AwaitRepair waits for a leader, and then turns the data directory into that of a new node which can only join that
+// leader's cell. It fails with the damage's code if ctx ends first.
+func (d *Damaged) AwaitRepair(ctx context.Context, peers *peer.Peers) error {
+	d.cfg.Log.Error("this node's files are damaged: it waits for a leader, and then joins as a new server", "err", d.cfg.Cause)
+	for remind := d.cfg.Clock.Now() + findWarn; ; {
+		if leader := d.findLeader(ctx, peers); leader != nil {
+			return d.setAside(leader)
+		}
+		if now := d.cfg.Clock.Now(); now >= remind && ctx.Err() == nil {
+			remind = now + findRemind
+			d.cfg.Log.Warn("no cluster yet", "why", d.Describe())
+		}
+		if env.Sleep(ctx, d.cfg.Clock, d.cfg.Timings.Find) != nil {
+			return wire.Errorf(wire.CodeOf(d.cfg.Cause), "%s", d.Describe()).WithCause(d.cfg.Cause)
+		}
+	}
+}
+
+// findLeader queries all known nodes once, and returns the response of the leader of this node's cell, or nil.
+func (d *Damaged) findLeader(ctx context.Context, peers *peer.Peers) *wire.FindResp {
+	d.mu.Lock()
+	known := slices.Clone(d.addrs)
+	d.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, d.cfg.Timings.Call)
+	defer cancel()
+	var wg sync.WaitGroup
+	leaders, problems := make([]*wire.FindResp, len(known)), make([]string, len(known))
+	for i, name := range known {
+		wg.Go(func() {
+			for _, addr := range env.ResolveAll(ctx, d.cfg.Network, name) {
+				resp := &wire.FindResp{}
+				req := &wire.FindReq{Node: d.formerID, Name: d.cfg.Name, Cell: d.cell()}
+				switch err := peer.Invoke(ctx, peers, addr, methodFind, req, resp); {
+				case err != nil:
+					problems[i] = fmt.Sprintf("%s (%s)", addr, shortCause(err))
+				case resp.GetDamaged() && resp.GetNode() != d.ID:
+					problems[i] = addr + " (damaged too)"
+				case d.isOwnLeader(resp):
+					leaders[i] = resp
+					cancel()
+				}
+				d.addAddrs(append(resp.GetReferrals(), resp.GetLeaderAddr())...)
+			}
+		})
+	}
+	wg.Wait()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.waiting = waitForIntactNodes(slices.DeleteFunc(problems, func(p string) bool { return p == "" }))
+	return cmp.Or(leaders...)
+}
+
+// isOwnLeader reports whether a response is from the leader of the log that this node has lost.
+func (d *Damaged) isOwnLeader(a *wire.FindResp) bool {
+	switch {
+	case !a.GetLeads() || len(a.GetClusterId()) == 0:
+		return false
+	case d.record.ClusterID != "":
+		return slices.Equal(a.GetClusterId(), d.ClusterID()) && slices.Equal(a.GetLogId(), d.record.LogID) && a.GetCell() == d.record.Cell
+	case d.cfg.Cell == "" && d.formerID != "" && a.GetCell() != "":
+		return !a.GetRemoved() // only the record had the cell's name
+	}
+	return a.GetCell() == d.cell() && (d.cfg.Cell != "" || d.formerID == "" || !a.GetRemoved() || !a.GetHasCells())
+}
+
+// waitForIntactNodes tells the operator of a cluster with a damaged node what it waits for.
+func waitForIntactNodes(silent []string) string {
+	const advice = "the cluster waits for a majority of intact voters, so that no acknowledged write is lost"
+	if len(silent) == 0 {
+		return advice + ": if it has none, see `baton recover`"
+	}
+	return advice + ": start " + strings.Join(silent, ", ") + ", or see `baton recover` if that is impossible"
+}
+
+// setAside replaces the node's identity, record and Raft files. The identity goes first and returns last, so a node that
+// crashes in between is still damaged.
+func (d *Damaged) setAside(leader *wire.FindResp) error {
+	dir := d.cfg.Lock.dir
+	aside, err := makeSetAsideDir(dir, d.cfg.Clock.Wall())
+	if err != nil {
+		return err
+	}
+	d.mu.Lock()
+	record := recordData{ClusterID: hex.EncodeToString(leader.GetClusterId()), LogID: leader.GetLogId(), Cell: leader.GetCell(), Peers: slices.Clone(d.addrs)}
+	d.mu.Unlock()
+	if err := moveAside(dir, aside, nodeFile); err != nil {
+		return err
+	}
+	if err := writeRecord(dir, record); err != nil {
+		return err
+	}
+	if err := moveAside(dir, aside, raftlog.LogDir, raftlog.SnapshotDir); err != nil {
+		return err
+	}
+	id, err := createIdentity(dir, d.cfg.Name)
+	if err == nil {
+		d.cfg.Log.Warn("the damaged files were set aside, and this node joins as a new server: check its disk, then delete them",
+			"files", aside, "former_id", d.formerID, "id", id.ID, "leader", leader.GetName())
+	}
+	return err
+}

@@ -1,0 +1,74 @@
+package cluster
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/raftlog"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// setAsidePrefix begins the name of the directory, within a data directory, that holds damaged files.
+const setAsidePrefix = "damaged-"
+
+func setAsideName(now time.Time) string {
+	return setAsidePrefix + now.UTC().Format("20060102T150405Z") + "-"
+}
+
+// SetAsideDirs returns the directories in which a node has kept its damaged files.
+func SetAsideDirs(dir string) (paths []string) {
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), setAsidePrefix) {
+			paths = append(paths, filepath.Join(dir, e.Name()))
+		}
+	}
+	return paths
+}
+
+// makeSetAsideDir creates a directory for damaged files. If there is a log to set aside, it deletes the files of earlier
+// damage, so that they cannot fill the disk.
+func makeSetAsideDir(dir string, now time.Time) (string, error) {
+	if hasRaftFiles(dir) {
+		for _, former := range SetAsideDirs(dir) {
+			if err := os.RemoveAll(former); err != nil {
+				return "", setAsideError(err)
+			}
+		}
+	}
+	aside, err := os.MkdirTemp(dir, setAsideName(now))
+	return aside, setAsideError(err)
+}
+
+// moveAside durably moves files or directories from dir to aside, one after the other. It skips those that are missing.
+func moveAside(dir, aside string, names ...string) error {
+	for _, name := range names {
+		err := os.Rename(filepath.Join(dir, name), filepath.Join(aside, filepath.Base(name)))
+		if errors.Is(err, os.ErrNotExist) {
+			continue
+		}
+		if err := errors.Join(err, raftlog.SyncDir(aside), raftlog.SyncDir(filepath.Dir(filepath.Join(dir, name)))); err != nil {
+			return setAsideError(err)
+		}
+	}
+	return nil
+}
+
+func setAsideError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return wire.Errorf(wire.Code_UNAVAILABLE, "the damaged files cannot be set aside: %w", err)
+}
+
+// hasRaftFiles reports whether a data directory has a log or snapshots.
+func hasRaftFiles(dir string) bool {
+	return slices.ContainsFunc([]string{raftlog.LogDir, raftlog.SnapshotDir}, func(name string) bool {
+		_, err := os.Lstat(filepath.Join(dir, name))
+		return err == nil
+	})
+}

@@ -1,0 +1,35 @@
+package mutants
+
+func init() { All = append(All, damaged...) }
+
+// damaged takes out the checks that keep a voter with damaged files from voting.
+var damaged = []Mutant{
+	{
+		Name: "lost-log-end-unnoticed", Fault: "a voter that has lost the end of its log votes", Package: "test/sim", Tests: "TestDamagedVoter/newest_segment/missing/dli", Nemesis: "lose-file",
+		Edits: []Edit{{"internal/raftlog/walmark.go", "has < had {", "has < had && false {"}},
+	},
+	{
+		Name: "new-segment-unmarked", Fault: "the first append to a segment is acknowledged before the mark", Package: "internal/raftlog", Tests: "TestWALLostEndAfterACrash",
+		Edits: []Edit{{"internal/raftlog/waldeferred.go", "if at == 0 || at+int64(len(b)) > f.files.segmentBytes {", "if at+int64(len(b)) > f.files.segmentBytes {"}},
+	},
+	{
+		Name: "snapshot-unmarked", Fault: "a follower that has lost the snapshot that replaced its log votes", Package: "internal/raftlog", Tests: "TestWALLostSnapshot",
+		Edits: []Edit{{"internal/raftlog/walmark.go", "max(s.Mark, s.Snapshot)", "s.Mark"}},
+	},
+	{
+		Name: "vote-unverified", Fault: "a changed vote is believed", Package: "internal/raftlog", Tests: "TestWALChangedVote",
+		Edits: []Edit{{"internal/raftlog/vote.go", " || binary.BigEndian.Uint64(sum) != xxhash.Sum64(body)", ""}},
+	},
+	{
+		Name: "deleted-files-unnoticed", Fault: "a node goes on writing to files that were replaced", Package: "test/sim", Tests: "TestFilesVanishUnderARunningNode",
+		Edits: []Edit{{"internal/raftlog/votefile.go", "!os.SameFile(now, v.opened)", "now == nil"}},
+	},
+	{
+		Name: "files-set-aside-early", Fault: "a damaged node gives up its files although no leader has the data", Package: "test/sim", Tests: "TestDamagedVoter/newest_segment/missing/dli",
+		Edits: []Edit{{"cluster/damaged.go", "case !a.GetLeads() || len", "case len"}},
+	},
+	{
+		Name: "second-cluster-founded", Fault: "--init founds a cluster although another calls it, or has written its backups", Package: "cli", Tests: "TestInitBesideALivingCluster",
+		Edits: []Edit{{"server/founding.go", "if len(cfg.Join) > 0 ||", "if len(cfg.Join) == 0 ||"}},
+	},
+}
