@@ -11,25 +11,25 @@ import (
 )
 
 const (
-	// lateBytesMin is the size from which a write to a stream may be diverted. Heartbeats are smaller.
+	// lateBytesMin is the size from which a write to a stream may be diverted. Renewals of leases are smaller.
 	lateBytesMin = 1000
 	// lateMax is how long a diverted write is on its way at most.
 	lateMax = 1500 * time.Millisecond
 )
 
-// lateCopies puts a faulty proxy between the nodes. It resets the sender's side of a connection, and delivers the last
-// write later, when the sender has repeated it on another connection. Clients are far away meanwhile, so that
+// lateCopies puts a faulty proxy between the nodes. It resets the sender's side of a connection for calls, and delivers the last
+// write later, when the sender has repeated it on another connection. All clients but one are far away meanwhile, so that
 // their reactions to a refusal take a while.
 func (n *nemesis) lateCopies() (end func()) {
 	n.w.note("late copies between nodes")
 	shape := func(on float64) {
 		for _, m := range n.w.machines {
 			for _, o := range n.w.machines {
-				n.w.net.shape(m.ip, o.ip, func(l *link) { l.late = on * n.rng.Float64() })
+				n.w.net.shape(m.ip, o.ip, func(l *link) { l.late = on * (0.3 + 0.5*n.rng.Float64()) })
 			}
 		}
 		for i, c := range n.w.clients {
-			delay := time.Duration(on * float64(i%2) * n.rng.Float64() * float64(lateMax/2))
+			delay := time.Duration(on * float64(min(i, 1)) * (1 + n.rng.Float64()) * float64(lateMax/2))
 			for _, m := range n.w.machines {
 				n.w.net.shape(c.ip(i), m.ip, func(l *link) { l.delay = delay })
 			}

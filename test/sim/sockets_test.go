@@ -1,14 +1,18 @@
 package sim
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"net"
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/baton-cluster/baton/rpcnet"
 )
 
 func refused(addr string) error {
@@ -177,6 +181,8 @@ type stream struct {
 	host, remote  string
 	local, remAdr *net.TCPAddr
 	peer          *stream
+	// greeted is set by the first write, and forCalls if that began a connection for calls between nodes.
+	greeted, forCalls atomic.Bool
 
 	mu          sync.Mutex
 	cond        *sync.Cond
@@ -225,7 +231,9 @@ func (s *stream) Read(b []byte) (int, error) {
 
 func (s *stream) Write(b []byte) (int, error) {
 	s.n.countSent(s.host, s.remote, len(b))
-	if delay := s.n.drawLateness(s.host, s.remote, len(b)); delay > 0 {
+	if !s.greeted.Swap(true) { // the handshake names the protocol, also with TLS
+		s.forCalls.Store(bytes.Contains(b, []byte(rpcnet.ALPNPeer)))
+	} else if delay := s.n.drawLateness(s.host, s.remote, len(b)); delay > 0 && s.forCalls.Load() {
 		s.divert(b, delay)
 		return len(b), nil
 	}

@@ -15,19 +15,18 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-// A tally is a session that several callers increment, and whose writes are often refused. Each caller also fills or
-// empties a key of its own, and the quota has room for only one full key.
+// A tally is a session that several callers increment, and whose writes are often refused. Each call also adds a pad, or
+// deletes all pads, and the quota has room for only one.
 const (
-	padBytes   = 8 << 10
-	tallyQuota = 2*padBytes - 1
+	padBytes, padKeys = 4 << 10, 4
+	tallyQuota        = 2*padBytes + wire.SessionBytesFixed
 	// tallyRecent is how many of its last calls a tally remembers.
 	tallyRecent = 24
 )
 
 type tallyCall struct {
 	ID     int
-	Caller string
-	Full   bool
+	Pad    bool
 	Pushes int
 }
 
@@ -53,8 +52,11 @@ func handleTally(tx *server.Tx, input []byte) ([]byte, error) {
 	if err == nil {
 		err = tx.Put("tally", reply)
 	}
-	if tx.Delete(call.Caller); call.Full && err == nil {
-		err = tx.Put(call.Caller, make([]byte, padBytes))
+	if call.Pad && err == nil {
+		err = tx.Put(fmt.Sprint("pad", call.ID%padKeys), make([]byte, padBytes))
+	}
+	for i := 0; i < padKeys && !call.Pad; i++ {
+		tx.Delete(fmt.Sprint("pad", i))
 	}
 	for i := 0; i < call.Pushes && err == nil; i++ {
 		err = tx.Push(nil)
@@ -118,10 +120,9 @@ func (t *tally) callFromNode(ctx context.Context, rng *rand.Rand, input []byte) 
 // drive calls the tally until the client stops.
 func (t *tally) drive(c *client, pause time.Duration, pushes int, call func(context.Context, *rand.Rand, []byte) ([]byte, error)) {
 	c.run(func(rng *rand.Rand) {
-		caller := fmt.Sprint("pad", rng.Uint32())
 		for c.pause(rng, pause) {
 			id, floor := t.issue()
-			input, _ := json.Marshal(tallyCall{ID: id, Caller: caller, Full: rng.IntN(2) == 0, Pushes: pushes})
+			input, _ := json.Marshal(tallyCall{ID: id, Pad: rng.IntN(2) == 0, Pushes: pushes})
 			ctx, cancel := context.WithTimeout(c.ctx, callTime)
 			reply, err := call(ctx, rng, padded(input, rng))
 			cancel()
