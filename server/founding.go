@@ -80,6 +80,7 @@ func awaitCaller(ctx context.Context, listener net.Listener, protocols []string)
 			host, _, _ := net.SplitHostPort(hello.Conn.RemoteAddr().String())
 			found(callerHost(host))
 		}
+		_ = hello.Conn.Close() // callers retry after a closed connection, but take a TLS alert as final
 		return nil, errors.ErrUnsupported
 	}}
 	var handshakes sync.WaitGroup
