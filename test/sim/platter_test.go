@@ -116,10 +116,14 @@ func newPlatter(seed uint64, told func(string), die func()) *platter {
 func (d *platter) Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
 	node, _ := os.ReadFile(filepath.Join(dir, "node.json"))
 	d.mu.Lock()
+	const needless = "after it had set intact files aside"
+	if d.wrong != needless { // the node did not run on what the last Open gave it
+		d.wrong = ""
+	}
 	if d.node != nil && !bytes.Equal(d.node, node) { // the node has set its files aside
 		d.files, d.meta, d.stable, d.snaps, d.flipped, d.lostFile = map[string]*file{}, types.PersistentState{}, map[string][]byte{}, nil, nil, false
 		if !d.rotten {
-			d.wrong = "after it had set intact files aside"
+			d.wrong = needless
 		}
 		d.told("set-aside")
 	}
