@@ -324,8 +324,9 @@ func (n *nemesis) run(d time.Duration) {
 	end := time.Now().Add(d)
 	for time.Now().Before(end) && !n.w.violated() {
 		n.w.setStorm(true)
+		drawn := n.faultsOfStorm()
 		for range 1 + n.rng.IntN(stormRounds) {
-			n.round()
+			n.round(drawn)
 		}
 		if calm := n.w.grade.calm; calm > 0 {
 			time.Sleep(time.Duration(n.rng.Int64N(int64(20 * time.Second)))) // clients go on
@@ -337,12 +338,22 @@ func (n *nemesis) run(d time.Duration) {
 	n.w.setStorm(true)
 }
 
-// round is some kinds of trouble at a time, and then none.
-func (n *nemesis) round() {
+// faultsOfStorm returns the faults that the next storm draws from. Every fourth storm, in the mean, has only late copies:
+// they do harm only while the cluster commits, which most other faults prevent (Groce et al., "Swarm Testing", ISSTA 2012).
+func (n *nemesis) faultsOfStorm() []fault {
+	late := slices.DeleteFunc(slices.Clone(n.faults), func(f fault) bool { return !strings.HasPrefix(f.name, "late-copies") })
+	if len(late) > 0 && n.rng.IntN(4) == 0 {
+		return late
+	}
+	return n.faults
+}
+
+// round is some of these faults at a time, and then none.
+func (n *nemesis) round(faults []fault) {
 	time.Sleep(time.Duration(n.rng.Int64N(int64(20 * time.Second))))
 	var ends []func()
 	for range 1 + n.rng.IntN(2) {
-		f := n.faults[n.rng.IntN(len(n.faults))]
+		f := faults[n.rng.IntN(len(faults))]
 		n.w.count(f.name)
 		ends = append(ends, f.start(n))
 		time.Sleep(time.Duration(n.rng.Int64N(int64(2 * time.Second))))
