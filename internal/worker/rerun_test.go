@@ -116,9 +116,10 @@ func TestAlarmWhoseOwnersAreLost(t *testing.T) {
 // TestHarmlessHandlersAreNotBlamed crashes owner after owner for reasons that have nothing to do with the session.
 func TestHarmlessHandlersAreNotBlamed(t *testing.T) {
 	// start returns a session whose first two owners have crashed, and a function that crashes the next.
-	start := func(t *testing.T) (*world, *client, func()) {
+	start := func(t *testing.T, register func(*testApp)) (*world, *client, func()) {
 		names := []string{"w1", "w2", "w3", "w4", "w5", "w6"}
 		w := newWorld(t, names...)
+		register(w.mux)
 		c := w.open("w1", "s", false)
 		crash := func() {
 			w.fence(names[0])
@@ -136,8 +137,9 @@ func TestHarmlessHandlersAreNotBlamed(t *testing.T) {
 	}
 
 	t.Run("a query that had ended", func(t *testing.T) {
-		w, c, crash := start(t)
-		w.mux.HandleRead("slowget", func(*View, []byte) ([]byte, error) { return nil, nil })
+		_, c, crash := start(t, func(app *testApp) {
+			app.HandleRead("slowget", func(*View, []byte) ([]byte, error) { return nil, nil })
+		})
 		for attempt := uint32(3); attempt < 6; attempt++ { // each response is lost
 			send(c, &wire.Request{Seq: 1, Method: "slowget", Payload: []byte("k"), ReadOnly: true, Attempt: attempt})
 			if r := c.response(1); r.GetCode() != wire.Code_OK {
@@ -147,9 +149,10 @@ func TestHarmlessHandlersAreNotBlamed(t *testing.T) {
 		}
 	})
 	t.Run("a resume hook that had ended", func(t *testing.T) {
-		w, c, crash := start(t)
 		var runs atomic.Int64
-		w.mux.OnResume(func(string, uint64, []byte, bool) { runs.Add(1) })
+		_, c, crash := start(t, func(app *testApp) { app.OnResume(func(string, uint64, []byte, bool) { runs.Add(1) }) })
+		c.ok(c.write("put", "k=v"), "k") // it follows the hook
+		runs.Store(0)
 		for i := range int64(3) {
 			crash()
 			if c.ok(c.write("put", "k=v"), "k"); runs.Load() != i+1 {
@@ -162,8 +165,7 @@ func TestHarmlessHandlersAreNotBlamed(t *testing.T) {
 		builtin bool
 	}{"a call that met one crash": {2, false}, "a built-in method": {3, true}} {
 		t.Run(name, func(t *testing.T) {
-			w, client, crash := start(t)
-			w.mux.methods["block"] = Method{Kind: MethodWrite, Builtin: c.builtin}
+			w, client, crash := start(t, func(app *testApp) { app.methods["block"] = Method{Kind: MethodWrite, Builtin: c.builtin} })
 			send(client, &wire.Request{Seq: 1, Method: "block", Attempt: c.attempt})
 			<-w.running
 			crash()
