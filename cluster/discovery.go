@@ -440,6 +440,9 @@ func (c *Cluster) join(ctx context.Context, found *wire.FindResp) error {
 	if errors.As(err, &refusal) && refusal.Code == wire.Code_NOT_LEADER && refusal.Leader != "" {
 		err = peer.Invoke(ctx, c.cfg.Peers, refusal.Leader, methodJoin, req, resp)
 	}
+	if errors.As(err, &refusal) && refusal.Code == wire.Code_NOT_LEADER && refusal.Leader == "" {
+		return wire.Errorf(wire.Code_NOT_LEADER, "the cluster at %s has no leader, and waits for a majority of intact voters: start those that are down", addr)
+	}
 	if err != nil {
 		return err
 	}

@@ -25,6 +25,9 @@ type voteState struct {
 	// less than either has lost entries.
 	Mark     uint64 `json:"mark"`
 	Snapshot uint64 `json:"snapshot"`
+	// SnapshotID names that snapshot, and SnapshotSum is its metadataSum.
+	SnapshotID  string `json:"snapshot_id"`
+	SnapshotSum uint64 `json:"snapshot_sum"`
 }
 
 // vote implements raft.StableStore. Each write also records how far the log is synced, so a node's periodic write

@@ -135,6 +135,9 @@ func (l *walLog) open(path string, store VoteStore, meta *walMeta, snaps raft.Sn
 	}
 	var snapshot uint64
 	if len(listed) > 0 {
+		if err := l.vote.state.Load().checkSnapshot(listed[0]); err != nil {
+			return err
+		}
 		snapshot = listed[0].Index
 	}
 	if err := l.vote.state.Load().checkMark(found.last, snapshot); err != nil {

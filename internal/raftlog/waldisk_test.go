@@ -814,6 +814,24 @@ func TestWALLostSnapshot(t *testing.T) {
 	}
 }
 
+func TestWALChangedSnapshotMetadata(t *testing.T) {
+	dir := t.TempDir()
+	_, _, snaps, closer, err := WALDisk{SegmentBytes: testSegment}.Open(dir)
+	must(t, err)
+	_, transport := raft.NewInmemTransport("")
+	sink, err := snaps.Create(1, 100, 2, raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}}}, 1, transport)
+	must(t, err)
+	_, err = sink.Write([]byte("state"))
+	must(t, errors.Join(err, sink.Close(), closer.Close()))
+	must(t, mustWAL(t, dir).Close())
+	edit(t, filepath.Join(dir, SnapshotDir, sink.ID(), "meta.json"), func(b []byte) []byte {
+		return bytes.Replace(b, []byte(`"Suffrage":0`), []byte(`"Suffrage":1`), 1)
+	})
+	if _, err := openWAL(dir); !errors.Is(err, ErrDamaged) {
+		t.Errorf("error %v, want damage", err)
+	}
+}
+
 func TestWALChangedVote(t *testing.T) {
 	dir := t.TempDir()
 	l := mustWAL(t, dir)

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/hashicorp/raft"
 )
 
@@ -59,6 +60,20 @@ func (s *voteState) checkMark(last, snapshot uint64) error {
 	return nil
 }
 
+// checkSnapshot detects a change to the metadata of the newest snapshot.
+func (s *voteState) checkSnapshot(meta *raft.SnapshotMeta) error {
+	if meta.ID == s.SnapshotID && metadataSum(meta) != s.SnapshotSum {
+		return BadSnapshotError(meta.ID, errors.New("the checksum of its metadata is wrong"))
+	}
+	return nil
+}
+
+// metadataSum returns a checksum of the fields that a snapshot's id does not repeat. Raft's own checksum covers only the
+// state, although the metadata says which servers vote.
+func metadataSum(m *raft.SnapshotMeta) uint64 {
+	return xxhash.Sum64(fmt.Append(nil, m.Version, m.Size, m.ConfigurationIndex, m.Configuration.Servers))
+}
+
 // checkNewestSegment fails if the segment that takes the appends has been deleted.
 func (d *deferredFiles) checkNewestSegment(dir string) error {
 	name := d.newest.Load()
@@ -87,14 +102,21 @@ func (s markedSnapshots) Create(version raft.SnapshotVersion, index, term uint64
 	if err != nil {
 		return nil, err
 	}
-	return &markedSink{SnapshotSink: sink, vote: s.vote, index: index}, nil
+	meta := raft.SnapshotMeta{Version: version, Index: index, Configuration: configuration.Clone(), ConfigurationIndex: configurationIndex}
+	return &markedSink{SnapshotSink: sink, vote: s.vote, meta: meta}, nil
 }
 
 type markedSink struct {
 	raft.SnapshotSink
 	vote  *vote
-	index uint64
+	meta  raft.SnapshotMeta
 	ended bool // a second Close, or a Close after Cancel, succeeds without an effect
+}
+
+func (s *markedSink) Write(p []byte) (int, error) {
+	n, err := s.SnapshotSink.Write(p)
+	s.meta.Size += int64(n)
+	return n, err
 }
 
 func (s *markedSink) Cancel() error {
@@ -107,5 +129,9 @@ func (s *markedSink) Close() error {
 	if s.ended = true; err != nil || ended {
 		return err
 	}
-	return s.vote.update(func(v *voteState) { v.Snapshot = max(v.Snapshot, s.index) })
+	return s.vote.update(func(v *voteState) {
+		if s.meta.Index >= v.Snapshot {
+			v.Snapshot, v.SnapshotID, v.SnapshotSum = s.meta.Index, s.ID(), metadataSum(&s.meta)
+		}
+	})
 }

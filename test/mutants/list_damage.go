@@ -17,6 +17,10 @@ var damaged = []Mutant{
 		Edits: []Edit{{"internal/raftlog/walmark.go", "max(s.Mark, s.Snapshot)", "s.Mark"}},
 	},
 	{
+		Name: "snapshot-voters-unverified", Fault: "a changed list of voters in a snapshot is believed", Package: "internal/raftlog", Tests: "TestWALChangedSnapshotMetadata",
+		Edits: []Edit{{"internal/raftlog/walmark.go", "metadataSum(meta) != s.SnapshotSum", "false"}},
+	},
+	{
 		Name: "vote-unverified", Fault: "a changed vote is believed", Package: "internal/raftlog", Tests: "TestWALChangedVote",
 		Edits: []Edit{{"internal/raftlog/vote.go", " || binary.BigEndian.Uint64(sum) != xxhash.Sum64(body)", ""}},
 	},
