@@ -44,12 +44,15 @@ def test_lost_responses(cluster, connect, lossy_node, session_id):
     assert through_proxy().query("count") == 1
 
 
-def test_retry_of_a_close_spares_the_next_session(session):
-    retries = session._operations.close()
-    session._http.send(next(retries).request)
-    session.call("add", 1, open=True)
-    session._http.send(retries.send(httpx.ReadError("the response is lost")).request)
-    assert session.query("count") == 1
+def test_retry_of_a_close_spares_the_next_session(cluster, session_id):
+    with baton.Client(cluster.urls, cluster.token) as client:
+        session, http = client.session(session_id), client._connections.get()
+        session.call("add", 5, open=True)
+        retries = session._operations.close()
+        http.send(next(retries).request)
+        session.call("add", 1, open=True)
+        http.send(retries.send(httpx.ReadError("the response is lost")).request)
+        assert session.query("count") == 1
 
 
 def test_unknown_outcome_has_the_key(connect, lossy_node, session, session_id):

@@ -33,7 +33,7 @@ def test_identity(connect, session_id):
 
 def test_calls_and_queries(session):
     assert [session.call("add", 2), session.call("add", 2)] == [2, 4]
-    assert session.snapshot("count") == (4, 2)
+    assert session.snapshot("count").value == 4
     for value in [None, 0, False, "", "grüße", {"a": [1.5, None]}]:
         assert session.query("echo", value) == value
 
@@ -108,11 +108,11 @@ def test_forked_process_has_its_own_connections(cluster, session_id):
         parent_port = local_port(client)
         if (child := os.fork()) == 0:
             try:
-                separate = local_port(client) != parent_port and session.call("add", 1) == 2 and next(pushes).id == 2
+                separate = local_port(client) != parent_port and session.call("add", 1) == 2 and next(pushes).value == 2
                 client.close()
                 os._exit(0 if separate else 1)
             finally:
                 os._exit(2)
         assert os.waitpid(child, 0)[1] == 0
         assert local_port(client) == parent_port
-        assert next(pushes).id == 2
+        assert next(pushes).value == 2
