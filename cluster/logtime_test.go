@@ -12,6 +12,7 @@ import (
 // TestLogTimeAcrossTransfers: a new leader does not lose the time that it took the followers to
 // learn of the last commit.
 func TestLogTimeAcrossTransfers(t *testing.T) {
+	const jump = 6 * time.Second
 	clock := &jumpClock{}
 	nodes := newCluster(t, 3, func(c *Config) {
 		steady(c)
@@ -21,18 +22,18 @@ func TestLogTimeAcrossTransfers(t *testing.T) {
 	leader, others := leaderOf(t, nodes)
 	ctx := testCtx(t)
 	for range 2 {
-		clock.ahead.Add(int64(offsetKept + time.Second))
+		clock.ahead.Add(int64(jump))
 		_, err := leader.c.ProposeWait(ctx, tick())
 		must(t, err)
 		for _, n := range others {
 			eventually(t, "the entry arrives", func() bool { return n.c.group.Raft().LastIndex() == leader.c.group.Raft().LastIndex() })
 		}
-		clock.ahead.Add(int64(offsetKept + time.Second)) // before the followers apply it
+		clock.ahead.Add(int64(jump)) // before the followers apply it
 		before := leader.c.LogTimeUS()
 		must(t, leader.c.TransferLeadership(ctx))
 		eventually(t, "the former leader follows", func() bool { return !leader.c.IsLeader() })
 		leader, others = leaderOf(t, nodes)
-		if after := leader.c.LogTimeUS(); after+uint64(offsetKept.Microseconds()) < before {
+		if after := leader.c.LogTimeUS(); after+uint64((jump-time.Second).Microseconds()) < before {
 			t.Errorf("log time fell by %d µs", before-after)
 		}
 	}
@@ -70,6 +71,3 @@ func TestElectionsTakeLogTime(t *testing.T) {
 		t.Errorf("%v of log time have passed in %v", logged, took)
 	}
 }
-
-// offsetKept is the value of the constant in package group.
-const offsetKept = 5 * time.Second

@@ -7,17 +7,12 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/lease"
 )
 
-const (
-	// logTimeAhead bounds how far the estimate of log time runs ahead of the
-	// newest sample. A leader commits an entry at least every ten seconds.
-	// Without a leader, log time stops at this bound.
-	logTimeAhead = 15 * time.Second
-	// offsetKept is how long the best sample's offset is used. Clocks drift
-	// apart, and an old offset could make an alarm run early.
-	offsetKept = 5 * time.Second
-)
+// logTimeAhead bounds how far the estimate of log time runs ahead of the newest sample. A leader
+// commits an entry at least every ten seconds. Without a leader, log time stops at this bound.
+const logTimeAhead = 15 * time.Second
 
 // logClock estimates log time from samples and the node's own clock. A sample
 // is a log time that the leader of a term has reached. The estimate advances
@@ -26,6 +21,9 @@ const (
 //
 // A new leader continues from its estimate. Log time therefore never runs ahead of real time,
 // and an election costs it the latency of one message, which is less than the election takes.
+//
+// A sample that was delayed does not set the estimate back, except by what the two clocks may have
+// drifted apart since the sample before it.
 //
 // Only samples of the newest term count: an offset from an earlier term may be higher, and
 // would make log time jump ahead if this node led again.
@@ -37,8 +35,8 @@ type logClock struct {
 	known    bool
 	term     uint64
 	newest   time.Duration // the highest sample of the term
-	offset   time.Duration // log time minus the node's clock, from the sample with the least delay
-	since    time.Duration // when that sample arrived, by the node's clock
+	offset   time.Duration // log time minus the node's clock
+	since    time.Duration // when newest arrived, by the node's clock
 	reported time.Duration // the highest estimate of the term
 }
 
@@ -53,10 +51,8 @@ func (l *logClock) addSample(term, logTimeUS uint64) {
 		l.known, l.term, l.reported = true, term, sample
 		l.newest, l.offset, l.since = sample, sample-now, now
 	case term == l.term && sample > l.newest:
-		l.newest = sample
-		if sample-now > l.offset || now-l.since > offsetKept {
-			l.offset, l.since = sample-now, now
-		}
+		reached := l.since + l.offset + lease.ShrinkForDrift(now-l.since)
+		l.newest, l.offset, l.since = sample, max(sample, reached)-now, now
 	}
 }
 

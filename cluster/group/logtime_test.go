@@ -16,7 +16,7 @@ type setClock struct {
 
 func (c *setClock) Now() time.Duration { return c.now }
 
-// TestLogClock: the estimate follows the fastest sample of the newest term, never falls within
+// TestLogClock: the estimate follows the samples of the newest term unless they are late, never falls within
 // a term, and stands still without samples.
 func TestLogClock(t *testing.T) {
 	t.Parallel()
@@ -33,9 +33,9 @@ func TestLogClock(t *testing.T) {
 		{"a sample that took 80 ms", 1, 10 * s, 100*s + 80*ms, 10 * s},
 		{"between samples", 0, 0, 101*s + 80*ms, 11 * s},
 		{"a faster sample", 1, 12 * s, 102*s + 5*ms, 12 * s},
-		{"a slower sample", 1, 13 * s, 103*s + 90*ms, 13*s + 85*ms},
-		{"an old entry is read again", 1, 12 * s, 110*s + 5*ms, 20 * s},
-		{"a slow sample replaces an old one", 1, 19 * s, 110*s + 5*ms, 20 * s},
+		{"a slower sample", 1, 13 * s, 103*s + 90*ms, 13 * s},
+		{"a sample that is six seconds late", 1, 13*s + ms, 109*s + 90*ms, 18 * s},
+		{"an old entry is read again", 1, 12 * s, 110*s + 90*ms, 19 * s},
 		{"the next leader is 200 ms behind", 2, 20*s + 800*ms, 111*s + 5*ms, 20*s + 800*ms},
 		{"a sample of the former term", 1, 21 * s, 111*s + 5*ms, 20*s + 800*ms},
 		{"no leader", 0, 0, 200 * s, 20*s + 800*ms + logTimeAhead},
