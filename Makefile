@@ -52,7 +52,7 @@ GOTEST = $(GO) test -vet=off -timeout 20m
 LONGEST = ./server ./cluster ./test/sim
 
 # Packages with goroutines of their own, except those that start whole clusters: see race-others.
-CONCURRENT = ./cluster/group ./internal/gateway/redis/... ./internal/gateway/web ./internal/client ./internal/director ./internal/gopool ./internal/keyspace/service ./internal/peer ./internal/raftlog ./internal/transport ./internal/worker ./membership ./rpcnet/...
+CONCURRENT = ./cluster/group ./internal/gateway/redis/... ./internal/gateway/web ./internal/client ./internal/leader/director ./internal/env/gopool ./internal/net/peer ./internal/raft/raftlog ./internal/raft/transport ./internal/worker ./membership ./rpcnet/...
 
 # Random tests draw the same in each run here, and something new in make test-long.
 test race: export RAPID_SEED = 1
@@ -92,7 +92,7 @@ test-long: ## make test, with the tests that it skips because they take long
 .PHONY: race-others
 race-others: export GORACE = suppressions=$(CURDIR)/test/race.supp
 race-others: ## the race detector on the packages that make race leaves out, if they have goroutines
-	$(GOTEST) -short -race $$($(GO) list ./... | grep -vxF "$$($(GO) list $(CONCURRENT) ./internal/lease ./test/mutants)")
+	$(GOTEST) -short -race $$($(GO) list ./... | grep -vxF "$$($(GO) list $(CONCURRENT) ./internal/raft/lease ./test/mutants)")
 	cd test/jepsen-lite && $(GOTEST) -short -race ./...
 
 .PHONY: jepsen-long
@@ -257,7 +257,7 @@ test-backup: build ## scheduled backups to SeaweedFS, a restore from there, and 
 mutants: sdk ## the tests on the product with one rule taken out at a time: some layer must notice
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 3h -run TestCaught -v ./test/mutants
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestLedgerMutants -v ./test/explore
-	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestDemoFindsMutants -v ./internal/demo
+	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestDemoFindsMutants -v ./internal/lab/demo
 	cd test/jepsen-lite && BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run 'Test(Cell)?Mutants' -v .
 
 .PHONY: fuzz-smoke

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/client"
-	"github.com/baton-cluster/baton/internal/kv"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/pki"
 )
 

@@ -3,7 +3,7 @@ package baton
 import (
 	"context"
 
-	"github.com/baton-cluster/baton/internal/codec"
+	"github.com/baton-cluster/baton/internal/wire/codec"
 )
 
 // Caller runs methods on one session. A [Session] is a Caller, and so is the result of

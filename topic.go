@@ -1,8 +1,8 @@
 package baton
 
 import (
-	"github.com/baton-cluster/baton/internal/codec"
-	"github.com/baton-cluster/baton/internal/topic"
+	"github.com/baton-cluster/baton/internal/wire/codec"
+	"github.com/baton-cluster/baton/internal/wire/topic"
 )
 
 // TypedTopic is a kind of push, with the type of its values. Declare it with [Topic] in a package that

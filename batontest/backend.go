@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/backend"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/backend"
 	"github.com/baton-cluster/baton/server"
 )
 

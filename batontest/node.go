@@ -10,12 +10,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/baton-cluster/baton/internal/backend"
-	"github.com/baton-cluster/baton/internal/memnet"
-	"github.com/baton-cluster/baton/internal/muxparts"
-	"github.com/baton-cluster/baton/internal/task"
+	"github.com/baton-cluster/baton/internal/net/memnet"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/backend"
+	"github.com/baton-cluster/baton/internal/worker/muxparts"
+	"github.com/baton-cluster/baton/internal/worker/task"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/server"

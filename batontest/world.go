@@ -9,11 +9,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/backend"
-	"github.com/baton-cluster/baton/internal/director"
-	"github.com/baton-cluster/baton/internal/memnet"
-	"github.com/baton-cluster/baton/internal/muxparts"
+	"github.com/baton-cluster/baton/internal/leader/director"
+	"github.com/baton-cluster/baton/internal/net/memnet"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/backend"
+	"github.com/baton-cluster/baton/internal/worker/muxparts"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/store"
 )

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/internal/gateway/redis"
-	"github.com/baton-cluster/baton/internal/httphost"
+	"github.com/baton-cluster/baton/internal/net/httphost"
 )
 
 type agentFlags struct {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/demo"
+	"github.com/baton-cluster/baton/internal/lab/demo"
 )
 
 var (

@@ -18,7 +18,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/demo"
+	"github.com/baton-cluster/baton/internal/lab/demo"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/steady"
+	"github.com/baton-cluster/baton/internal/env/steady"
 )
 
 // console gives a command its standard streams, its environment and the global flags.

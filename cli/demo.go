@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/demo"
+	"github.com/baton-cluster/baton/internal/lab/demo"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/demo"
+	"github.com/baton-cluster/baton/internal/lab/demo"
 )
 
 // Exit codes. Scripts rely on them, so they must not change.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/baton-cluster/baton/internal/livefile"
+	"github.com/baton-cluster/baton/internal/env/livefile"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/auth"
 )

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/supervise"
+	"github.com/baton-cluster/baton/internal/node/supervise"
 	"github.com/baton-cluster/baton/server"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton/cluster/group"
-	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )

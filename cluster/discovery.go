@@ -15,7 +15,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

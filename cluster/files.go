@@ -12,7 +12,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/baton-cluster/baton/internal/raftlog"
+	"github.com/baton-cluster/baton/internal/raft/raftlog"
 )
 
 // stateFileBytesMax bounds the size of a state file that is read. These files

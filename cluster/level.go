@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cluster/group"
-	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )

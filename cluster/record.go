@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/baton-cluster/baton/cluster/group"
-	"github.com/baton-cluster/baton/internal/raftlog"
+	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

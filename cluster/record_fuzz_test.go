@@ -11,7 +11,7 @@ import (
 
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/lease"
+	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/cluster/group"
-	"github.com/baton-cluster/baton/internal/transport"
+	"github.com/baton-cluster/baton/internal/raft/transport"
 )
 
 // TestFollowerKeepsUpAfterSnapshot: a follower that has installed a snapshot knows the snapshot's

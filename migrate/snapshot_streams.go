@@ -3,8 +3,8 @@ package migrate
 import (
 	"encoding/binary"
 
-	"github.com/baton-cluster/baton/internal/bytestream"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/bytestream"
 )
 
 // streamMessageBytesMax bounds the text of a handler's error.

@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/baton-cluster/baton/internal/bytestream"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/bytestream"
 )
 
 func testState() (Binding, *wire.ConnectionState) {

@@ -11,10 +11,10 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
-	"github.com/baton-cluster/baton/internal/cells"
+	"github.com/baton-cluster/baton/internal/leader/cells"
+	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/operator"
-	"github.com/baton-cluster/baton/internal/peer"
-	"github.com/baton-cluster/baton/internal/roster"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/store"

@@ -3,10 +3,10 @@ package server
 import (
 	"cmp"
 
-	"github.com/baton-cluster/baton/internal/app"
-	"github.com/baton-cluster/baton/internal/task"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/app"
+	"github.com/baton-cluster/baton/internal/worker/task"
 	"github.com/baton-cluster/baton/store"
 )
 

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-cluster/baton/internal/app"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/app"
 	"github.com/baton-cluster/baton/store"
 )
 

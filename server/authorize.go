@@ -12,7 +12,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/keyring"
+	"github.com/baton-cluster/baton/internal/node/keyring"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/pki"

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/backend"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/backend"
 )
 
 // SessionOptions describes a session that [Node.OpenSession] opens. The zero value is valid.

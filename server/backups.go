@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/autobackup"
+	"github.com/baton-cluster/baton/internal/leader/autobackup"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/store"
 )

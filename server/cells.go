@@ -3,7 +3,7 @@ package server
 import (
 	"context"
 
-	"github.com/baton-cluster/baton/internal/cells"
+	"github.com/baton-cluster/baton/internal/leader/cells"
 )
 
 // openCellClient connects the node to the other cells of its cluster, if there are any.

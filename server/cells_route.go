@@ -3,7 +3,7 @@ package server
 import (
 	"sync/atomic"
 
-	"github.com/baton-cluster/baton/internal/cells"
+	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/store"

@@ -29,14 +29,14 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/cluster"
-	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/httphost"
-	"github.com/baton-cluster/baton/internal/lease"
-	"github.com/baton-cluster/baton/internal/monitor"
-	"github.com/baton-cluster/baton/internal/raftlog"
-	"github.com/baton-cluster/baton/internal/steady"
-	"github.com/baton-cluster/baton/internal/tracing"
+	"github.com/baton-cluster/baton/internal/env/steady"
+	"github.com/baton-cluster/baton/internal/leader/director"
+	"github.com/baton-cluster/baton/internal/net/httphost"
+	"github.com/baton-cluster/baton/internal/observe/monitor"
+	"github.com/baton-cluster/baton/internal/observe/tracing"
+	"github.com/baton-cluster/baton/internal/raft/lease"
+	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/director"
+	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
 )

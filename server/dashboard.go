@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/dashboard"
+	"github.com/baton-cluster/baton/internal/observe/dashboard"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/supervise"
+	"github.com/baton-cluster/baton/internal/node/supervise"
 	"github.com/baton-cluster/baton/server"
 )
 

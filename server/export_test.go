@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/monitor"
+	"github.com/baton-cluster/baton/internal/observe/monitor"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
 )

@@ -7,7 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
-	"github.com/baton-cluster/baton/internal/monitor"
+	"github.com/baton-cluster/baton/internal/observe/monitor"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

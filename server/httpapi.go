@@ -5,8 +5,8 @@ import (
 	"net/http"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/cells"
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
+	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/store"

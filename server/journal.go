@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/journal"
-	"github.com/baton-cluster/baton/internal/meter"
+	"github.com/baton-cluster/baton/internal/observe/journal"
+	"github.com/baton-cluster/baton/internal/observe/meter"
 )
 
 // openJournal constructs the meter, and the journal that stores its figures. The journal closes

@@ -5,7 +5,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/keyspace/service"
+	"github.com/baton-cluster/baton/internal/gateway/redis/service"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )

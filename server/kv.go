@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"strconv"
 
-	"github.com/baton-cluster/baton/internal/kv"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
 )
 
 // KV returns a Mux with the built-in key-value methods. More methods may be

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/baton-cluster/baton/internal/kv"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
 )
 
 func TestFieldsReverseJoin(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/incarnation"
-	"github.com/baton-cluster/baton/internal/lease"
-	"github.com/baton-cluster/baton/internal/roster"
+	"github.com/baton-cluster/baton/internal/node/incarnation"
+	"github.com/baton-cluster/baton/internal/node/roster"
+	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

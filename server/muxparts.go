@@ -1,6 +1,6 @@
 package server
 
-import "github.com/baton-cluster/baton/internal/muxparts"
+import "github.com/baton-cluster/baton/internal/worker/muxparts"
 
 func init() {
 	muxparts.Of = func(mux any) muxparts.Parts {

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/pkitest"
+	"github.com/baton-cluster/baton/internal/lab/pkitest"
 )
 
 // Clients that use TLS are sent only to an address that is in the certificate of its node. They

@@ -3,7 +3,7 @@ package server
 import (
 	"errors"
 
-	"github.com/baton-cluster/baton/internal/livefile"
+	"github.com/baton-cluster/baton/internal/env/livefile"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/director"
+	"github.com/baton-cluster/baton/internal/leader/director"
 )
 
 // openSpreader constructs the spreader. It runs while this node leads, unless Config.NoSpreading is set.

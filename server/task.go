@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/codec"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/task"
-	"github.com/baton-cluster/baton/internal/topic"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/codec"
+	"github.com/baton-cluster/baton/internal/wire/topic"
 	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/task"
 )
 
 // TypedTask is slow work that runs beside a session, such as a request to another service; see [Task].

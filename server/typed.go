@@ -2,7 +2,7 @@ package server
 
 import (
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/codec"
+	"github.com/baton-cluster/baton/internal/wire/codec"
 	"github.com/baton-cluster/baton/internal/worker"
 )
 

@@ -14,11 +14,11 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"github.com/baton-cluster/baton/internal/app"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
 	"github.com/baton-cluster/baton/internal/gateway/web"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/app"
 	"github.com/baton-cluster/baton/rpcnet"
 )
 

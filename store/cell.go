@@ -11,7 +11,7 @@ import (
 )
 
 // The state of cells is small or short-lived, so it is kept as immutable protobuf messages. See
-// internal/cells/DESIGN.md for the protocol and for the invariants C1 to C12.
+// internal/leader/cells/DESIGN.md for the protocol and for the invariants C1 to C12.
 
 // cellState is the part of the state that concerns cells.
 type cellState struct {

@@ -11,7 +11,7 @@ import (
 
 // A recovered cell has lost commits that other cells have seen. It serves nothing until it has fenced its former
 // log in all other cells, reconciled its record with theirs, and purged the sessions of the slots that it no longer
-// has (C10). See "Recovery" in internal/cells/DESIGN.md.
+// has (C10). See "Recovery" in internal/leader/cells/DESIGN.md.
 
 // cellLeap is EpochLeap for a cell, each of whose Opens may advance the counter by wire.CellsMax.
 const cellLeap = EpochLeap * wire.CellsMax

@@ -1,8 +1,8 @@
 package store
 
 import (
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // applyKeyWrite runs a gateway's write on the keyspace, which only the first cell has.

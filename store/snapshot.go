@@ -6,8 +6,8 @@ import (
 	"github.com/tidwall/btree"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // Snapshot is an immutable view of the tables at one log index. It may be streamed from

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/raftlog"
-	"github.com/baton-cluster/baton/internal/transport"
+	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/internal/raft/transport"
 )
 
 // compactLoop takes snapshots, which allow the log to be truncated, until ctx ends.

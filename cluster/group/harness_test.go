@@ -15,9 +15,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/peer"
-	"github.com/baton-cluster/baton/internal/raftlog"
-	"github.com/baton-cluster/baton/internal/transport"
+	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/internal/raft/transport"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/raftlog"
+	"github.com/baton-cluster/baton/internal/raft/raftlog"
 )
 
 // Fault is one reason why a running node cannot do its work.

@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/lease"
+	"github.com/baton-cluster/baton/internal/raft/lease"
 )
 
 // logTimeAhead bounds how far the estimate of log time runs ahead of the newest sample. A leader

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/gopool"
-	"github.com/baton-cluster/baton/internal/raftlog"
+	"github.com/baton-cluster/baton/internal/env/gopool"
+	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

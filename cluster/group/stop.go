@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

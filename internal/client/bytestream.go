@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/bytestream"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/bytestream"
 	"github.com/baton-cluster/baton/rpcnet"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/baton-cluster/baton/internal/pkitest"
+	"github.com/baton-cluster/baton/internal/lab/pkitest"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/cells"
-	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/leader/cells"
+	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )

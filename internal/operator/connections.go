@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/roster"
+	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/backend"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/backend"
 )
 
 // Failures resolves kept failures at the owners of their sessions. *backend.Caller implements it.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lease"
+	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )

@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: wire/cell.proto
 
-// The calls between cells; see internal/cells/DESIGN.md.
+// The calls between cells; see internal/leader/cells/DESIGN.md.
 
 package wire
 

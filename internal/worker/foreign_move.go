@@ -9,7 +9,7 @@ import (
 )
 
 // The target's side of a move from another cell. The migration is in that cell's log, so the target sends the
-// pivot there, and then commits the import in its own log; see internal/cells/DESIGN.md.
+// pivot there, and then commits the import in its own log; see internal/leader/cells/DESIGN.md.
 
 // SourceCells reaches the cells from which sessions arrive.
 type SourceCells interface {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/meter"
+	"github.com/baton-cluster/baton/internal/observe/meter"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"context"
 
-	"github.com/baton-cluster/baton/internal/bytestream"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/bytestream"
 )
 
 // ServerStream is one run of a handler on a byte stream. Read is for one goroutine

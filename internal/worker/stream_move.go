@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/baton-cluster/baton/internal/bytestream"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/bytestream"
 )
 
 // A planned move and a session's byte streams. Before the session is frozen its

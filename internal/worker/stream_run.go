@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/bytestream"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/bytestream"
 )
 
 // streamReconnectTimeout is how long a byte stream waits for its client to

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/baton-cluster/baton/internal/bytestream"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/bytestream"
 )
 
 func TestStreamGoesOnOverAnotherConnection(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/baton-cluster/baton/internal/topic"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/topic"
 	"github.com/baton-cluster/baton/store"
 )
 

@@ -25,8 +25,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/gopool"
-	"github.com/baton-cluster/baton/internal/meter"
+	"github.com/baton-cluster/baton/internal/env/gopool"
+	"github.com/baton-cluster/baton/internal/observe/meter"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"

@@ -16,7 +16,7 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
-	"github.com/baton-cluster/baton/internal/livefile"
+	"github.com/baton-cluster/baton/internal/env/livefile"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 )

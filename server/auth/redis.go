@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/livefile"
+	"github.com/baton-cluster/baton/internal/env/livefile"
 )
 
 // redisUser is an account for the Redis port.

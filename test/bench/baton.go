@@ -16,7 +16,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/kv"
+	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/test/jepsen-lite/proc"
 )

@@ -18,7 +18,7 @@ import (
 const againstMemory = "memory"
 
 const (
-	diskFile = "internal/raftlog/waldisk.go"
+	diskFile = "internal/raft/raftlog/waldisk.go"
 	diskLine = "	return l, vote, snaps, l, nil\n"
 	noDisk   = `	mem := raft.NewInmemStore()
 	return mem, mem, snaps, l, nil

@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"sync"
 
-	"github.com/baton-cluster/baton/internal/supervise"
+	"github.com/baton-cluster/baton/internal/node/supervise"
 	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"

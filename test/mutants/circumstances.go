@@ -15,7 +15,7 @@ var (
 	}
 	// RepeatedImports: the response to each ImportSessions of a handoff's leader is lost once.
 	RepeatedImports = []Edit{{
-		"internal/cells/import.go", "\tres, err := p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)\n",
+		"internal/leader/cells/import.go", "\tres, err := p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)\n",
 		"\t_, _ = p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)\n\tres, err := p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)\n",
 	}}
 	// LateNews: a node without a lease, as one that woke up, hears of its own fence,
@@ -27,7 +27,7 @@ var (
 				"\tif _, ok := w.leaseLeft(w.Incarnation()); !ok && w.Incarnation() != 0 {\n\t\ttime.AfterFunc(time.Second, func() { w.hear(events) })\n\t\treturn\n\t}\n\tw.hear(events)\n}\n\n" +
 				"func (w *Worker) hear(events []store.Event) {\n",
 		},
-		{"internal/incarnation/renewer.go", "\tif ended {\n\t\tr.fenceSelf(renewal.Incarnation)", "\tif ended {\n\t\ttime.AfterFunc(time.Second, func() { r.fenceSelf(renewal.Incarnation) })"},
+		{"internal/node/incarnation/renewer.go", "\tif ended {\n\t\tr.fenceSelf(renewal.Incarnation)", "\tif ended {\n\t\ttime.AfterFunc(time.Second, func() { r.fenceSelf(renewal.Incarnation) })"},
 	}
 )
 

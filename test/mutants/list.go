@@ -47,12 +47,12 @@ var All = []Mutant{
 		Edits: []Edit{{"store/proto.go", "for i := range w.replies {", "for i := range w.replies[:0] {"}},
 	},
 	{
-		Name: "cache-keeps-answers", Fault: "a cached log entry keeps what was answered to it", Package: "internal/raftlog", Tests: "TestLogCacheKeepsEntriesOnly",
-		Edits: []Edit{{"internal/raftlog/cache.go", "kept := *e // e is part of raft's future, which holds the entry's results\n\t\tc.ring[e.Index%logCacheEntries] = &kept", "c.ring[e.Index%logCacheEntries] = e"}},
+		Name: "cache-keeps-answers", Fault: "a cached log entry keeps what was answered to it", Package: "internal/raft/raftlog", Tests: "TestLogCacheKeepsEntriesOnly",
+		Edits: []Edit{{"internal/raft/raftlog/cache.go", "kept := *e // e is part of raft's future, which holds the entry's results\n\t\tc.ring[e.Index%logCacheEntries] = &kept", "c.ring[e.Index%logCacheEntries] = e"}},
 	},
 	{
-		Name: "sleep-is-the-disks", Fault: "a node that was stopped for long takes its sleep for the disk's", Package: "internal/raftlog", Tests: "TestGuardReportsWhileTheWriteHangs",
-		Edits: []Edit{{"internal/raftlog/awaketimer.go", "awakeSteps = 4", "awakeSteps = 1"}},
+		Name: "sleep-is-the-disks", Fault: "a node that was stopped for long takes its sleep for the disk's", Package: "internal/raft/raftlog", Tests: "TestGuardReportsWhileTheWriteHangs",
+		Edits: []Edit{{"internal/raft/raftlog/awaketimer.go", "awakeSteps = 4", "awakeSteps = 1"}},
 	},
 	{
 		Name: "packed-forgets", Fault: "a session at rest forgets its highest attachment, and a late Attach opens it again", Package: "store",
@@ -219,16 +219,16 @@ var All = []Mutant{
 		Edits: []Edit{{"internal/client/responses.go", "if resp.GetEpoch() < m.epoch {", "if false {"}},
 	},
 	{
-		Name: "all-paused-at-once", Fault: "any number of sessions is transferred at once", Package: "internal/director", Tests: "TestFewTransfersAtOnce",
-		Edits: []Edit{{"internal/director/gate.go", " && len(g.running) < r.cfg.TransfersMax", ""}},
+		Name: "all-paused-at-once", Fault: "any number of sessions is transferred at once", Package: "internal/leader/director", Tests: "TestFewTransfersAtOnce",
+		Edits: []Edit{{"internal/leader/director/gate.go", " && len(g.running) < r.cfg.TransfersMax", ""}},
 	},
 	{
-		Name: "slow-transfers-block", Fault: "transfers that take long keep others waiting", Package: "internal/director", Tests: "TestSlowTransfersHoldUpNobody",
-		Edits: []Edit{{"internal/director/gate.go", "const slowTransfer = 100 * time.Millisecond", "const slowTransfer = time.Hour"}},
+		Name: "slow-transfers-block", Fault: "transfers that take long keep others waiting", Package: "internal/leader/director", Tests: "TestSlowTransfersHoldUpNobody",
+		Edits: []Edit{{"internal/leader/director/gate.go", "const slowTransfer = 100 * time.Millisecond", "const slowTransfer = time.Hour"}},
 	},
 	{
-		Name: "transfer-of-an-ended-move", Fault: "a move that ended while it waited is transferred", Package: "internal/director", Tests: "TestMoveEndsBeforeItsTransfer",
-		Edits: []Edit{{"internal/director/gate.go", "if _, ok := r.moves[q.m]; !ok {", "if false {"}},
+		Name: "transfer-of-an-ended-move", Fault: "a move that ended while it waited is transferred", Package: "internal/leader/director", Tests: "TestMoveEndsBeforeItsTransfer",
+		Edits: []Edit{{"internal/leader/director/gate.go", "if _, ok := r.moves[q.m]; !ok {", "if false {"}},
 	},
 	{
 		Name: "deaf-source", Fault: "a source whose target is silent does not learn that the move was aborted", Package: "internal/worker", Tests: "TestTransferToASilentTarget",
@@ -248,27 +248,27 @@ var All = []Mutant{
 	},
 	{
 		Name: "silence-at-once", Fault: "a worker renews its lease only while a leader is heard", Package: "test/sim", Tests: "TestReadsRideThroughElections",
-		Edits: []Edit{{"internal/lease/holder.go", "return now-h.leaderContact > SilenceLeases*t", "return now-h.leaderContact > t/2"}},
+		Edits: []Edit{{"internal/raft/lease/holder.go", "return now-h.leaderContact > SilenceLeases*t", "return now-h.leaderContact > t/2"}},
 	},
 	{
 		Name: "no-self-fence", Fault: "a worker whose machine has slept goes on", Package: "test/sim", Tests: "TestSuspendedMachine",
-		Edits: []Edit{{"internal/incarnation/renewer.go", "return after-before > lease.Margin", "return false && after > before"}},
+		Edits: []Edit{{"internal/node/incarnation/renewer.go", "return after-before > lease.Margin", "return false && after > before"}},
 	},
 	{
 		Name: "owner-on-a-bad-disk", Fault: "a node that is silent, as its disk hangs, keeps its sessions", Package: "test/sim", Tests: "TestBadDiskOfOneServer",
 		Edits: []Edit{{"server/node.go", ", OnIsolated: n.onIsolated", ""}},
 	},
 	{
-		Name: "withdrawal-of-one-round", Fault: "a withdrawal counts only in the round in which it came", Package: "internal/lease", Tests: "TestPollWithAServerThatFallsSilent",
-		Edits: []Edit{{"internal/lease/poll.go", "return a.Withdrawn || a.round == round", "return a.round == round"}},
+		Name: "withdrawal-of-one-round", Fault: "a withdrawal counts only in the round in which it came", Package: "internal/raft/lease", Tests: "TestPollWithAServerThatFallsSilent",
+		Edits: []Edit{{"internal/raft/lease/poll.go", "return a.Withdrawn || a.round == round", "return a.round == round"}},
 	},
 	{
-		Name: "poll-until-it-dies", Fault: "a leader that asked for withdrawals suspects a worker that came back for as long as it lives", Package: "internal/lease", Tests: "TestPollOfAWorkerThatComesBack",
-		Edits: []Edit{{"internal/lease/poll.go", "	p.withdrawing = p.withdrawing && p.isOut\n", ""}},
+		Name: "poll-until-it-dies", Fault: "a leader that asked for withdrawals suspects a worker that came back for as long as it lives", Package: "internal/raft/lease", Tests: "TestPollOfAWorkerThatComesBack",
+		Edits: []Edit{{"internal/raft/lease/poll.go", "	p.withdrawing = p.withdrawing && p.isOut\n", ""}},
 	},
 	{
-		Name: "short-rounds", Fault: "servers more than 50 ms away from the leader have no say in a poll: no worker is ever fenced", Package: "internal/lease", Tests: "TestPoll",
-		Edits: []Edit{{"internal/lease/poll.go", "		p.wait = min(2*p.wait, max(pollRound, p.t/2))\n", ""}},
+		Name: "short-rounds", Fault: "servers more than 50 ms away from the leader have no say in a poll: no worker is ever fenced", Package: "internal/raft/lease", Tests: "TestPoll",
+		Edits: []Edit{{"internal/raft/lease/poll.go", "		p.wait = min(2*p.wait, max(pollRound, p.t/2))\n", ""}},
 	},
 	{
 		Name: "epochs-of-a-former-cluster", Fault: "a restored cluster counts epochs on where its backup ended", Package: "store",
@@ -334,39 +334,39 @@ var All = []Mutant{
 	},
 	{
 		Name: "proof-of-a-former-life", Fault: "the proof that a process has ended also ends later incarnations of its worker", Package: "server", Tests: "TestNoticeEndsOneIncarnation",
-		Edits: []Edit{{"internal/incarnation/death.go", "d.ended[worker] == incarnation", "d.ended[worker] != 0"}},
+		Edits: []Edit{{"internal/node/incarnation/death.go", "d.ended[worker] == incarnation", "d.ended[worker] != 0"}},
 	},
 	{
 		Name: "any-proof", Fault: "any message ends a node's incarnation that says so", Package: "server", Tests: "TestNoticeEndsOneIncarnation",
-		Edits: []Edit{{"internal/incarnation/death.go", " || !bytes.Equal(row.GetNonce(), notice.Hash())", " || bytes.Equal(nil, notice.Hash())"}},
+		Edits: []Edit{{"internal/node/incarnation/death.go", " || !bytes.Equal(row.GetNonce(), notice.Hash())", " || bytes.Equal(nil, notice.Hash())"}},
 	},
 	{
-		Name: "reported-alive", Fault: "a supervisor reports the end of its node before the node has ended", Package: "internal/supervise", Tests: "TestDeathIsReported",
-		Edits: []Edit{{"internal/supervise/supervisor_linux.go", "		if ended {\n", "		if ended || len(held.To) > 0 {\n"}},
+		Name: "reported-alive", Fault: "a supervisor reports the end of its node before the node has ended", Package: "internal/node/supervise", Tests: "TestDeathIsReported",
+		Edits: []Edit{{"internal/node/supervise/supervisor_linux.go", "		if ended {\n", "		if ended || len(held.To) > 0 {\n"}},
 	},
 	{
-		Name: "survivor-reported", Fault: "a supervisor takes the end of a shell for that of the node which the shell has started", Package: "internal/supervise", Tests: "TestGrandchildIsNotSupervised",
-		Edits: []Edit{{"internal/supervise/link_linux.go", "senderPID(oob[:oobSize]) == pid &&", "senderPID(oob[:oobSize]) != 0 &&"}},
+		Name: "survivor-reported", Fault: "a supervisor takes the end of a shell for that of the node which the shell has started", Package: "internal/node/supervise", Tests: "TestGrandchildIsNotSupervised",
+		Edits: []Edit{{"internal/node/supervise/link_linux.go", "senderPID(oob[:oobSize]) == pid &&", "senderPID(oob[:oobSize]) != 0 &&"}},
 	},
 	{
-		Name: "restart-withdraws", Fault: "a server that has restarted withdraws at once", Package: "internal/lease",
-		Edits: []Edit{{"internal/lease/server.go", "quiet: now + bound, bound: bound}", "quiet: now, bound: bound}"}},
+		Name: "restart-withdraws", Fault: "a server that has restarted withdraws at once", Package: "internal/raft/lease",
+		Edits: []Edit{{"internal/raft/lease/server.go", "quiet: now + bound, bound: bound}", "quiet: now, bound: bound}"}},
 	},
 	{
-		Name: "bound-falls-at-once", Fault: "a server that restarts forgets promises that were longer than the last", Package: "internal/lease",
-		Edits: []Edit{{"internal/lease/server.go", "			if until > now+t {\n", "			if false && until > now+t {\n"}},
+		Name: "bound-falls-at-once", Fault: "a server that restarts forgets promises that were longer than the last", Package: "internal/raft/lease",
+		Edits: []Edit{{"internal/raft/lease/server.go", "			if until > now+t {\n", "			if false && until > now+t {\n"}},
 	},
 	{
-		Name: "former-voters-forgotten", Fault: "a worker is fenced while it holds a lease from former voters", Package: "internal/lease",
-		Edits: []Edit{{"internal/lease/poll.go", "\t\tif p.countMatchingVoters(voters, match) < blockingMinority(len(voters)) {\n", "\t\tif false && p.countMatchingVoters(voters, match) < blockingMinority(len(voters)) {\n"}},
+		Name: "former-voters-forgotten", Fault: "a worker is fenced while it holds a lease from former voters", Package: "internal/raft/lease",
+		Edits: []Edit{{"internal/raft/lease/poll.go", "\t\tif p.countMatchingVoters(voters, match) < blockingMinority(len(voters)) {\n", "\t\tif false && p.countMatchingVoters(voters, match) < blockingMinority(len(voters)) {\n"}},
 	},
 	{
-		Name: "promise-after-withdrawal", Fault: "a server promises what it has agreed to fence", Package: "internal/lease",
-		Edits: []Edit{{"internal/lease/server.go", "	case s.withdrawn[r.Incarnation]:\n		return wire.Code_LEASE_WITHDRAWN\n", ""}},
+		Name: "promise-after-withdrawal", Fault: "a server promises what it has agreed to fence", Package: "internal/raft/lease",
+		Edits: []Edit{{"internal/raft/lease/server.go", "	case s.withdrawn[r.Incarnation]:\n		return wire.Code_LEASE_WITHDRAWN\n", ""}},
 	},
 	{
-		Name: "grant-in-any-config", Fault: "a server promises in a configuration of voters that is not its own", Package: "internal/lease",
-		Edits: []Edit{{"internal/lease/server.go", "case f.Logged != r.Config || f.Applied != r.Config:", "case false:"}},
+		Name: "grant-in-any-config", Fault: "a server promises in a configuration of voters that is not its own", Package: "internal/raft/lease",
+		Edits: []Edit{{"internal/raft/lease/server.go", "case f.Logged != r.Config || f.Applied != r.Config:", "case false:"}},
 	},
 	{
 		Name: "expects-what-is-over", Fault: "a target waits forever for a move that ended while it learned of it", Package: "internal/worker", Tests: "TestExpectedAsItEnds",
@@ -398,7 +398,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "handshakes-without-end", Fault: "any number of handshakes are worked on at once", Package: "internal/client", Tests: "TestHerd",
-		Edits: []Edit{{"internal/connlimit/slots.go", "if p.busy >= p.Max {", "if false {"}},
+		Edits: []Edit{{"internal/net/connlimit/slots.go", "if p.busy >= p.Max {", "if false {"}},
 	},
 	{
 		Name: "crowd-is-impatient", Fault: "a handshake that waits in a crowd is given up as soon as another", Package: "internal/client", Tests: "TestHerd",
@@ -473,12 +473,12 @@ var All = []Mutant{
 		Edits: []Edit{{"cluster/machine.go", "return forwarded //", "return false //"}},
 	},
 	{
-		Name: "no-patience", Fault: "a server that is back after a while gets no entry for ten seconds", Package: "internal/transport", Tests: "TestPatientTransport",
-		Edits: []Edit{{"internal/transport/hold.go", "		return a.back\n", "		return nil\n"}},
+		Name: "no-patience", Fault: "a server that is back after a while gets no entry for ten seconds", Package: "internal/raft/transport", Tests: "TestPatientTransport",
+		Edits: []Edit{{"internal/raft/transport/hold.go", "		return a.back\n", "		return nil\n"}},
 	},
 	{
-		Name: "no-portions", Fault: "a server that lacks many large entries is sent more than it takes, for ever", Package: "internal/transport", Tests: "TestPortions",
-		Edits: []Edit{{"internal/transport/sizelimit.go", "			req.Entries = req.Entries[:i]\n", ""}},
+		Name: "no-portions", Fault: "a server that lacks many large entries is sent more than it takes, for ever", Package: "internal/raft/transport", Tests: "TestPortions",
+		Edits: []Edit{{"internal/raft/transport/sizelimit.go", "			req.Entries = req.Entries[:i]\n", ""}},
 	},
 	{
 		Name: "never-halved", Fault: "a batch whose results are more than an answer holds is proposed for ever", Package: "cluster/group", Tests: "TestResultsThatFitNoAnswer",

@@ -14,7 +14,7 @@ var apps = []Mutant{
 	},
 	{
 		Name: "app-absence-committed", Fault: "the absence of an app becomes the outcome of a call", Package: "server", Tests: "TestApps/absent",
-		Edits: []Edit{{"internal/app/run.go", "return app, worker.NotRunError{Err: err}", "return app, worker.PermanentError{Err: err}"}},
+		Edits: []Edit{{"internal/worker/app/run.go", "return app, worker.NotRunError{Err: err}", "return app, worker.PermanentError{Err: err}"}},
 	},
 	{
 		Name: "app-blocks-move", Fault: "a move waits for an app", Package: "server", Tests: "TestApps/move",
@@ -22,6 +22,6 @@ var apps = []Mutant{
 	},
 	{
 		Name: "app-bystander-blamed", Fault: "a request fails for the loss of an app that had not started it", Package: "server", Tests: "TestApps/killer",
-		Edits: []Edit{{"internal/app/run.go", "!r.req.Isolate || x.started.Load() {", "true {"}},
+		Edits: []Edit{{"internal/worker/app/run.go", "!r.req.Isolate || x.started.Load() {", "true {"}},
 	},
 }

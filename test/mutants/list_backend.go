@@ -14,6 +14,6 @@ var backend = []Mutant{
 	},
 	{
 		Name: "node-call-waits-for-dead", Fault: "a node's call waits for a fenced owner", Package: "batontest", Tests: "TestBackEndFollowsFailover",
-		Edits: []Edit{{"internal/backend/retry.go", "watchAfter = 50 * time.Millisecond", "watchAfter = time.Hour"}},
+		Edits: []Edit{{"internal/worker/backend/retry.go", "watchAfter = 50 * time.Millisecond", "watchAfter = time.Hour"}},
 	},
 }

@@ -8,14 +8,14 @@ const oneUserCannotStopCells = "TestOneUserCannotStopCells"
 var cellIsolationRules = []Mutant{
 	{
 		Name: "handoff-never-final", Fault: "ever new sessions prolong a handoff", Package: "test/sim", Tests: oneUserCannotStopCells,
-		Edits: []Edit{{"internal/cells/pass.go", "f := p.failureOf(session); p.final {", "f := p.failureOf(session); false {"}},
+		Edits: []Edit{{"internal/leader/cells/pass.go", "f := p.failureOf(session); p.final {", "f := p.failureOf(session); false {"}},
 	},
 	{
 		Name: "handoff-collects-parcels", Fault: "a handoff that cannot end exports new sessions", Package: "test/sim", Tests: oneUserCannotStopCells,
-		Edits: []Edit{{"internal/cells/pass.go", "case p.blocked && p.failureOf(sum.ID).count == 0:", ""}},
+		Edits: []Edit{{"internal/leader/cells/pass.go", "case p.blocked && p.failureOf(sum.ID).count == 0:", ""}},
 	},
 	{
 		Name: "courier-starves-inboxes", Fault: "large messages keep other inboxes out of all batches", Package: "test/sim", Tests: oneUserCannotStopCells,
-		Edits: []Edit{{"internal/cells/courier.go", "cmd.Number % uint64(len(inboxes))", "0"}},
+		Edits: []Edit{{"internal/leader/cells/courier.go", "cmd.Number % uint64(len(inboxes))", "0"}},
 	},
 }

@@ -2,7 +2,7 @@ package mutants
 
 func init() { All = append(All, cellRecovery...) }
 
-// cellRecovery takes out the rules of the invariants C10 and C12 in internal/cells/DESIGN.md.
+// cellRecovery takes out the rules of the invariants C10 and C12 in internal/leader/cells/DESIGN.md.
 var cellRecovery = []Mutant{
 	{
 		Name: "c10-keeps-given-slots", Fault: "a restored cell keeps slots that it gave away", Package: "store",
@@ -22,7 +22,7 @@ var cellRecovery = []Mutant{
 	},
 	{
 		Name: "c10-serves-clients", Fault: "a recovering cell judges clients by its backup", Package: "test/sim", Tests: "TestCellIsRestored",
-		Edits: []Edit{{"server/authorize.go", "err = s.Cells().CheckServing()", "_ = s"}, {"internal/cells/client.go", "err = cells.CheckServing()", "_ = cells"}},
+		Edits: []Edit{{"server/authorize.go", "err = s.Cells().CheckServing()", "_ = s"}, {"internal/leader/cells/client.go", "err = cells.CheckServing()", "_ = cells"}},
 	},
 	{
 		Name: "c10-old-revocations", Fault: "a restored cell serves before it has the revocations since its backup", Package: "store", Tests: "TestRecoveryWaitsForRevocations",

@@ -8,7 +8,7 @@ const (
 	exploredCells = "TestHandoff"
 )
 
-// cellRules takes out the rules of internal/cells/DESIGN.md. A name begins with the invariant that the mutant breaks.
+// cellRules takes out the rules of internal/leader/cells/DESIGN.md. A name begins with the invariant that the mutant breaks.
 var cellRules = []Mutant{
 	{
 		Name: "c1-arriving-is-home", Fault: "a cell opens sessions in arriving slots, and reports theirs as unknown", Package: "store", Tests: randomCells, Cells: true,
@@ -48,7 +48,7 @@ var cellRules = []Mutant{
 	{
 		Name: "c2-idle-export-without-owner", Fault: "sessions without a client are exported behind their owner's back", Cells: true,
 		Edits: []Edit{{
-			"internal/director/job_idle.go", "\tb.send(ctx, r)\n\treturn b.notIdle",
+			"internal/leader/director/job_idle.go", "\tb.send(ctx, r)\n\treturn b.notIdle",
 			"\tb.cmd.Number = d.cfg.NowUS()\n\t_, b.err = d.propose(ctx, &wire.Command{Kind: &wire.Command_MoveIdle{MoveIdle: b.cmd}})\n\treturn b.notIdle",
 		}},
 	},

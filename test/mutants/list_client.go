@@ -57,7 +57,7 @@ var client = []Mutant{
 		Edits: []Edit{{"internal/worker/application.go", "name, truncateText(fmt.Sprint(p)))", "name, fmt.Sprint(p))"}},
 	},
 	{
-		Name: "due-is-given-up", Fault: "a call between nodes that begins after its deadline looks as if its caller had left", Package: "internal/peer", Tests: "TestPeerCallThatIsDue",
-		Edits: []Edit{{"internal/peer/conn.go", "contextError(context.DeadlineExceeded, method, c.addr)", "contextError(ctx.Err(), method, c.addr)"}},
+		Name: "due-is-given-up", Fault: "a call between nodes that begins after its deadline looks as if its caller had left", Package: "internal/net/peer", Tests: "TestPeerCallThatIsDue",
+		Edits: []Edit{{"internal/net/peer/conn.go", "contextError(context.DeadlineExceeded, method, c.addr)", "contextError(ctx.Err(), method, c.addr)"}},
 	},
 }

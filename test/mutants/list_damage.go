@@ -6,27 +6,27 @@ func init() { All = append(All, damaged...) }
 var damaged = []Mutant{
 	{
 		Name: "lost-log-end-unnoticed", Fault: "a voter that has lost the end of its log votes", Package: "test/sim", Tests: "TestDamagedVoter/newest_segment/missing/dli", Nemesis: "lose-file",
-		Edits: []Edit{{"internal/raftlog/walmark.go", "has < had {", "has < had && false {"}},
+		Edits: []Edit{{"internal/raft/raftlog/walmark.go", "has < had {", "has < had && false {"}},
 	},
 	{
-		Name: "new-segment-unmarked", Fault: "the first append to a segment is acknowledged before the mark", Package: "internal/raftlog", Tests: "TestWALLostEndAfterACrash",
-		Edits: []Edit{{"internal/raftlog/waldeferred.go", "if at == 0 || at+int64(len(b)) > f.files.segmentBytes {", "if at+int64(len(b)) > f.files.segmentBytes {"}},
+		Name: "new-segment-unmarked", Fault: "the first append to a segment is acknowledged before the mark", Package: "internal/raft/raftlog", Tests: "TestWALLostEndAfterACrash",
+		Edits: []Edit{{"internal/raft/raftlog/waldeferred.go", "if at == 0 || at+int64(len(b)) > f.files.segmentBytes {", "if at+int64(len(b)) > f.files.segmentBytes {"}},
 	},
 	{
-		Name: "snapshot-unmarked", Fault: "a follower that has lost the snapshot that replaced its log votes", Package: "internal/raftlog", Tests: "TestWALLostSnapshot",
-		Edits: []Edit{{"internal/raftlog/walmark.go", "max(s.Mark, s.Snapshot)", "s.Mark"}},
+		Name: "snapshot-unmarked", Fault: "a follower that has lost the snapshot that replaced its log votes", Package: "internal/raft/raftlog", Tests: "TestWALLostSnapshot",
+		Edits: []Edit{{"internal/raft/raftlog/walmark.go", "max(s.Mark, s.Snapshot)", "s.Mark"}},
 	},
 	{
-		Name: "snapshot-voters-unverified", Fault: "a changed list of voters in a snapshot is believed", Package: "internal/raftlog", Tests: "TestWALChangedSnapshotMetadata",
-		Edits: []Edit{{"internal/raftlog/walmark.go", "metadataSum(meta) != s.SnapshotSum", "false"}},
+		Name: "snapshot-voters-unverified", Fault: "a changed list of voters in a snapshot is believed", Package: "internal/raft/raftlog", Tests: "TestWALChangedSnapshotMetadata",
+		Edits: []Edit{{"internal/raft/raftlog/walmark.go", "metadataSum(meta) != s.SnapshotSum", "false"}},
 	},
 	{
-		Name: "vote-unverified", Fault: "a changed vote is believed", Package: "internal/raftlog", Tests: "TestWALChangedVote",
-		Edits: []Edit{{"internal/raftlog/vote.go", " || binary.BigEndian.Uint64(sum) != xxhash.Sum64(body)", ""}},
+		Name: "vote-unverified", Fault: "a changed vote is believed", Package: "internal/raft/raftlog", Tests: "TestWALChangedVote",
+		Edits: []Edit{{"internal/raft/raftlog/vote.go", " || binary.BigEndian.Uint64(sum) != xxhash.Sum64(body)", ""}},
 	},
 	{
 		Name: "deleted-files-unnoticed", Fault: "a node goes on writing to files that were replaced", Package: "test/sim", Tests: "TestFilesVanishUnderARunningNode",
-		Edits: []Edit{{"internal/raftlog/votefile.go", "!os.SameFile(now, v.opened)", "now == nil"}},
+		Edits: []Edit{{"internal/raft/raftlog/votefile.go", "!os.SameFile(now, v.opened)", "now == nil"}},
 	},
 	{
 		Name: "files-set-aside-early", Fault: "a damaged node gives up its files although no leader has the data", Package: "test/sim", Tests: "TestDamagedVoter/newest_segment/missing/dli",

@@ -61,8 +61,8 @@ var edges = []Mutant{
 		Edits: []Edit{{"store/job.go", "case w.state == wire.WorkerState_WORKER_STATE_FENCED && w.job == drain.id:", "case false && w.job == drain.id:"}},
 	},
 	{
-		Name: "trim-is-rollback", Fault: "a server promises before it has applied what its log held", Package: "internal/raftlog", Tests: "TestTrimIsNoRollback",
-		Edits: []Edit{{"internal/raftlog/log.go", "if hi >= last {", "if last > 0 {"}},
+		Name: "trim-is-rollback", Fault: "a server promises before it has applied what its log held", Package: "internal/raft/raftlog", Tests: "TestTrimIsNoRollback",
+		Edits: []Edit{{"internal/raft/raftlog/log.go", "if hi >= last {", "if last > 0 {"}},
 	},
 	{
 		Name: "panic-accepts", Fault: "an application that panics when it is asked about a move has accepted it", Package: "server", Tests: "TestConfirmMoveThatFails",
@@ -97,12 +97,12 @@ var edges = []Mutant{
 		Edits: []Edit{{"internal/worker/session.go", "if before != nil {\n\t\t\t\ts.w.deactivateIfEpochOver(s.id)", "if false {\n\t\t\t\ts.w.deactivateIfEpochOver(s.id)"}},
 	},
 	{
-		Name: "word-is-forgotten", Fault: "an operator's fence order is forgotten at the next look", Package: "internal/director", Tests: "TestFenceByOperator",
-		Edits: []Edit{{"internal/director/detect.go", "sus.gone = gone || len(sus.waiters) > 0", "sus.gone = gone"}},
+		Name: "word-is-forgotten", Fault: "an operator's fence order is forgotten at the next look", Package: "internal/leader/director", Tests: "TestFenceByOperator",
+		Edits: []Edit{{"internal/leader/director/detect.go", "sus.gone = gone || len(sus.waiters) > 0", "sus.gone = gone"}},
 	},
 	{
-		Name: "no-room-at-once", Fault: "what the log has no room for is proposed at once and again", Package: "internal/director", Tests: "TestReassignmentWaitsForRoom",
-		Edits: []Edit{{"internal/director/maintenance.go", "		if err != nil {\n			return // the log may", "		if false {\n			return // the log may"}},
+		Name: "no-room-at-once", Fault: "what the log has no room for is proposed at once and again", Package: "internal/leader/director", Tests: "TestReassignmentWaitsForRoom",
+		Edits: []Edit{{"internal/leader/director/maintenance.go", "		if err != nil {\n			return // the log may", "		if false {\n			return // the log may"}},
 	},
 	{
 		Name: "judged-once", Fault: "the end of a drain is an error where the cluster has no quorum when it is judged", Package: "test/sim", Tests: "TestJobIsJudgedAfterAnElection",
@@ -110,6 +110,6 @@ var edges = []Mutant{
 	},
 	{
 		Name: "silence-is-refusal", Fault: "a node that joins is refused permanently while the node with the authority's key does not answer", Package: "server", Tests: "TestAuthorityIsSilent",
-		Edits: []Edit{{"internal/keyring/jointoken.go", "if len(unreachable) > 0 {", "if false {"}},
+		Edits: []Edit{{"internal/node/keyring/jointoken.go", "if len(unreachable) > 0 {", "if false {"}},
 	},
 }

@@ -5,12 +5,12 @@ func init() { All = append(All, elastic...) }
 // elastic takes out rules by which a cluster grows and shrinks.
 var elastic = []Mutant{
 	{
-		Name: "spread-mixed-versions", Fault: "sessions are spread while the nodes run different versions", Package: "internal/director", Tests: "TestSpreadingPauses",
-		Edits: []Edit{{"internal/director/spread.go", "case w.GetVersion() != workers[0].GetVersion() || ", "case "}},
+		Name: "spread-mixed-versions", Fault: "sessions are spread while the nodes run different versions", Package: "internal/leader/director", Tests: "TestSpreadingPauses",
+		Edits: []Edit{{"internal/leader/director/spread.go", "case w.GetVersion() != workers[0].GetVersion() || ", "case "}},
 	},
 	{
-		Name: "spread-undoes-migrate", Fault: "spreading undoes an operator's move", Package: "internal/director", Tests: "TestSpreadingLeavesRequestedMoves",
-		Edits: []Edit{{"internal/director/spread_plan.go", ".Abs() < requestedMoveHold {", ".Abs() < 0 {"}},
+		Name: "spread-undoes-migrate", Fault: "spreading undoes an operator's move", Package: "internal/leader/director", Tests: "TestSpreadingLeavesRequestedMoves",
+		Edits: []Edit{{"internal/leader/director/spread_plan.go", ".Abs() < requestedMoveHold {", ".Abs() < 0 {"}},
 	},
 	{
 		Name: "stop-loses-quorum", Fault: "the second voter of a scale-in stops without a replacement", Package: "cluster", Tests: "TestStoppingVotersKeepTheQuorum",

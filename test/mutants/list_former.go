@@ -21,15 +21,15 @@ var former = []Mutant{
 		Edits: []Edit{{"internal/worker/successor.go", "return endpoint{n.GetId(), n.GetHost(), n.GetUserPort()}", "return endpoint{node: n.GetId()}"}},
 	},
 	{
-		Name: "vote-once", Fault: "a connection to a former process counts as a refused vote", Package: "internal/transport", Tests: "TestVotesOfRestartedServers",
-		Edits: []Edit{{"internal/transport/votes.go", "for range connsKept + 1 {", "for range 1 {"}},
+		Name: "vote-once", Fault: "a connection to a former process counts as a refused vote", Package: "internal/raft/transport", Tests: "TestVotesOfRestartedServers",
+		Edits: []Edit{{"internal/raft/transport/votes.go", "for range connsKept + 1 {", "for range 1 {"}},
 	},
 	{
-		Name: "no-probe", Fault: "calls go on over a connection to a node that has lost its power", Package: "internal/peer", Tests: "TestPeerDoubtsTheSilent",
-		Edits: []Edit{{"internal/peer/conn.go", "\t\tc.retireIfUnresponsive()\n", ""}},
+		Name: "no-probe", Fault: "calls go on over a connection to a node that has lost its power", Package: "internal/net/peer", Tests: "TestPeerDoubtsTheSilent",
+		Edits: []Edit{{"internal/net/peer/conn.go", "\t\tc.retireIfUnresponsive()\n", ""}},
 	},
 	{
-		Name: "doubts-the-slow", Fault: "a connection whose far side lives is given up over a slow call", Package: "internal/peer", Tests: "TestPeerTrustsTheSlow",
-		Edits: []Edit{{"internal/peer/conn.go", "if c.activityCount() != before {", "if false && c.activityCount() != before {"}},
+		Name: "doubts-the-slow", Fault: "a connection whose far side lives is given up over a slow call", Package: "internal/net/peer", Tests: "TestPeerTrustsTheSlow",
+		Edits: []Edit{{"internal/net/peer/conn.go", "if c.activityCount() != before {", "if false && c.activityCount() != before {"}},
 	},
 }

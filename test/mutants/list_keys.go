@@ -14,15 +14,15 @@ var keys = []Mutant{
 	},
 	{
 		Name: "key-read-at-follower", Fault: "a node reads keys from its own state, which may be behind", Storm: "cut-pair,slow", Nemesis: "slow,isolate",
-		Edits: []Edit{{"internal/keyspace/service/keys.go", "if r == nil || !s.group.CheckAndRenewLease(r) {\n", "if r == nil || !s.group.CheckAndRenewLease(r) {\n\t\ts.cfg.View(func(st *store.Store) { fn(st, 0) })\n"}},
+		Edits: []Edit{{"internal/gateway/redis/service/keys.go", "if r == nil || !s.group.CheckAndRenewLease(r) {\n", "if r == nil || !s.group.CheckAndRenewLease(r) {\n\t\ts.cfg.View(func(st *store.Store) { fn(st, 0) })\n"}},
 	},
 	{
-		Name: "key-write-twice", Fault: "a repeated write of keys is applied again", Package: "internal/keyspace", Tests: "TestARepeatedWriteTakesEffectOnce",
+		Name: "key-write-twice", Fault: "a repeated write of keys is applied again", Package: "store/keyspace", Tests: "TestARepeatedWriteTakesEffectOnce",
 		Storm: "cut-outbound,cut-pair-one-way,crash,slow", Nemesis: "sever,move-leader,one-way-out",
-		Edits: []Edit{{"internal/keyspace/writer.go", "if a, ok := w.answers[c.GetSeq()]; ok {", "if a, ok := w.answers[c.GetSeq()]; ok && false {"}},
+		Edits: []Edit{{"store/keyspace/writer.go", "if a, ok := w.answers[c.GetSeq()]; ok {", "if a, ok := w.answers[c.GetSeq()]; ok && false {"}},
 	},
 	{
-		Name: "key-write-late", Fault: "a delayed write of keys is applied again after its answer was acknowledged", Package: "internal/keyspace", Tests: "TestARepeatedWriteTakesEffectOnce",
-		Edits: []Edit{{"internal/keyspace/writer.go", "case c.GetSeq() < w.ack:", "case false:"}},
+		Name: "key-write-late", Fault: "a delayed write of keys is applied again after its answer was acknowledged", Package: "store/keyspace", Tests: "TestARepeatedWriteTakesEffectOnce",
+		Edits: []Edit{{"store/keyspace/writer.go", "case c.GetSeq() < w.ack:", "case false:"}},
 	},
 }

@@ -3,7 +3,7 @@ package mutants
 func init() { All = append(All, lives...) }
 
 // lives takes out the rules that keep the sessions of one id apart: S14 in ARCHITECTURE.md, and C11 in
-// internal/cells/DESIGN.md.
+// internal/leader/cells/DESIGN.md.
 var lives = []Mutant{
 	{
 		Name: "close-ignores-its-key", Fault: "a repeated close deletes the next session of its id", Package: "internal/gateway/httpapi", Tests: "TestAPI/lives",
@@ -19,7 +19,7 @@ var lives = []Mutant{
 	},
 	{
 		Name: "node-call-repeats-in-next-life", Fault: "a node's retry runs again in the next session of its id", Package: "test/sim", Tests: "TestRetriedNodeCallSkipsLaterSession",
-		Edits: []Edit{{"internal/backend/call.go", "cl.life = life\n", "_ = cl\n"}},
+		Edits: []Edit{{"internal/worker/backend/call.go", "cl.life = life\n", "_ = cl\n"}},
 	},
 	{
 		Name: "recovery-keeps-life", Fault: "a restored session uses the numbers of its pushes again unnoticed", Package: "store", Tests: "TestLifeChangesOnlyByRecoveries",

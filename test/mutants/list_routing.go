@@ -8,7 +8,7 @@ const anyNodeServes = "TestAnyNodeServesAnyCell"
 var routingRules = []Mutant{
 	{
 		Name: "route-runner-gives-up", Fault: "an attempt ends when its session leaves the cell", Package: "server", Tests: anyNodeServes,
-		Edits: []Edit{{"internal/task/runner.go", "here && !st.IsCurrentAttempt(", "!st.IsCurrentAttempt("}},
+		Edits: []Edit{{"internal/worker/task/runner.go", "here && !st.IsCurrentAttempt(", "!st.IsCurrentAttempt("}},
 	},
 	{
 		Name: "route-alarm-changes-key", Fault: "an alarm gets another idempotency key in another cell", Package: "store", Tests: "TestImportConvertsTheTimeInAnAlarmsState",

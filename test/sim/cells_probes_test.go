@@ -15,7 +15,7 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-// cellProbes is the load that aims at the invariants of internal/cells/DESIGN.md.
+// cellProbes is the load that aims at the invariants of internal/leader/cells/DESIGN.md.
 type cellProbes struct {
 	s *stage
 	c *client // presents the open tokens

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/lease"
+	"github.com/baton-cluster/baton/internal/raft/lease"
 )
 
 // goesOnWithin is the bound on what a bad disk of one server costs the others, in

@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/director"
+	"github.com/baton-cluster/baton/internal/leader/director"
 )
 
 // lightLAN is the grade for scenes that last minutes.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lease"
+	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/server"
 )
 

@@ -34,7 +34,7 @@ func TestGroupLinksNoStateMachine(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", "./cluster/group").Output()
 	must(t, err)
 	for dep := range strings.FieldsSeq(string(out)) {
-		for _, banned := range []string{"/store", "/fsm", "/internal/keyspace"} {
+		for _, banned := range []string{"/store", "/fsm", "/store/keyspace"} {
 			if strings.HasPrefix(dep, module+banned) {
 				t.Errorf("cluster/group links %s", dep)
 			}

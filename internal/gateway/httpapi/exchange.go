@@ -12,7 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/baton-cluster/baton/internal/tracing"
+	"github.com/baton-cluster/baton/internal/observe/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )

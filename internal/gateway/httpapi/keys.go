@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"strconv"
 
-	"github.com/baton-cluster/baton/internal/kv"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
 )
 
 // The routes for keys translate JSON to the built-in key-value methods. They store values without

@@ -8,8 +8,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/baton-cluster/baton/internal/backend"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/backend"
 )
 
 // route is an HTTP method and a path of the API.

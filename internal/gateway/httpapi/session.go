@@ -4,9 +4,9 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/backend"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/backend"
 )
 
 // openedBody is the response to PUT /v1/sessions/ID.

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // shardMark prefixes the internal names of sharded channels, so that SPUBLISH reaches only

@@ -5,8 +5,8 @@ import (
 	"math"
 	"slices"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // database is the number that SELECT chooses. The cluster has one key space; see keyspace.QualifyKey.

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // Laravel keeps its cache in database 1 and its sessions in 0. Clearing one leaves the other.

@@ -4,8 +4,8 @@ import (
 	"math"
 	"strings"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // lifetimeMaxMS bounds TTLs and deadlines to about 570,000 years, which fit 64 bits in microseconds.

@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // feed holds the latest messages of all channels in log order, which is the same on all nodes. Each

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // What is too much by number may be too much by size as well.

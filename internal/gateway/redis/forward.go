@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // forwarded is a query or write that an agent (the Redis proxy beside an application) sent to

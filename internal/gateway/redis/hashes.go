@@ -1,8 +1,8 @@
 package redis
 
 import (
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 func handleHGet(_ *conn, a [][]byte) (*task, error) {

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // infoTimeout is how long INFO waits for the key counts. Some clients send INFO whenever they

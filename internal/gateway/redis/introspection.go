@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // handleConfig handles CONFIG GET pattern… for the few settings that the cluster shares with

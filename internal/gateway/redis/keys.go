@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // noDeadline clears a connection's deadline.

@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // The work of a PUBSUB command, which writes a log entry and calls all nodes,

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // startAgent starts an agent for nodes.

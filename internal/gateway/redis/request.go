@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // request is a list of operations that the cluster runs atomically.

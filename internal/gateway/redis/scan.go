@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // handleScan handles SCAN cursor [MATCH pattern] [COUNT n] [TYPE string].

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton/internal/gateway/redis/lua"
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // scriptCall is one run of a script, or of a transaction with scripts.

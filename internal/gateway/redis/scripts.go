@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"github.com/baton-cluster/baton/internal/gateway/redis/lua"
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // scripts is one user's script cache, keyed by the hash of the source.

@@ -3,8 +3,8 @@ package redis
 import (
 	"strings"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // command is a row of the command table.

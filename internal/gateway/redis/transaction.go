@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 )
 
 // transaction is the state of a connection between WATCH or MULTI and EXEC.

@@ -8,7 +8,7 @@ import (
 	"path"
 	"strings"
 
-	"github.com/baton-cluster/baton/internal/httphost"
+	"github.com/baton-cluster/baton/internal/net/httphost"
 )
 
 // origins lists patterns of the page origins that may connect, besides the

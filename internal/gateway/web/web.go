@@ -18,9 +18,9 @@ import (
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/webtransport-go"
 
-	"github.com/baton-cluster/baton/internal/httphost"
-	"github.com/baton-cluster/baton/internal/httppace"
-	"github.com/baton-cluster/baton/internal/livefile"
+	"github.com/baton-cluster/baton/internal/env/livefile"
+	"github.com/baton-cluster/baton/internal/net/httphost"
+	"github.com/baton-cluster/baton/internal/net/httppace"
 	"github.com/baton-cluster/baton/rpcnet"
 )
 

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/httphost"
 	"github.com/baton-cluster/baton/internal/lab/pages"
+	"github.com/baton-cluster/baton/internal/net/httphost"
 	"github.com/baton-cluster/baton/js"
 )
 

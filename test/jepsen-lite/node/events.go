@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"sync"
 
-	"github.com/baton-cluster/baton/internal/cells"
+	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 )

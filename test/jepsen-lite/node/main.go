@@ -19,7 +19,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/supervise"
+	"github.com/baton-cluster/baton/internal/node/supervise"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 )

@@ -1,0 +1,223 @@
+package service
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// methodKeys sends keyspace queries to the leader.
+const methodKeys = "keys"
+
+const (
+	// keyQueriesMax and keyQueryBytesMax bound one request to the leader, and
+	// keyAnswerBytesMax keeps its response within a frame. At least one query is
+	// answered, regardless of its size.
+	keyQueriesMax     = 4096
+	keyQueryBytesMax  = 4 << 20
+	keyAnswerBytesMax = 8 << 20
+	// keyRetry is how soon queries are retried if no leader responded.
+	keyRetry = 10 * time.Millisecond
+	// KeyPatience is how long keyspace queries and writes wait for a leader. It
+	// is longer than clients' timeouts, and only keeps abandoned requests from
+	// piling up.
+	KeyPatience = 70 * time.Second
+)
+
+// keyReader sends keyspace queries to the leader, one request at a time. Each request
+// carries the queries that arrived during the previous request.
+type keyReader struct {
+	s       *Service
+	mu      sync.Mutex
+	pending []keyQuery
+	flying  bool
+}
+
+type keyQuery struct {
+	query *wire.KeyQuery
+	done  func(*wire.KeyAnswer, error)
+	since time.Duration
+}
+
+// QueryKeys calls done once with the query's answer. The answer reflects all writes
+// acknowledged before the call, and the pending writes of its keys on this node or the
+// leader. It never blocks. While there is no leader the query waits. Errors: SHUTTING_DOWN,
+// and UNAVAILABLE after KeyPatience.
+func (s *Service) QueryKeys(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
+	now := s.cfg.Clock.Now()
+	s.keyWrites.afterWrites([]*wire.KeyQuery{q}, func() { s.keys.enqueueQuery(keyQuery{q, done, now}) })
+}
+
+func (r *keyReader) enqueueQuery(q keyQuery) {
+	r.mu.Lock()
+	r.pending = append(r.pending, q)
+	start := !r.flying
+	r.flying = true
+	r.mu.Unlock()
+	if start && !r.s.group.GoUnlessClosing(r.sendBatches) {
+		r.failPendingQueries()
+	}
+}
+
+// sendBatches sends batches until no query is pending.
+func (r *keyReader) sendBatches() {
+	for {
+		batch := r.takeBatch()
+		if len(batch) == 0 {
+			return
+		}
+		answers := r.queryLeader(batch)
+		for i, a := range answers {
+			batch[i].done(a, nil)
+		}
+		if len(answers) == len(batch) {
+			continue
+		}
+		r.mu.Lock()
+		r.pending = append(batch[len(answers):], r.pending...)
+		r.mu.Unlock()
+		if len(answers) > 0 {
+			continue
+		}
+		r.failQueriesBefore(r.s.cfg.Clock.Now() - KeyPatience)
+		if env.Sleep(r.s.group.Context(), r.s.cfg.Clock, keyRetry) != nil {
+			r.failPendingQueries()
+			return
+		}
+	}
+}
+
+// failQueriesBefore fails the queries that arrived before the given time. The pending queries are in
+// order of arrival.
+func (r *keyReader) failQueriesBefore(before time.Duration) {
+	r.mu.Lock()
+	n := 0
+	for n < len(r.pending) && r.pending[n].since < before {
+		n++
+	}
+	late := r.pending[:n]
+	r.pending = r.pending[n:]
+	r.mu.Unlock()
+	for _, q := range late {
+		q.done(nil, wire.Errorf(wire.Code_UNAVAILABLE, "no leader has answered in time"))
+	}
+}
+
+// takeBatch removes a batch from the front of the queue. If the queue is empty, it
+// marks the reader idle.
+func (r *keyReader) takeBatch() []keyQuery {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	n, bytes := 0, 0
+	for n < len(r.pending) && n < keyQueriesMax && bytes < keyQueryBytesMax {
+		bytes += proto.Size(r.pending[n].query)
+		n++
+	}
+	batch := r.pending[:n:n]
+	r.pending = r.pending[n:]
+	r.flying = n > 0
+	return batch
+}
+
+func (r *keyReader) failPendingQueries() {
+	r.mu.Lock()
+	left := r.pending
+	r.pending, r.flying = nil, false
+	r.mu.Unlock()
+	for _, q := range left {
+		q.done(nil, group.ErrClosing())
+	}
+}
+
+// queryLeader sends the batch to the leader. It returns the answers to a prefix of the
+// batch, or nil if no leader responded.
+func (r *keyReader) queryLeader(batch []keyQuery) []*wire.KeyAnswer {
+	s := r.s
+	queries := make([]*wire.KeyQuery, len(batch))
+	for i := range batch {
+		queries[i] = batch[i].query
+	}
+	route, local, addr := s.group.LeaderRoute()
+	ctx, cancel := context.WithTimeout(route, s.cfg.CallTimeout)
+	defer cancel()
+	defer context.AfterFunc(s.group.Context(), cancel)()
+	if local {
+		return s.AnswerQueriesAsLeader(ctx, queries, "", 0)
+	}
+	if addr == "" {
+		return nil
+	}
+	resp := &wire.KeyQueryResp{}
+	req := &wire.KeyQueryReq{Queries: queries, Term: s.group.Raft().CurrentTerm()}
+	if err := peer.Invoke(ctx, s.cfg.Peers, addr, methodKeys, req, resp); err != nil || len(resp.GetAnswers()) > len(batch) {
+		return nil
+	}
+	return resp.GetAnswers()
+}
+
+func (s *Service) serveKeyQueries(ctx context.Context, from peer.Caller, req *wire.KeyQueryReq) (*wire.KeyQueryResp, error) {
+	answers := s.AnswerQueriesAsLeader(ctx, req.GetQueries(), from.Node, req.GetTerm())
+	if answers == nil {
+		_, leader := s.group.Leader()
+		return nil, group.ErrNotLeader(leader)
+	}
+	return &wire.KeyQueryResp{Answers: answers}, nil
+}
+
+// AnswerQueriesAsLeader answers from this node's state, if it leads and its cell is not recovering.
+func (s *Service) AnswerQueriesAsLeader(ctx context.Context, queries []*wire.KeyQuery, asker string, theirs uint64) []*wire.KeyAnswer {
+	r := s.group.LeaderTerm()
+	var recovering bool
+	s.cfg.View(func(st *store.Store) { recovering = st.Cells().Recovering() })
+	if r == nil || recovering || s.keyWrites.waitForWrites(ctx, queries) != nil {
+		return nil
+	}
+	if !s.group.CheckAndRenewLease(r) && !s.group.ConfirmRead(ctx, r, asker, theirs) {
+		return nil
+	}
+	answers := make([]*wire.KeyAnswer, 0, len(queries))
+	clock, bytes := r.LogTimeUS(s.cfg.Clock), 0
+	for _, q := range queries {
+		var a *wire.KeyAnswer
+		// Lock the state for one query at a time, so that a batch of scans does not
+		// block the log.
+		ask := func(st *store.Store) { a = st.QueryKeys(q, clock+st.JumpedUS()) }
+		if s.cfg.View(ask); a == nil && s.group.Barrier(ctx) == nil { // a key has expired: a new entry deletes it
+			s.cfg.View(ask)
+		}
+		if a == nil {
+			break
+		}
+		if bytes += proto.Size(a); bytes > keyAnswerBytesMax && len(answers) > 0 {
+			break
+		}
+		answers = append(answers, a)
+	}
+	return answers
+}
+
+// ReadIfLeased runs fn at once on a state with all writes acknowledged before the call, and
+// passes it the log time. Unless this node leads and holds the leader lease it does nothing;
+// use QueryKeys then.
+func (s *Service) ReadIfLeased(fn func(s *store.Store, clockUS uint64)) {
+	r := s.group.LeaderTerm()
+	if r == nil || !s.group.CheckAndRenewLease(r) {
+		return
+	}
+	// The leader applies an entry before it responds, so the state has all writes
+	// acknowledged before the lease was checked.
+	clock := r.LogTimeUS(s.cfg.Clock)
+	s.cfg.View(func(st *store.Store) {
+		if !st.Cells().Recovering() {
+			fn(st, clock+st.JumpedUS())
+		}
+	})
+}

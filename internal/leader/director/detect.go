@@ -1,0 +1,420 @@
+package director
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/raft/lease"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	// claimTime is how long a restarted worker's report that its former incarnation has ended
+	// stays valid, unless the worker repeats it.
+	claimTime = 3 * time.Second
+	// probesPerLease is how often per lease length the management port of a worker that may be
+	// dead is probed.
+	probesPerLease = 4
+)
+
+// Fencing provides the voters' promises and the liveness signals that a director needs
+// to fence a worker. Only Ask and Refused may block.
+type Fencing interface {
+	// Electorate returns the servers that must agree to a fence (lease rule L4).
+	Electorate() lease.Electorate
+	// Ask sends a poll request to a voter and returns its response.
+	Ask(ctx context.Context, req lease.Request) (lease.Promise, error)
+	// Own returns this node's promise to an incarnation.
+	Own(incarnation uint64) lease.Promise
+	// Ended reports whether the process of an incarnation is proven to have ended
+	// (lease rule L7).
+	Ended(worker string, incarnation uint64) bool
+	// Refused reports whether the worker's management port refuses connections.
+	Refused(ctx context.Context, worker *wire.WorkerRow) bool
+}
+
+// claim is a restarted worker's report that its former incarnation has ended.
+type claim struct {
+	incarnation uint64
+	at          time.Duration
+}
+
+// firstSeen records when this director first saw an incarnation. A new incarnation gets
+// one lease length to start renewing.
+type firstSeen struct {
+	incarnation uint64
+	at          time.Duration
+}
+
+// suspect is a worker that may be dead. A suspicion only starts a poll of the voters'
+// promises; the fence waits until the promises have expired.
+type suspect struct {
+	row   *wire.WorkerRow
+	why   string
+	since time.Duration
+	// gone and refused are evidence of death besides missed renewals (lease.Conditions.Dead).
+	// gone means that gossip, the restarted worker or an operator reported the death. refused
+	// means that the worker's port refuses connections.
+	gone, refused bool
+	// ended is true if the process is proven to have ended, so that promises do not
+	// matter.
+	ended   bool
+	probing bool
+	probeAt time.Duration
+
+	poll *lease.Poll // nil between polls
+	wake time.Duration
+	// fencing is true while FenceWorker is pending. It is not proposed again before
+	// retry.
+	fencing bool
+	logged  bool // the fence has been logged
+	retry   time.Duration
+	// waiters are the callbacks of Fence calls that wait for the outcome.
+	waiters []func(error)
+}
+
+// Detection summarizes failure detection since the process started.
+type Detection struct {
+	// Suspects maps the id of each suspected worker to the reason.
+	Suspects map[string]string
+	// FalseAlarms counts suspicions that ended without a fence, Fences the others.
+	FalseAlarms, Fences uint64
+}
+
+// updateSuspicions starts and ends suspicions. It must be called outside View, because the
+// promises have their own lock, under which the store is read.
+func (r *run) updateSuspicions(now time.Duration, workers []*wire.WorkerRow) {
+	k := &r.maint
+	present := map[string]bool{}
+	for _, w := range workers {
+		id := w.GetId()
+		sus := k.suspects[id]
+		if sus != nil && (sus.row.GetIncarnation() != w.GetIncarnation() || w.GetState() == wire.WorkerState_WORKER_STATE_FENCED) {
+			r.endSuspicion(sus, nil)
+			sus = nil
+		}
+		if w.GetState() == wire.WorkerState_WORKER_STATE_FENCED {
+			continue
+		}
+		present[id] = true
+		if k.seen[id].incarnation != w.GetIncarnation() {
+			k.seen[id] = firstSeen{w.GetIncarnation(), now}
+			if !k.scanned { // the incarnation predates this term
+				k.seen[id] = firstSeen{w.GetIncarnation(), now - lease.TMax}
+			}
+		}
+		why, gone := r.suspicionReason(now, w)
+		ended := r.cfg.Fencing.Ended(id, w.GetIncarnation())
+		if ended {
+			why, gone = reasonProcessEnded, true
+		}
+		switch {
+		case why == "" && sus != nil && sus.isCancelable():
+			k.falseAlarms.Add(1)
+			r.cfg.times.recordFalseAlarm(id, w.GetIncarnation())
+			r.cfg.Log.Info("a suspicion was unfounded", "worker", id, "name", w.GetName(), "why", sus.why)
+			delete(k.suspects, id)
+		case why != "" && sus == nil:
+			r.cfg.Log.Info("a worker is suspected", "worker", id, "name", w.GetName(), "why", why)
+			r.cfg.times.recordSuspicion(id, w.GetIncarnation(), why)
+			k.suspects[id] = &suspect{row: w, why: why, since: now, gone: gone, ended: ended, wake: now}
+		case ended && !sus.ended:
+			sus.why, sus.gone, sus.ended, sus.wake = why, true, true, now
+		case why != "":
+			sus.gone = gone || len(sus.waiters) > 0 // an operator's pending Fence call still counts as evidence of death
+		}
+	}
+	k.scanned = true
+	for id, sus := range k.suspects {
+		if !present[id] {
+			r.endSuspicion(sus, nil)
+		}
+	}
+	for id := range k.seen {
+		if !present[id] {
+			delete(k.seen, id)
+		}
+	}
+}
+
+// suspicionReason returns why a worker may be dead, or "" if it seems alive. gone is true if
+// the reason is evidence of death beyond missed renewals.
+func (r *run) suspicionReason(now time.Duration, w *wire.WorkerRow) (why string, gone bool) {
+	k := &r.maint
+	id, incarnation := w.GetId(), w.GetIncarnation()
+	if c, ok := k.claims[id]; ok {
+		if c.incarnation == incarnation && now-c.at < claimTime {
+			return "a new start of it follows", true
+		}
+		delete(k.claims, id)
+	}
+	own := r.cfg.Fencing.Own(incarnation)
+	if own.Withdrawn {
+		return "a fence was begun", false
+	}
+	if now-k.seen[id].at <= k.lease {
+		return "", false // too new to have renewed, or for gossip to know that it is back
+	}
+	if alive, known := r.cfg.Alive(id); known && !alive {
+		return "dead by gossip", true
+	}
+	if !own.Quiet && own.Left <= k.lease/2 {
+		return "missed renewals", false
+	}
+	return "", false
+}
+
+// isCancelable reports whether the suspicion can simply be dropped: no caller waits for
+// it, and neither a withdrawal nor a fence has been requested.
+func (s *suspect) isCancelable() bool {
+	return len(s.waiters) == 0 && !s.fencing && (s.poll == nil || s.poll.State() < lease.PollWithdrawing)
+}
+
+// endSuspicion ends a suspicion and passes err to its waiters.
+func (r *run) endSuspicion(sus *suspect, err error) {
+	for _, done := range sus.waiters {
+		done(err)
+	}
+	sus.waiters = nil
+	if r.maint.suspects[sus.row.GetId()] == sus {
+		delete(r.maint.suspects, sus.row.GetId())
+	}
+}
+
+// stepSuspects advances the polls and returns when the next step is due. any is false
+// if there is no suspect.
+func (r *run) stepSuspects(now time.Duration) (due time.Duration, any bool) {
+	list := make([]*suspect, 0, len(r.maint.suspects))
+	for _, sus := range r.maint.suspects {
+		list = append(list, sus)
+	}
+	slices.SortFunc(list, func(a, b *suspect) int { return cmp.Compare(a.row.GetId(), b.row.GetId()) })
+	for _, sus := range list {
+		r.probePort(sus, now)
+		r.stepPoll(sus, now)
+		if !any || sus.wake < due {
+			due, any = sus.wake, true
+		}
+	}
+	return due, any
+}
+
+// stepPoll advances the poll of one suspect, and fences it once the voters agree.
+func (r *run) stepPoll(sus *suspect, now time.Duration) {
+	if sus.fencing {
+		sus.wake = now + r.cfg.ScanEvery
+		return
+	}
+	if now < sus.retry {
+		sus.wake = sus.retry
+		return
+	}
+	if sus.poll == nil && now < sus.wake {
+		return
+	}
+	all := r.cfg.Fencing.Electorate()
+	if len(all.Voters) == 0 {
+		sus.wake = now + r.cfg.ScanEvery
+		return
+	}
+	if sus.ended {
+		r.proposeFence(sus, all.Config, now)
+		return
+	}
+	if sus.poll == nil || sus.poll.VoterConfig() != all.Config {
+		sus.poll = lease.NewPoll(now, sus.row.GetIncarnation(), all.Config, all.Voters)
+	}
+	cond := lease.Conditions{Dead: sus.gone || sus.refused, T: r.maint.lease, MayFence: all.MayFence, Earlier: all.Earlier}
+	reqs, wake := sus.poll.Step(now, cond)
+	sus.wake = wake
+	for _, req := range reqs {
+		r.sendPollRequest(sus, sus.poll, req)
+	}
+	switch sus.poll.State() {
+	case lease.PollAgreed:
+		if all.MayFence {
+			r.proposeFence(sus, sus.poll.VoterConfig(), now)
+		}
+	case lease.PollAlive:
+		// The worker renews with a majority; perhaps it only cannot reach this node.
+		// Poll again later.
+		sus.poll, sus.wake = nil, now+r.maint.lease/2
+		if len(sus.waiters) > 0 {
+			r.endSuspicion(sus, wire.Errorf(wire.Code_LEASE_HELD,
+				"node %s renews its lease: it is alive, and cannot be fenced; drain it, or stop it first", sus.row.GetName()))
+		}
+	}
+}
+
+// pollTimeoutMin is the minimum timeout of a poll request, however short leases are.
+const pollTimeoutMin = 500 * time.Millisecond
+
+// sendPollRequest sends one request of a poll in the background.
+func (r *run) sendPollRequest(sus *suspect, poll *lease.Poll, req lease.Request) {
+	ctx, cancel := context.WithTimeout(r.ctx, max(r.maint.lease, pollTimeoutMin))
+	r.wg.Go(func() {
+		defer cancel()
+		got, err := r.cfg.Fencing.Ask(ctx, req)
+		if err != nil {
+			return // the poll tolerates lost responses
+		}
+		r.postToLoop(func() {
+			poll.ReceivePromise(r.cfg.Clock.Now(), req, got)
+			if sus.poll == poll {
+				sus.wake = r.cfg.Clock.Now()
+			}
+		})
+	})
+}
+
+// probePort checks in the background whether the suspect's port refuses connections, which is
+// evidence of death besides missed renewals.
+func (r *run) probePort(sus *suspect, now time.Duration) {
+	if sus.probing || now < sus.probeAt || sus.gone || sus.refused {
+		return
+	}
+	sus.probing = true
+	ctx, cancel := context.WithTimeout(r.ctx, r.maint.lease)
+	row, again := sus.row, r.maint.lease/probesPerLease
+	r.wg.Go(func() {
+		defer cancel()
+		refused := r.cfg.Fencing.Refused(ctx, row)
+		r.postToLoop(func() {
+			sus.probing, sus.refused = false, refused
+			sus.probeAt = r.cfg.Clock.Now() + again
+			sus.wake = min(sus.wake, r.cfg.Clock.Now())
+		})
+	})
+}
+
+// reasonProcessEnded is the text that operators see for a fence or an assignment with ProcessEnded.
+const reasonProcessEnded = "its process has ended"
+
+// proposeFence proposes FenceWorker. Either a majority of the voters of config has agreed, or
+// the process is proven to have ended.
+func (r *run) proposeFence(sus *suspect, config uint64, now time.Duration) {
+	id, incarnation := sus.row.GetId(), sus.row.GetIncarnation()
+	why := sus.why
+	if sus.refused && !sus.ended {
+		why += ", its port refuses connections: " + reasonProcessEnded
+	}
+	if !sus.logged { // log only the first attempt
+		level := slog.LevelWarn
+		if r.stoppedCleanly(id) {
+			level = slog.LevelInfo
+		}
+		r.cfg.Log.Log(r.ctx, level, "fencing a worker", "worker", id, "name", sus.row.GetName(),
+			"incarnation", incarnation, "why", why, "suspected_for", now-sus.since)
+	}
+	sus.logged = true
+	r.cfg.times.recordPromisesOut(id, incarnation)
+	sus.fencing = true
+	cmd := &wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{
+		Id: id, Incarnation: incarnation, Reason: why, VoterConfig: config, ProcessEnded: sus.ended || sus.refused,
+	}}}
+	r.proposeAll([]proposal{{cmd, func(res *wire.Result, err error) {
+		sus.fencing = false
+		sus.retry = r.cfg.Clock.Now() + r.cfg.ScanEvery
+		switch {
+		case err != nil:
+			r.warnOnce("cannot fence a worker yet", err)
+		case res.GetCode() == wire.Code_LEASE_OTHER_CONFIG:
+			sus.poll = nil // the voters changed during the poll
+		default: // the incarnation is already fenced or replaced
+			r.maint.fences.Add(1)
+			if res.GetCode() == wire.Code_OK && !res.GetDuplicate() {
+				r.cfg.times.recordFence(id, incarnation)
+			}
+			r.endSuspicion(sus, nil)
+			r.scanSoon = true
+			r.assignOwnerlessNow()
+		}
+	}}})
+}
+
+// stoppedCleanly reports whether a worker was drained and owns nothing, as after a
+// planned stop.
+func (r *run) stoppedCleanly(id string) (yes bool) {
+	r.cfg.View(func(s *store.Store) {
+		yes = s.Worker(id).GetState() == wire.WorkerState_WORKER_STATE_DRAINING && !s.OwnsAnySession(id)
+	})
+	return yes
+}
+
+// ReportRestart reports that an incarnation is dead because its worker has restarted. Gossip
+// cannot detect that: it does not distinguish the new process from the old. The report
+// is valid for a few seconds, so the caller must repeat it.
+func (d *Director) ReportRestart(worker string, incarnation uint64) {
+	if r := d.cur.Load(); r != nil {
+		r.postToLoop(func() {
+			r.maint.claims[worker] = claim{incarnation, r.cfg.Clock.Now()}
+			r.scanSoon = true
+		})
+	}
+}
+
+// Fence fences an incarnation that an operator declares lost, and returns once the
+// fence is committed. The declaration replaces the signal from gossip; the voters'
+// promises must still expire.
+//
+// Errors are *wire.Error: LEASE_HELD (it renews: it is alive), UNKNOWN_WORKER,
+// STALE_INCARNATION, NOT_LEADER, DEADLINE_EXCEEDED.
+func (d *Director) Fence(ctx context.Context, worker string, incarnation uint64) error {
+	r := d.cur.Load()
+	if r == nil {
+		return errNotLeader()
+	}
+	done := make(chan error, 1)
+	if !r.postToLoop(func() { r.requestFence(worker, incarnation, func(err error) { done <- err }) }) {
+		return errNotLeader()
+	}
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "too few servers have agreed to the fence in time; the attempt continues while the node seems dead")
+	}
+}
+
+// operatorReason is the reason recorded for a fence that an operator requested.
+const operatorReason = "an operator declared it lost"
+
+func (r *run) requestFence(worker string, incarnation uint64, done func(error)) {
+	var row *wire.WorkerRow
+	r.cfg.View(func(s *store.Store) { row, r.maint.lease = s.Worker(worker), s.LeaseDuration() })
+	switch {
+	case row == nil:
+		done(wire.Errorf(wire.Code_UNKNOWN_WORKER, "there is no such worker"))
+		return
+	case row.GetIncarnation() != incarnation:
+		done(wire.Errorf(wire.Code_STALE_INCARNATION, "it has registered again since"))
+		return
+	case row.GetState() == wire.WorkerState_WORKER_STATE_FENCED:
+		done(nil)
+		return
+	}
+	now := r.cfg.Clock.Now()
+	sus := r.maint.suspects[worker]
+	if sus == nil {
+		r.cfg.times.recordSuspicion(worker, incarnation, operatorReason)
+		sus = &suspect{row: row, since: now}
+		r.maint.suspects[worker] = sus
+	}
+	sus.why, sus.gone, sus.wake = operatorReason, true, now
+	sus.waiters = append(sus.waiters, done)
+}
+
+// suspectReasons maps the id of each suspect to the reason for the suspicion.
+func (r *run) suspectReasons() map[string]string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	out := make(map[string]string, len(r.maint.suspects))
+	for id, sus := range r.maint.suspects {
+		out[id] = sus.why
+	}
+	return out
+}

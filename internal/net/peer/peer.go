@@ -1,0 +1,445 @@
+package peer
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/env/gopool"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet"
+)
+
+// Limits of calls between nodes.
+const (
+	// callsMax bounds the calls in flight on one inbound connection.
+	callsMax = 1024
+	// inFlightBytesMax bounds the total size of those calls' bodies.
+	inFlightBytesMax = 64 << 20
+	// pendingBytesMax bounds the write queue of one connection. It holds a frame
+	// of the largest size, and more.
+	pendingBytesMax = 64 << 20
+	// helloBytesMax bounds the first frame, read before its sender is known.
+	helloBytesMax = 4 << 10
+	// idBytesMax bounds a node or cluster id in a hello.
+	idBytesMax = 64
+	// messageBytesMax bounds an error message.
+	messageBytesMax = 4 << 10
+	// dialTimeout bounds dialling, TLS and hello together.
+	dialTimeout = 5 * time.Second
+	// keepaliveInterval is how often the dialling side sends a ping. Either side
+	// closes a connection that receives nothing for missedKeepalivesMax
+	// intervals. Both must be the same on all nodes.
+	keepaliveInterval   = 5 * time.Second
+	missedKeepalivesMax = 4
+	// tcpUserTimeout is how long sent data may stay unacknowledged before the
+	// connection fails. Its pending calls can then be retried on another
+	// connection.
+	tcpUserTimeout = 4 * time.Second
+	// probeTimeout is how long a connection may make no progress after a call was
+	// abandoned. After that, new calls use another connection.
+	probeTimeout = time.Second
+	// writeTimeout applies to each chunkBytes written, not to a frame, so that a
+	// slow link is not mistaken for a dead link.
+	writeTimeout = 10 * time.Second
+	chunkBytes   = 256 << 10
+	// bufferKeepBytes is the size up to which a connection keeps its
+	// buffers between frames.
+	bufferKeepBytes = 1 << 20
+	// callTimeoutMax bounds the timeout that a caller can request.
+	callTimeoutMax = time.Hour
+)
+
+// tcpKeepAlive makes the kernel probe idle connections.
+var tcpKeepAlive = net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 4}
+
+// Config configures the calls from and to one node.
+type Config struct {
+	// Self is this node's id; empty for an operator's program.
+	Self string
+	// ClusterID returns the cluster's id, or nil while it is unknown. A nil
+	// function means always unknown. It must be quick.
+	ClusterID func() []byte
+	// Cell is the name of this node's cell; empty for the first cell. LogID returns the id of that cell's
+	// log, which must be final once ClusterID has returned an id. A nil function means the empty id.
+	Cell  string
+	LogID func() []byte
+	// Services serves inbound calls. If it is nil, no method is served.
+	Services *Services
+	Network  env.Network
+	Clock    env.Clock
+	// TLS is for dialling. ALPN, if not empty, replaces its NextProtos.
+	TLS  *tls.Config
+	ALPN string
+	// Identify returns role and name in a verified certificate.
+	Identify func(tls.ConnectionState) (role, name string)
+	Log      *slog.Logger // nil: silent
+	// DialTimeout bounds connecting to another node, including handshakes (5 s).
+	// It also bounds the wait for an inbound connection's first frame.
+	DialTimeout time.Duration
+	// CallsMax bounds the calls in flight on each inbound connection (1024).
+	// Further calls fail with OVERLOADED, without running.
+	CallsMax int
+
+	keepalive time.Duration // tests only
+}
+
+// Peers makes and serves calls, multiplexed over one connection to each
+// address. A connection carries only calls from the side that dialled it.
+type Peers struct {
+	cfg    Config
+	ctx    context.Context // ends at Close
+	cancel context.CancelFunc
+	wg     sync.WaitGroup // of all goroutines but jobs, and of Serve calls
+	jobs   gopool.Pool    // runs inbound calls
+
+	mu     sync.Mutex
+	slots  map[string]*connSlot // by address
+	served map[net.Conn]struct{}
+	closed bool
+}
+
+// connSlot holds the connection to one address, or the pending dial.
+type connSlot struct {
+	ready chan struct{} // closed once conn or err is set
+	conn  *clientConn
+	err   error
+}
+
+// New returns Peers with no connection. Close must follow.
+func New(cfg Config) *Peers {
+	if cfg.ClusterID == nil {
+		cfg.ClusterID = func() []byte { return nil }
+	}
+	if cfg.LogID == nil {
+		cfg.LogID = func() []byte { return nil }
+	}
+	if cfg.Services == nil {
+		cfg.Services = NewServices()
+	}
+	if cfg.Network == nil {
+		cfg.Network = env.OSNetwork{}
+	}
+	if cfg.Clock == nil {
+		cfg.Clock = env.OSClock{}
+	}
+	if cfg.Identify == nil {
+		cfg.Identify = func(tls.ConnectionState) (string, string) { return "", "" }
+	}
+	if cfg.Log == nil {
+		cfg.Log = slog.New(slog.DiscardHandler)
+	}
+	if cfg.DialTimeout <= 0 {
+		cfg.DialTimeout = dialTimeout
+	}
+	if cfg.CallsMax <= 0 {
+		cfg.CallsMax = callsMax
+	}
+	if cfg.keepalive <= 0 {
+		cfg.keepalive = keepaliveInterval
+	}
+	if cfg.TLS != nil && cfg.ALPN != "" {
+		cfg.TLS = cfg.TLS.Clone()
+		cfg.TLS.NextProtos = []string{cfg.ALPN}
+	}
+	p := &Peers{cfg: cfg, slots: map[string]*connSlot{}, served: map[net.Conn]struct{}{}}
+	p.ctx, p.cancel = context.WithCancel(context.Background())
+	return p
+}
+
+// Call sends body to method at addr (host:port of a management port) and
+// returns the response's body. It dials if necessary; calls share connections.
+// ctx's deadline and cancellation propagate to the other node.
+//
+// An error always has a *wire.Error in its chain. If the other node responded,
+// it is that node's error. Otherwise: OVERLOADED and FRAME_TOO_LARGE if nothing
+// was sent; WRONG_CLUSTER, WRONG_VERSION or NOT_AUTHORISED if the handshake was
+// rejected; DEADLINE_EXCEEDED if ctx's deadline passed; SHUTTING_DOWN after
+// Close; and UNAVAILABLE for all other failures. After DEADLINE_EXCEEDED and
+// UNAVAILABLE the call may or may not have run.
+func (p *Peers) Call(ctx context.Context, addr, method string, body []byte) ([]byte, error) {
+	// A pooled connection may have died. If that shows before anything is sent,
+	// retry once.
+	for attempt := 0; ; attempt++ {
+		conn, err := p.getConn(ctx, addr, method)
+		if err != nil {
+			return nil, unsentError{err}
+		}
+		answer, err := conn.call(ctx, method, body)
+		if !errors.Is(err, errNotSent) {
+			return answer, err
+		}
+		if attempt > 0 {
+			return nil, unsentError{unavailableError(err, "the connection to %s ended twice before %q was sent", addr, method)}
+		}
+	}
+}
+
+// unsentError wraps the error of a call that was never sent.
+type unsentError struct{ error }
+
+func (e unsentError) Unwrap() error { return e.error }
+
+// WasNeverSent reports whether the call that failed with err was never sent, so that
+// it is safe to retry.
+func WasNeverSent(err error) bool {
+	var e unsentError
+	return errors.As(err, &e)
+}
+
+// Invoke is Call for protobuf messages. It decodes the response into resp.
+func Invoke[Resp proto.Message](ctx context.Context, p *Peers, addr, method string, req proto.Message, resp Resp) error {
+	body, err := proto.Marshal(req)
+	if err != nil {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the request to %q cannot be encoded: %v", method, err)
+	}
+	answer, err := p.Call(ctx, addr, method, body)
+	if err != nil {
+		return err
+	}
+	if err := proto.Unmarshal(answer, resp); err != nil {
+		return wire.Errorf(wire.Code_INTERNAL, "cannot decode the response to %q from %s: %v", method, addr, err)
+	}
+	return nil
+}
+
+// Close fails all pending calls, closes all connections and waits for every
+// goroutine, including running handlers. It may be called repeatedly.
+func (p *Peers) Close() {
+	p.mu.Lock()
+	p.closed = true
+	var conns []*clientConn
+	for _, s := range p.slots {
+		if s.conn != nil {
+			conns = append(conns, s.conn)
+		}
+	}
+	served := make([]net.Conn, 0, len(p.served))
+	for c := range p.served {
+		served = append(served, c)
+	}
+	p.mu.Unlock()
+	// Set the error before cancelling, so that pending calls return it.
+	for _, c := range conns {
+		c.fail(wire.Errorf(wire.Code_SHUTTING_DOWN, "this node is shutting down"))
+	}
+	p.cancel()
+	for _, c := range served {
+		closeSocket(c)
+	}
+	p.wg.Wait()
+	p.jobs.Wait()
+}
+
+// getConn returns the connection to addr. It dials on a separate goroutine, so
+// that a caller who gives up does not cancel the dial for other callers.
+func (p *Peers) getConn(ctx context.Context, addr, method string) (*clientConn, error) {
+	p.mu.Lock()
+	if p.closed {
+		p.mu.Unlock()
+		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "this node is shutting down")
+	}
+	slot := p.slots[addr]
+	if slot != nil && slot.conn != nil && slot.conn.needsReplacement() {
+		delete(p.slots, addr)
+		slot.conn.retire()
+		slot = nil
+	}
+	if slot == nil {
+		slot = &connSlot{ready: make(chan struct{})}
+		p.slots[addr] = slot
+		p.wg.Add(1)
+		go func() {
+			defer p.wg.Done()
+			p.dialSlot(slot, addr)
+		}()
+	}
+	p.mu.Unlock()
+	select {
+	case <-slot.ready:
+		return slot.conn, slot.err
+	case <-ctx.Done():
+		return nil, contextError(ctx.Err(), method, addr)
+	}
+}
+
+// dialSlot dials addr, stores the result in slot, and marks the slot ready.
+func (p *Peers) dialSlot(slot *connSlot, addr string) {
+	conn, err := p.dial(addr)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	defer close(slot.ready)
+	if err == nil && p.closed {
+		closeSocket(conn.conn)
+		err = wire.Errorf(wire.Code_SHUTTING_DOWN, "this node is shutting down")
+	}
+	if err != nil {
+		slot.err = err
+		p.dropSlot(addr, slot)
+		return
+	}
+	slot.conn = conn
+	conn.slot = slot
+	conn.start()
+}
+
+// dropSlot removes a slot, unless it has been replaced. p.mu is held.
+func (p *Peers) dropSlot(addr string, slot *connSlot) {
+	if p.slots[addr] == slot {
+		delete(p.slots, addr)
+	}
+}
+
+// dial connects to addr and exchanges hellos.
+func (p *Peers) dial(addr string) (*clientConn, error) {
+	if p.cfg.TLS == nil {
+		return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "no certificate is configured to call other nodes with")
+	}
+	ctx, cancel := context.WithTimeout(p.ctx, p.cfg.DialTimeout)
+	defer cancel()
+	var ours, theirs *wire.PeerHello
+	conn, err := dialSecure(ctx, p.cfg.Network, p.cfg.TLS, addr, func(c net.Conn) (err error) {
+		ours = p.newHello()
+		if theirs, err = exchangeHellos(c, ours); err != nil {
+			return err
+		}
+		if err = p.checkHello(theirs); err == nil && theirs.Refused != wire.Code_OK {
+			err = &wire.Error{Code: theirs.Refused, Message: addr + " rejected the connection: " + theirs.Message}
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return newClientConn(p, addr, conn, ours.ClusterId, theirs), nil
+}
+
+// dialSecure connects to addr, completes the TLS handshake and calls greet, all before the
+// deadline of ctx. greet must read from the server: in TLS 1.3 a client learns only then that
+// its certificate was rejected.
+func dialSecure(ctx context.Context, network env.Network, conf *tls.Config, addr string, greet func(net.Conn) error) (rpcnet.SecureConn, error) {
+	raw, err := network.Dial(ctx, addr)
+	if err != nil {
+		return nil, unavailableError(err, "cannot reach %s: %v", addr, err)
+	}
+	if tcp, ok := raw.(*net.TCPConn); ok {
+		_ = tcp.SetKeepAliveConfig(tcpKeepAlive)
+		env.SetUserTimeout(tcp, tcpUserTimeout)
+	}
+	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
+	defer stop()
+	deadline, _ := ctx.Deadline()
+	_ = raw.SetDeadline(deadline)
+	conn := rpcnet.CarrierOf(network).SecureClient(raw, conf)
+	if err = conn.HandshakeContext(ctx); err == nil {
+		err = greet(conn)
+	}
+	if err != nil {
+		_ = raw.Close()
+		return nil, handshakeError(addr, err)
+	}
+	if !stop() {
+		return nil, unavailableError(ctx.Err(), "cannot reach %s: the handshake timed out", addr)
+	}
+	_ = raw.SetDeadline(time.Time{})
+	return conn, nil
+}
+
+func (p *Peers) newHello() *wire.PeerHello {
+	return &wire.PeerHello{Version: wire.Version, ClusterId: bytes.Clone(p.cfg.ClusterID()), LogId: p.cfg.LogID(), Cell: p.cfg.Cell, Node: p.cfg.Self}
+}
+
+// isOtherCell reports whether a peer's cell has another name or, if both logs are known, another log.
+func (p *Peers) isOtherCell(theirs *wire.PeerHello) bool {
+	return theirs.Cell != p.cfg.Cell || len(theirs.ClusterId) > 0 && len(p.cfg.ClusterID()) > 0 && !bytes.Equal(theirs.LogId, p.cfg.LogID())
+}
+
+// checkHello returns an error if the peer has another version or cluster. Raft
+// itself has no cluster id: this check keeps a mistyped address from merging
+// two clusters.
+func (p *Peers) checkHello(theirs *wire.PeerHello) error {
+	if theirs.Version != wire.Version {
+		return wire.Errorf(wire.Code_WRONG_VERSION, "the peer protocols differ: %d here, %d there; upgrade one version at a time", wire.Version, theirs.Version)
+	}
+	if len(theirs.Node) > idBytesMax || len(theirs.ClusterId) > idBytesMax {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "a node or cluster id has more than %d bytes", idBytesMax)
+	}
+	return p.checkCluster(theirs.ClusterId)
+}
+
+// checkCluster returns an error if both cluster ids are known and differ.
+func (p *Peers) checkCluster(theirs []byte) error {
+	ours := p.cfg.ClusterID()
+	if len(ours) == 0 || len(theirs) == 0 || bytes.Equal(ours, theirs) {
+		return nil
+	}
+	return wire.Errorf(wire.Code_WRONG_CLUSTER, "the two ends belong to different clusters (%x and %x); check the address and the data directory", ours, theirs)
+}
+
+// exchangeHellos sends our hello and reads the peer's. The caller sets the
+// deadline.
+func exchangeHellos(c net.Conn, ours *wire.PeerHello) (*wire.PeerHello, error) {
+	if err := sendHello(c, ours); err != nil {
+		return nil, err
+	}
+	return readHello(c)
+}
+
+func sendHello(c net.Conn, hello *wire.PeerHello) error {
+	out, err := rpcnet.AppendFrame(nil, hello, helloBytesMax)
+	if err != nil {
+		return err
+	}
+	_, err = c.Write(out)
+	return err
+}
+
+func readHello(c net.Conn) (*wire.PeerHello, error) {
+	body, err := rpcnet.ReadFrame(c, helloBytesMax, nil)
+	if err != nil {
+		return nil, err
+	}
+	hello := &wire.PeerHello{}
+	if err := proto.Unmarshal(body, hello); err != nil {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the first frame is not a hello: %v", err)
+	}
+	return hello, nil
+}
+
+// handshakeError classifies a handshake failure: NOT_AUTHORISED for a rejected
+// certificate or protocol, UNAVAILABLE for a network failure.
+func handshakeError(addr string, err error) error {
+	var typed *wire.Error
+	if errors.As(err, &typed) {
+		return err
+	}
+	var bad *tls.CertificateVerificationError
+	if errors.As(err, &bad) {
+		return &transportError{cause: err, err: wire.Errorf(wire.Code_NOT_AUTHORISED,
+			"%s has a certificate that belongs to another cluster or has expired: %v", addr, bad.Err)}
+	}
+	// The peer rejects us with a TLS alert, which crypto/tls wraps like this.
+	var op *net.OpError
+	if errors.As(err, &op) && op.Op == "remote error" {
+		return &transportError{cause: err, err: wire.Errorf(wire.Code_NOT_AUTHORISED,
+			"%s refuses our certificate or protocol (%v); check that both ends belong to one cluster, have valid certificates, and run the same version", addr, op.Err)}
+	}
+	return unavailableError(err, "the handshake with %s failed: %v", addr, err)
+}
+
+// closeSocket closes the socket below TLS. Closing TLS itself may wait seconds
+// for the peer to accept the closing alert.
+func closeSocket(c net.Conn) {
+	if t, ok := c.(rpcnet.SecureConn); ok {
+		c = t.NetConn()
+	}
+	_ = c.Close()
+}

@@ -1,0 +1,75 @@
+package keyring
+
+import (
+	"context"
+
+	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/pki"
+)
+
+// ServeEnrol issues a certificate to a new node that presents a join token. If this node lacks
+// the authority's key, it forwards the request to a node that has it.
+func (k *Keyring) ServeEnrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolResp, error) {
+	if !k.cfg.Ready() {
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the node is starting and has not found its cluster yet: retry")
+	}
+	if pki.CanSign(k.cfg.PKI) {
+		return k.enrol(ctx, req)
+	}
+	var unreachable []string
+	for _, w := range k.cfg.Roster.ClusterWorkers() {
+		if w.GetId() == k.cfg.Roster.Self {
+			continue
+		}
+		resp := &wire.EnrolResp{}
+		err := peer.Invoke(ctx, k.cfg.Roster.Peers, w.GetEndpoint().MgmtAddr(), callEnrol, req, resp)
+		switch code := wire.CodeOf(err); {
+		case code == wire.Code_NO_AUTHORITY || code == wire.Code_UNKNOWN_METHOD:
+		case code == wire.Code_UNAVAILABLE || peer.WasNeverSent(err): // another program may have its address now
+			unreachable = append(unreachable, w.GetName())
+		default:
+			return resp, err
+		}
+	}
+	return nil, errNoAuthority(unreachable)
+}
+
+// enrol consumes the token in the first cell's log, and then signs the certificate. If this node dies in
+// between, the new node retries with the same key, which counts as the same use. The signing
+// node checks the token itself, because not every node is trusted with the authority's key.
+func (k *Keyring) enrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolResp, error) {
+	if !pki.CanSign(k.cfg.PKI) {
+		return nil, errNoAuthority(nil)
+	}
+	if string(req.GetClusterId()) != string(k.cfg.ClusterID()) {
+		return nil, wire.Errorf(wire.Code_TOKEN_WRONG_CLUSTER, "the join token is of another cluster of the same authority: make one here with `baton join-token create`")
+	}
+	if err := pki.CheckRequest(req.GetName(), req.GetHost()); err != nil {
+		return nil, err
+	}
+	key, err := pki.RequestKey(req.GetRequest())
+	if err != nil {
+		return nil, err
+	}
+	res, err := k.cfg.Cells.Propose(ctx, wire.FirstCell, &wire.Command{Kind: &wire.Command_UseJoinToken{UseJoinToken: &wire.UseJoinToken{
+		Id: req.GetToken(), SecretHash: pki.SecretHash(req.GetSecret()), Name: req.GetName(), KeyHash: key,
+	}}})
+	if err != nil {
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the log is unavailable, so the token may or may not have been used: retry (%v)", err)
+	}
+	if code := res[0].GetCode(); code != wire.Code_OK {
+		k.cfg.Logger.Warn("a node was refused to join", "name", req.GetName(), "host", req.GetHost(), "code", code.Label())
+		return nil, tokenError(code)
+	}
+	cert, err := pki.Sign(k.cfg.PKI, req.GetName(), req.GetHost(), req.GetRequest())
+	if err != nil {
+		return nil, err
+	}
+	authorityKey, err := pki.SharedKey(k.cfg.PKI)
+	if err != nil {
+		return nil, err
+	}
+	k.cfg.Logger.Info("a node got its certificate by a join token", "name", req.GetName(), "host", req.GetHost(), "again", res[0].GetDuplicate())
+	return &wire.EnrolResp{Certificate: cert, ClusterKey: k.cfg.Identity.Secret(), AuthorityKey: authorityKey}, nil
+}

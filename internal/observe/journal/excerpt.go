@@ -1,0 +1,82 @@
+package journal
+
+import (
+	"context"
+	"time"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/observe/meter"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// excerptRequest selects the latest part of a journal. It has a duration instead of a time,
+// because the clocks of nodes may differ.
+type excerptRequest struct {
+	Since  time.Duration `json:"since"`
+	Events bool          `json:"events"` // without it, the excerpt has only the load
+	Steps  int           `json:"steps"`  // of the timeline
+}
+
+// excerpt is the sum of a part of one node's journal.
+type excerpt struct {
+	Node        string              `json:"node"`
+	Covered     time.Duration       `json:"covered"` // since the beginning of the first interval
+	Truncated   bool                `json:"truncated"`
+	Load        meter.Load          `json:"load"`
+	Disruptions meter.Disruptions   `json:"disruptions"`
+	Restarts    []admin.Restart     `json:"restarts"`
+	Failovers   map[uint64]failover `json:"failovers"` // by incarnation
+	Timeline    timeline            `json:"timeline,omitempty"`
+	Owners      map[string]string   `json:"owners,omitempty"` // node names, by the session ids of Load
+}
+
+// readExcerpt sums the requested records and the current interval.
+func (j *Journal) readExcerpt(_ context.Context, req excerptRequest) (excerpt, error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	now := j.now()
+	e, since := excerpt{Node: j.cfg.Name, Failovers: map[uint64]failover{}}, now.Add(-req.Since)
+	load, disruptions := j.cfg.Meter.Interval()
+	e.Timeline = make(timeline, req.Steps)
+	if e.Load = load; !j.began.IsZero() {
+		e.Covered = now.Sub(j.began)
+		e.Timeline.addInterval(req.Since, e.Covered, 0, load)
+	}
+	var err error
+	e.Truncated, err = j.load.read(since, func(ended time.Time, i interval) {
+		e.Load.Add(i.Load)
+		e.Timeline.addInterval(req.Since, now.Sub(i.Began), now.Sub(ended), i.Load)
+		e.Covered = max(e.Covered, now.Sub(i.Began))
+	})
+	e.Load.KeepHottest(sessionsMax)
+	if err == nil && req.Events {
+		j.writeFailovers()
+		err = j.readEvents(since, &e)
+		e.Disruptions.Add(disruptions)
+		e.Disruptions.CutOffs = latest(e.Disruptions.CutOffs, admin.ReportListMax)
+	}
+	if err != nil {
+		j.checkError(err)
+		return excerpt{}, wire.Errorf(wire.Code_INTERNAL, "cannot read the journal: %w", err)
+	}
+	return e, nil
+}
+
+// readEvents adds the events from since on to e. j.mu is held.
+func (j *Journal) readEvents(since time.Time, e *excerpt) error {
+	truncated, err := j.events.read(since, func(_ time.Time, ev event) {
+		switch {
+		case ev.Restart != nil:
+			e.Restarts = append(e.Restarts, *ev.Restart)
+		case ev.Failover != nil:
+			e.Failovers[ev.Failover.Incarnation] = *ev.Failover
+		case ev.Disruptions != nil:
+			e.Disruptions.Add(*ev.Disruptions)
+		}
+	})
+	e.Truncated = e.Truncated || truncated
+	return err
+}
+
+// latest returns the last n elements of list, or all if it has fewer.
+func latest[T any](list []T, n int) []T { return list[max(len(list)-n, 0):] }

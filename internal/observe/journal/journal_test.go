@@ -1,0 +1,115 @@
+package journal
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/observe/meter"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestFileIsBoundedAndSkipsDamage(t *testing.T) {
+	f := file[[]int]{filepath.Join(t.TempDir(), "f"), 100}
+	read := func(since int64) (list []int, truncated bool) {
+		truncated, err := f.read(time.Unix(since, 0), func(_ time.Time, r []int) { list = append(list, r[0]) })
+		must(t, err)
+		return list, truncated
+	}
+	for i := range 100 {
+		must(t, f.append(time.Unix(int64(i), 0), []int{i}))
+		if list, truncated := read(0); truncated != (len(list) <= i) || len(list) > 20 || list[len(list)-1] != i {
+			t.Fatalf("after record %d: %v, truncated: %v", i, list, truncated)
+		}
+	}
+	info, err := os.Stat(f.path)
+	must(t, err)
+	must(t, os.Truncate(f.path, info.Size()-1))
+	if _, r, err := f.last(); err != nil || r[0] != 98 {
+		t.Errorf("the last record before the damage: %v, %v", r, err)
+	}
+	must(t, f.append(time.Unix(100, 0), []int{100}))
+	if list, truncated := read(97); truncated || !slices.Equal(list, []int{97, 98, 100}) {
+		t.Errorf("%v, truncated: %v", list, truncated)
+	}
+}
+
+func startJournal(dir, version string, failovers *[]admin.Failover) *Journal {
+	j := New(Config{
+		Dir: dir, Name: "n1", Version: version, Meter: meter.New(), Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
+		Failovers: func() []admin.Failover { return *failovers },
+	})
+	j.Start()
+	return j
+}
+
+func reportOf(t *testing.T, since time.Duration, journals ...*Journal) admin.Report {
+	var excerpts []excerpt
+	for _, j := range journals {
+		e, err := j.readExcerpt(t.Context(), excerptRequest{Since: since, Events: true})
+		must(t, err)
+		excerpts = append(excerpts, e)
+	}
+	return mergeReport(excerpts)
+}
+
+func TestJournalOutlivesProcesses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir, none := t.TempDir(), new([]admin.Failover)
+		run := meter.Run{Session: "s", Method: "add", Known: true}
+		j := startJournal(dir, "v1", none)
+		j.cfg.Meter.RecordRun(run)
+		j.Close(Stop{})
+		time.Sleep(time.Hour)
+
+		j = startJournal(dir, "v2", none)
+		j.cfg.Meter.RecordRun(run)
+		j.cfg.Meter.RecordCutOff(meter.CutOff{Session: "s", Why: meter.Shutdown})
+		j.Close(Stop{})
+		startJournal(dir, "v3", none) // crashes
+		j = startJournal(dir, "v3", none)
+		j.cfg.Meter.RecordRun(run)
+
+		r := reportOf(t, 2*time.Hour, j)
+		var stops []string
+		for _, restart := range r.Restarts {
+			stops = append(stops, restart.FromVersion+" "+restart.Stop)
+		}
+		if !slices.Equal(stops, []string{" none", "v1 clean", "v2 forced", "v3 crash"}) || r.Calls != 3 || r.CutOffTotal != 1 || len(r.CutOff) != 1 {
+			t.Errorf("%+v", r)
+		}
+		if r := reportOf(t, time.Minute, j); len(r.Restarts) != 3 || r.Calls != 2 {
+			t.Errorf("the last minute: %+v", r)
+		}
+	})
+}
+
+func TestFailoverOfTwoLeadersIsReportedOnce(t *testing.T) {
+	lost := time.Now()
+	first := []admin.Failover{{Incarnation: 6}, {Incarnation: 7, LostAt: lost, AssignedAt: lost.Add(time.Second), Sessions: 1}}
+	second := []admin.Failover{{Incarnation: 7, LostAt: lost.Add(3 * time.Second), AssignedAt: lost.Add(3 * time.Second), Sessions: 4}}
+	a, b := startJournal(t.TempDir(), "v1", &first), startJournal(t.TempDir(), "v1", &second)
+	reportOf(t, time.Hour, a)
+	first[1].Sessions = 2
+	if f := reportOf(t, time.Hour, a, b).Failovers; len(f) != 1 || f[0].Sessions != 6 || f[0].TookUS != 3e6 || a.Stats().Failovers.Count() != 1 {
+		t.Errorf("%+v", f)
+	}
+}
+
+func TestFailedWritesAreCounted(t *testing.T) {
+	if j := startJournal(filepath.Join(t.TempDir(), "missing"), "v1", new([]admin.Failover)); j.Stats().Failures == 0 {
+		t.Error("no failure")
+	}
+}

@@ -1,0 +1,147 @@
+// Package monitor reports the health of one node: its faults, its Prometheus metrics, its
+// profiles and its part of a debug bundle, and serves them on the HTTP port. It only reads
+// from the node's parts, and never contacts another node.
+package monitor
+
+import (
+	"log/slog"
+	"net/http"
+	"time"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/gateway/httpapi"
+	"github.com/baton-cluster/baton/internal/leader/cells"
+	"github.com/baton-cluster/baton/internal/leader/director"
+	"github.com/baton-cluster/baton/internal/observe/journal"
+	"github.com/baton-cluster/baton/internal/observe/meter"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/app"
+	"github.com/baton-cluster/baton/internal/worker/task"
+	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/store"
+)
+
+// Config holds the dependencies of a Monitor. All fields but Addr are required.
+type Config struct {
+	ID, Name, Version string // of this node
+	Data              string // its data directory
+	Addr              string // host:port of the HTTP port
+	// CertificateEnds returns when the node's certificate and that of its authority expire.
+	CertificateEnds func() (leaf, authority time.Time)
+	// Lifecycle returns the fault "starting" or "stopped", or nil while the node serves.
+	Lifecycle func() *admin.Fault
+	// Sources returns the parts to read from. It returns nil until the node has started.
+	Sources func() *Sources
+	Tail    *LogTail
+	Network env.Network
+	Clock   env.Clock
+	Log     *slog.Logger
+}
+
+// Sources are the parts of a running node that a Monitor reads from.
+type Sources struct {
+	Group interface {
+		Faults() []cluster.Fault
+		Stats() cluster.Stats
+		Servers() []cluster.Server
+		VotersMissing() int
+	}
+	View   func(func(*store.Store))
+	Gossip interface {
+		Alive(id string) (alive, known bool)
+		ClockAhead() time.Duration
+	}
+	Worker interface {
+		Incarnation() uint64
+		Stalled() bool
+		Outcomes() map[wire.Code]uint64
+		Count(worker.Outcome) uint64
+	}
+	Meter     *meter.Meter
+	Journal   func() journal.Stats
+	Tasks     func() task.Stats
+	LeaseLeft func(incarnation uint64) (time.Duration, bool)
+	Detection func() director.Detection
+	UserPort  interface {
+		Stats() rpcnet.ServerStats
+		ConnCountsByProtocol() map[string]int
+		AccessDenialCounts() map[wire.Code]uint64
+	}
+	// UserDelay returns for how many seconds the rate limit of users has delayed requests.
+	UserDelay func() uint64
+	// Shortfall returns how many sessions spreading has still to move.
+	Shortfall func() int
+	// CellStats describes the work with other cells.
+	CellStats func() cells.Stats
+	// Backups returns the zero value if the node has no schedule.
+	Backups func() admin.BackupStatus
+	// Dashboard is served below /dashboard/. It authenticates its requests.
+	Dashboard http.Handler
+	// HTTP is nil if the node has no web port.
+	HTTP func() httpapi.Stats
+	// Apps is nil if the node has no web port.
+	Apps func() app.Stats
+	// Redis is nil if the node has no Redis port.
+	Redis interface {
+		ClientCount() int
+		ClientsRefused() uint64
+		CommandCounts() (all, failed uint64)
+		CommandsRefusedForCost() uint64
+		TotalPacingDelay() time.Duration
+	}
+}
+
+// Monitor reports the health of a node from the beginning of its start to the end of its
+// shutdown. It is safe for concurrent use.
+type Monitor struct{ cfg Config }
+
+// New returns a Monitor. It opens no port: see Listen.
+func New(cfg Config) *Monitor { return &Monitor{cfg} }
+
+// Faults returns the reasons why the node cannot do its work at present, none if it is
+// healthy.
+func (m *Monitor) Faults() []admin.Fault {
+	if f := m.cfg.Lifecycle(); f != nil {
+		return []admin.Fault{*f}
+	}
+	src := m.cfg.Sources()
+	var out []admin.Fault
+	for _, f := range src.Group.Faults() {
+		out = append(out, admin.Fault(f))
+	}
+	if _, ok := src.LeaseLeft(src.Worker.Incarnation()); !ok {
+		out = append(out, admin.Fault{Code: "no_lease", Message: "the worker could not renew its lease with a majority of the servers: each of its reads waits for a majority of the voters to confirm it"})
+	}
+	src.View(func(st *store.Store) {
+		if st.Cells().Recovering() {
+			out = append(out, admin.Fault{Code: "recovering", Message: "the node's cell serves nothing until it has reconciled with all other cells: `baton cells list` on this node shows what it waits for"})
+		}
+	})
+	if src.Worker.Stalled() {
+		out = append(out, admin.Fault{Code: "stalled", Message: "the worker's proposals get no results: its clients are sent to other nodes"})
+	}
+	src.View(func(s *store.Store) {
+		if all := s.Cells(); all.List().HasRemoved(all.ID()) {
+			out = append(out, admin.Fault{Code: "cell_removed", Message: "this node's cell has been removed from the cluster: stop the node, and delete its data directory"})
+		}
+	})
+	return append(out, m.certFault()...)
+}
+
+// certFault returns a fault if the node's certificate or its authority has expired. No new
+// connection succeeds then.
+func (m *Monitor) certFault() []admin.Fault {
+	leaf, authority := m.cfg.CertificateEnds()
+	end := leaf
+	if authority.Before(end) {
+		end = authority
+	}
+	if m.cfg.Clock.Wall().Before(end) {
+		return nil
+	}
+	return []admin.Fault{{Code: "certificate_expired", Message: "the node's certificate ended at " + end.UTC().Format(time.RFC3339) +
+		": run `baton pki renew` where the authority's key is, and copy " + m.cfg.Name + ".crt here"}}
+}

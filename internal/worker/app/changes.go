@@ -1,0 +1,127 @@
+package app
+
+import (
+	"cmp"
+	"encoding/json"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/topic"
+	"github.com/baton-cluster/baton/internal/worker"
+)
+
+const (
+	// keysMax is the number of keys that fit a session.
+	keysMax = wire.StateBytesMax / wire.EntryOverheadBytes
+	// alarmChangesMax lets a handler cancel and set all alarms, or tasks, of a session.
+	alarmChangesMax = 2 * wire.AlarmsMax
+)
+
+// changes applies the result of an app to a transaction. Its methods fail with BAD_REQUEST if the result
+// is invalid, and otherwise as the transaction does. The worker drops the transaction after any error.
+type changes struct {
+	tx       *worker.Tx
+	typ      string
+	handlers *sessionType
+}
+
+func (c changes) apply(m *message) error {
+	err := cmp.Or(c.applyState(m.Delete, m.Put), c.applyPushes(m.Pushes), c.applyAlarms(m.Alarms), c.applyTasks(m.Tasks))
+	if err == nil && m.Close {
+		return c.tx.Close()
+	}
+	return err
+}
+
+// applyState deletes first, to make room.
+func (c changes) applyState(deleteList, putObject []byte) error {
+	var deletes []string
+	var puts map[string]json.RawMessage
+	if err := cmp.Or(decodeBounded(deleteList, keysMax, &deletes), decodeBounded(putObject, keysMax, &puts)); err != nil {
+		return err
+	}
+	for _, key := range deletes {
+		if _, both := puts[key]; both {
+			return wire.Errorf(wire.Code_BAD_REQUEST, "the key %q is both put and deleted", key)
+		}
+		c.tx.Delete(wire.AppPrefix + key)
+	}
+	for key := range puts { // so that the room for a value does not depend on the order of the map
+		c.tx.Delete(wire.AppPrefix + key)
+	}
+	for key, value := range puts {
+		if err := c.tx.Put(wire.AppPrefix+key, orNull(value)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c changes) applyPushes(list []byte) error {
+	var pushes []struct {
+		Topic string          `json:"topic"`
+		Value json.RawMessage `json:"value"`
+	}
+	if err := decodeBounded(list, wire.OutboxMax, &pushes); err != nil {
+		return err
+	}
+	for _, p := range pushes {
+		if !topic.IsName(p.Topic) {
+			return errBadName("topic", p.Topic)
+		}
+		if err := c.tx.Push(topic.Encode(p.Topic, orNull(p.Value))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c changes) applyAlarms(list []byte) error {
+	var alarms []struct {
+		Name    string          `json:"name"`
+		AfterMS float64         `json:"after_ms"`
+		EveryMS float64         `json:"every_ms"`
+		Input   json.RawMessage `json:"input"`
+		Cancel  bool            `json:"cancel"`
+	}
+	if err := decodeBounded(list, alarmChangesMax, &alarms); err != nil {
+		return err
+	}
+	for _, a := range alarms {
+		switch _, known := c.handlers.Alarms[a.Name]; {
+		case a.Cancel && topic.IsName(a.Name): // also an alarm of an earlier version
+			c.tx.CancelAppAlarm(a.Name)
+		case !known:
+			return wire.Errorf(wire.Code_BAD_REQUEST, "the app has no handler for the alarm %q", a.Name)
+		default:
+			if err := c.tx.SetAppAlarm(a.Name, milliseconds(a.AfterMS), milliseconds(a.EveryMS), a.Input); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (c changes) applyTasks(list []byte) error {
+	var tasks []struct {
+		Name   string          `json:"name"`
+		Key    string          `json:"key"`
+		Input  json.RawMessage `json:"input"`
+		Cancel bool            `json:"cancel"`
+	}
+	if err := decodeBounded(list, alarmChangesMax, &tasks); err != nil {
+		return err
+	}
+	for _, t := range tasks {
+		switch _, known := c.handlers.Tasks[t.Name]; {
+		case t.Cancel:
+			c.tx.CancelTask(c.typ+":"+t.Name, t.Key)
+		case !known:
+			return wire.Errorf(wire.Code_BAD_REQUEST, "the app has no task %q", t.Name)
+		default:
+			if err := c.tx.StartTask(c.typ+":"+t.Name, t.Key, t.Input); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,132 @@
+package app
+
+import (
+	"cmp"
+	"encoding/json"
+	"strings"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/topic"
+	"github.com/baton-cluster/baton/internal/worker"
+)
+
+const (
+	// manifestBytesMax bounds the types in a hello.
+	manifestBytesMax = 256 << 10
+	// labelBytesMax bounds an app's name and version, which are logged.
+	labelBytesMax = 100
+)
+
+// manifest holds the session types of an app, by name.
+type manifest map[string]*sessionType
+
+// sessionType holds the handlers of a type, by name.
+type sessionType struct {
+	Calls     map[string]handler `json:"calls"`
+	Queries   map[string]handler `json:"queries"`
+	Alarms    map[string]handler `json:"alarms"`
+	Tasks     map[string]handler `json:"tasks"`
+	OnFailure bool               `json:"on_failure"`
+}
+
+// handler holds the options of a call, a query, an alarm or a task. Zero selects the default.
+type handler struct {
+	Internal  bool    `json:"internal"`
+	Attempts  uint32  `json:"attempts"`
+	TimeoutMS float64 `json:"timeout_ms"`
+	BackoffMS float64 `json:"backoff_ms"`
+}
+
+// typeOf returns the type of a session: the part of its id before the first colon.
+func typeOf(session string) (name string, ok bool) {
+	name, _, ok = strings.Cut(session, ":")
+	return name, ok && topic.IsName(name)
+}
+
+// parseManifest decodes the types of a hello. It fails with BAD_REQUEST.
+func parseManifest(types []byte) (m manifest, err error) {
+	if len(types) > manifestBytesMax {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the types of a hello have at most %d bytes", manifestBytesMax)
+	}
+	if err := json.Unmarshal(types, &m); err != nil || len(m) == 0 {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a hello must have an object \"types\" with at least one session type and its handlers")
+	}
+	for name, t := range m {
+		if !topic.IsName(name) || t == nil {
+			return nil, errBadName("session type", name)
+		}
+		if err := t.check(); err != nil {
+			return nil, err
+		}
+	}
+	return m, nil
+}
+
+// overlapsPrefix reports whether some session of a type in m has an id with the prefix.
+func (m manifest) overlapsPrefix(prefix string) bool {
+	for name := range m {
+		if strings.HasPrefix(name+":", prefix) || strings.HasPrefix(prefix, name+":") {
+			return true
+		}
+	}
+	return false
+}
+
+func errBadName(kind, name string) error {
+	return wire.Errorf(wire.Code_BAD_REQUEST, "invalid %s %q: a name has 1 to %d letters, digits, or any of _.-", kind, wire.Clip(name, labelBytesMax), topic.NameBytesMax)
+}
+
+func (t *sessionType) check() error {
+	const day = float64(24 * time.Hour / time.Millisecond)
+	for _, handlers := range [...]map[string]handler{t.Calls, t.Queries, t.Alarms, t.Tasks} {
+		for name, h := range handlers {
+			switch {
+			case !topic.IsName(name):
+				return errBadName("handler", name)
+			case h.Attempts > 1000 || min(h.TimeoutMS, h.BackoffMS) < 0 || max(h.TimeoutMS, h.BackoffMS) > day:
+				return wire.Errorf(wire.Code_BAD_REQUEST, "the task %q may have up to 1000 attempts, and a timeout and a backoff of up to 24 hours", name)
+			}
+		}
+	}
+	for name := range t.Calls {
+		if _, both := t.Queries[name]; both {
+			return wire.Errorf(wire.Code_BAD_REQUEST, "%q is both a call and a query", name)
+		}
+	}
+	return nil
+}
+
+// find returns the handler for a kind of run, and the kind that the app expects. A call and a query find
+// each other.
+func (t *sessionType) find(kind, name string) (h handler, found string, ok bool) {
+	switch kind {
+	case kindAlarm:
+		h, ok = t.Alarms[name]
+	case kindFailure:
+		ok = t.OnFailure
+	case kindTask, kindTaskResult:
+		h, ok = t.Tasks[name]
+	default:
+		if h, ok = t.Calls[name]; ok {
+			return h, kindCall, true
+		}
+		h, ok = t.Queries[name]
+		return h, kindQuery, ok
+	}
+	return h, kind, ok
+}
+
+func (h handler) taskPolicy() *worker.TaskPolicy {
+	return &worker.TaskPolicy{
+		Attempts: cmp.Or(h.Attempts, 5),
+		Timeout:  cmp.Or(milliseconds(h.TimeoutMS), 10*time.Minute),
+		Backoff:  cmp.Or(milliseconds(h.BackoffMS), time.Second),
+	}
+}
+
+// milliseconds converts a number from JSON. It limits the result to a century, so that it cannot overflow.
+func milliseconds(ms float64) time.Duration {
+	const century = float64(100 * 365 * 24 * time.Hour)
+	return time.Duration(min(max(ms, 0)*float64(time.Millisecond), century))
+}

@@ -1,0 +1,96 @@
+package app
+
+import (
+	"strings"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/store"
+)
+
+// Router is the node's own Application, extended by apps. Apps get the methods that the node does not
+// have, in the sessions TYPE:NAME that the token of an app covers. They also get their own alarms and tasks.
+type Router struct {
+	worker.Application
+	Pool *Pool
+}
+
+// Method implements worker.Application. The kind of an app's method depends on the session, so Method
+// admits both calls and queries.
+func (r Router) Method(name string) worker.Method {
+	if m := r.Application.Method(name); m.Kind != 0 {
+		return m
+	}
+	return worker.Method{Kind: worker.MethodRead, Remote: true}
+}
+
+// Hooks implements worker.Application.
+func (r Router) Hooks() worker.Hooks {
+	h := r.Application.Hooks()
+	h.Apps = true
+	return h
+}
+
+// Invoke implements worker.Application.
+func (r Router) Invoke(tx *worker.Tx, call worker.Call) ([]byte, error) {
+	req := &request{Kind: kindCall, Name: call.Method, Input: call.Payload}
+	toApp := false
+	switch call.Origin {
+	case worker.FromClient, worker.FromNode, worker.FromMessage:
+		var err error
+		if toApp, err = r.routeMethod(tx.View(), call.Method); err != nil {
+			return nil, err
+		}
+	case worker.FromAlarm:
+		req.Kind = kindAlarm
+		req.Name, toApp = strings.CutPrefix(call.Method, wire.AppPrefix)
+	case worker.FromTaskResult:
+		req.Kind, req.Key, req.Error = kindTaskResult, call.Peer, failureOf(call.Err)
+		_, req.Name, toApp = strings.Cut(call.Method, ":")
+	case worker.FromAlarmFailure:
+		req.Kind, req.Error = kindFailure, failureOf(call.Err)
+		req.Name, toApp = strings.CutPrefix(call.Method, wire.AppPrefix)
+		if t := call.Task; t != nil {
+			req.Key, req.Task = t.Key, &endedTask{Result: t.Result, Error: failureOf(t.Err)}
+			_, req.Name, toApp = strings.Cut(t.Name, ":")
+		}
+	}
+	if !toApp {
+		return r.Application.Invoke(tx, call)
+	}
+	return (&run{pool: r.Pool, tx: tx, view: tx.View(), req: req}).execute()
+}
+
+// Query implements worker.Application.
+func (r Router) Query(v *worker.View, method string, payload []byte) ([]byte, error) {
+	switch toApp, err := r.routeMethod(v, method); {
+	case err != nil:
+		return nil, err
+	case toApp:
+		return (&run{pool: r.Pool, view: v, req: &request{Kind: kindQuery, Name: method, Input: payload}}).execute()
+	}
+	return r.Application.Query(v, method, payload)
+}
+
+// routeMethod reports whether an app runs a call or query.
+func (r Router) routeMethod(v *worker.View, method string) (toApp bool, err error) {
+	if r.Application.Method(method).Kind == 0 {
+		if !r.isServedByApps(v.Session()) {
+			return false, wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no method %q; an app serves only sessions with an id TYPE:NAME that its token covers", method)
+		}
+		return true, nil
+	}
+	// Otherwise a page could forge the app's pushes, and fill the session.
+	if strings.HasPrefix(method, kv.MethodPrefix) && !v.MayCallInternal() && r.isServedByApps(v.Session()) {
+		return false, wire.Errorf(wire.Code_PERMISSION_DENIED, "in a session of an app, %s needs the permission internal", method)
+	}
+	return false, nil
+}
+
+func (r Router) isServedByApps(session string) (ok bool) {
+	if _, ok = typeOf(session); ok {
+		r.Pool.cfg.View(func(st *store.Store) { ok = st.HasAppToken(session) })
+	}
+	return ok
+}

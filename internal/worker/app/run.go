@@ -1,0 +1,194 @@
+package app
+
+import (
+	"encoding/json"
+	"strings"
+
+	"github.com/baton-cluster/baton/internal/observe/tracing"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+)
+
+// run is a call, a query, an alarm, a task's result or a failure on its way to an app.
+type run struct {
+	pool *Pool
+	tx   *worker.Tx // nil for a query
+	view *worker.View
+	req  *request
+}
+
+// execute sends the request to apps until one responds with a result, and applies that result.
+func (r *run) execute() ([]byte, error) {
+	if r.req.Kind == kindCall || r.req.Kind == kindQuery {
+		if err := checkInput(r.req.Input); err != nil {
+			return nil, err
+		}
+	}
+	f, req := r.view.Fence(), r.req
+	req.Type, req.Session, req.Input, req.Version = "run", f.Session, orNull(req.Input), r.view.Label()
+	req.Identity, req.Epoch, req.Request = f.Identity, f.Epoch, f.IdempotencyKey()
+	for {
+		losses := r.pool.suspects.count(req.Request)
+		if losses >= lossesMax {
+			return nil, r.failAsCrashed()
+		}
+		app, err := r.chooseApp()
+		if err != nil {
+			return nil, err
+		}
+		req.Kind, req.Isolate = app.kind, losses >= isolateAfter
+		m, err := r.send(app.conn)
+		switch {
+		case err == errInterrupted:
+			return nil, worker.NotRunError{Err: err}
+		case err != nil:
+			return nil, err
+		case m == nil: // the app is gone
+		case m.Type == "miss" && req.State == nil:
+			r.pool.missed.Add(1)
+			req.State = readState(r.view)
+		default:
+			if losses > 0 {
+				r.pool.suspects.forget(req.Request)
+			}
+			return r.pool.countResult(r.apply(app.conn, m))
+		}
+	}
+}
+
+func (r *run) failAsCrashed() error {
+	r.pool.suspects.forget(r.req.Request)
+	r.pool.crashed.Add(1)
+	r.pool.cfg.Log.Error("a request does not run again: app after app was lost while it ran", "session", r.req.Session, "handler", r.req.Name)
+	return worker.PermanentError{Err: wire.Errorf(wire.Code_APP_CRASHED, "%d apps were lost while they ran %q, so it does not run again; nothing was changed", lossesMax, r.req.Name)}
+}
+
+// chooseApp returns the app for the request, if the caller may use its handler. A query waits for an app.
+// Other requests fail with a worker.NotRunError instead, because they would block their session.
+func (r *run) chooseApp() (app choice, err error) {
+	req := r.req
+	if r.tx == nil {
+		app, err = r.pool.await(r.view.Context(), req.Session, req.Kind, req.Name)
+	} else {
+		app, err = r.pool.choose(req.Session, req.Kind, req.Name)
+	}
+	if err == nil {
+		r.view.ConfirmMethod()
+	}
+	switch isMethod := req.Kind == kindCall || req.Kind == kindQuery; {
+	case err == errNoHandler && isMethod:
+		return app, wire.Errorf(wire.Code_UNKNOWN_METHOD, "no app that serves this session has the method %q", req.Name)
+	case err == errNoHandler && req.Kind == kindFailure:
+		return app, worker.ErrNoFailureHook
+	case err != nil && r.tx != nil:
+		r.pool.recordPostponed(req.Session, req.Name, err)
+		return app, worker.NotRunError{Err: err}
+	case err != nil:
+		return app, err
+	case isMethod && app.handler.Internal && !r.view.MayCallInternal():
+		return app, wire.Errorf(wire.Code_PERMISSION_DENIED, "method %q is internal: it needs the permission internal, which the tokens of back ends have", req.Name)
+	case app.kind == kindCall && r.tx == nil:
+		return app, wire.Errorf(wire.Code_NOT_READ_ONLY, "method %q may write: call it instead of querying it", req.Name)
+	}
+	return app, nil
+}
+
+// send sends the request to an app, and returns the response. It returns nil if the app is gone.
+func (r *run) send(c *conn) (*message, error) {
+	var interrupted <-chan struct{}
+	if r.req.Next = 0; r.tx != nil {
+		if interrupted = r.tx.Interrupted(); r.req.Kind != kindQuery {
+			r.req.Next = r.tx.NextLabel()
+		}
+	}
+	r.req.Tasks = listTasks(r.view, r.req.Kind == kindQuery)
+	ctx := r.view.Context()
+	r.req.Traceparent = tracing.FromContext(ctx)
+	x, err := c.begin(ctx, r.req)
+	if x == nil {
+		return nil, err
+	}
+	defer x.close()
+	m, err := r.pool.receive(ctx, x, interrupted)
+	if err != errAppLost {
+		return m, err
+	}
+	if r.pool.lost.Add(1); !r.req.Isolate || x.started.Load() {
+		r.pool.suspects.addLoss(r.req.Request)
+	}
+	return nil, nil
+}
+
+// readState returns the keys that belong to apps, without their prefix.
+func readState(v *worker.View) map[string]json.RawMessage {
+	state := map[string]json.RawMessage{}
+	for key, value := range v.Scan(wire.AppPrefix, "") {
+		state[key[len(wire.AppPrefix):]] = value
+	}
+	return state
+}
+
+// listTasks returns the session's tasks that belong to apps.
+func listTasks(v *worker.View, withCheckpoints bool) (tasks []taskProgress) {
+	for _, id := range v.Tasks() {
+		if _, name, ok := strings.Cut(id.Name, ":"); ok {
+			p, _ := v.Task(id.Name, id.Key)
+			if !withCheckpoints {
+				p.Checkpoint = nil
+			}
+			tasks = append(tasks, taskProgress{Name: name, Key: id.Key, Attempts: p.Attempts, Outputs: p.Outputs, Checkpoint: p.Checkpoint})
+		}
+	}
+	return tasks
+}
+
+// apply applies an app's response to the transaction, and returns the reply.
+func (r *run) apply(c *conn, m *message) ([]byte, error) {
+	switch {
+	case m.Type != "result":
+		return nil, c.reportInvalid(r.req, wire.Errorf(wire.Code_BAD_REQUEST, "expected a result, not %q", m.Type))
+	case m.Error != nil:
+		return nil, m.Error.asError()
+	case r.req.Kind == kindQuery:
+		return orNull(m.Reply), nil
+	}
+	typ, _ := typeOf(r.req.Session)
+	err := changes{tx: r.tx, typ: typ, handlers: c.types[typ]}.apply(m)
+	if wire.CodeOf(err) == wire.Code_BAD_REQUEST {
+		err = c.reportInvalid(r.req, err)
+	}
+	return orNull(m.Reply), err
+}
+
+// reportInvalid logs that an app has responded with an invalid message, and returns the error for the caller.
+func (c *conn) reportInvalid(r *request, why error) error {
+	text := wire.Clip(wire.AsError(why).Message, 200)
+	c.log.Error("an app sent an invalid result", "session", r.Session, "handler", r.Name, "err", text)
+	return wire.Errorf(wire.Code_HANDLER_ERROR, "the result of %q is invalid: %s", r.Name, text)
+}
+
+// asError returns the error of a handler. An app cannot return Baton's other codes, on which clients act.
+func (f *failure) asError() (err error) {
+	switch {
+	case f.Code == wire.Code_BAD_PAYLOAD.Label():
+		return worker.PermanentError{Err: &wire.Error{Code: wire.Code_BAD_PAYLOAD, Message: f.Message}}
+	case f.Code == wire.Code_HANDLER_ERROR.Label() || !wire.ValidAppCode(f.Code):
+		err = &wire.Error{Code: wire.Code_HANDLER_ERROR, Message: f.Message}
+	default:
+		err = wire.AppError(f.Code, f.Message)
+	}
+	if f.Permanent {
+		return worker.PermanentError{Err: err}
+	}
+	return err
+}
+
+// countResult counts and returns its arguments.
+func (p *Pool) countResult(reply []byte, err error) ([]byte, error) {
+	if err != nil {
+		p.failed.Add(1)
+		return nil, err
+	}
+	p.ok.Add(1)
+	return reply, nil
+}

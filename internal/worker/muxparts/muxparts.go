@@ -1,0 +1,17 @@
+// Package muxparts gives package batontest the parts of a server.Mux that a node runs, without
+// adding them to the public API of package server.
+package muxparts
+
+import (
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/task"
+)
+
+// Parts is an application in the form that a worker and a task runner take.
+type Parts struct {
+	App   worker.Application
+	Tasks map[string]*task.Definition
+}
+
+// Of returns the parts of a *server.Mux. Package server sets it when it is initialized.
+var Of func(mux any) Parts

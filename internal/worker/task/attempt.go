@@ -1,0 +1,169 @@
+package task
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/topic"
+	"github.com/baton-cluster/baton/internal/worker"
+)
+
+const (
+	// OutputBytesMax bounds one output.
+	OutputBytesMax = 64 << 10
+	// outputsMax and outputsBytesMax bound the outputs that wait for a report; Emit then blocks.
+	// They are a fraction of a session's outbox, so that a client can keep up.
+	outputsMax      = wire.OutboxMax / 4
+	outputsBytesMax = wire.OutboxBytesMax / 4
+	// roomRetry is the pause before a report is sent again that the cluster had no room for.
+	roomRetry = time.Second
+)
+
+// Attempt is the context of a task's function. It ends when the attempt times out, when it is
+// superseded, and when the node stops.
+type Attempt struct {
+	context.Context
+	worker.TaskAttempt
+	reporter *reporter
+}
+
+// Emit queues an output, which must be valid JSON. It blocks while the queue is full.
+func (a *Attempt) Emit(value []byte) error {
+	if len(value) > OutputBytesMax {
+		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "an output of a task has at most %d bytes, not %d", OutputBytesMax, len(value))
+	}
+	for a.Err() == nil {
+		if a.reporter.queueOutput(value) {
+			return nil
+		}
+		if err := a.reporter.flushOutputs(); err != nil {
+			return err
+		}
+	}
+	return context.Cause(a)
+}
+
+// SaveCheckpoint returns when the earlier outputs and the checkpoint are committed.
+func (a *Attempt) SaveCheckpoint(value []byte) error {
+	switch {
+	case len(value) > wire.ValueBytesMax:
+		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a checkpoint has at most %d bytes, not %d", wire.ValueBytesMax, len(value))
+	case a.Err() != nil:
+		return context.Cause(a)
+	}
+	return a.reporter.sendAfterOutputs(&wire.TaskReport{HasCheckpoint: true, Checkpoint: value})
+}
+
+// reporter sends an attempt's reports, one at a time and in order.
+type reporter struct {
+	ctx    context.Context // ends when the attempt can report no more
+	cancel context.CancelCauseFunc
+	cfg    *Config
+	info   worker.TaskAttempt
+	wake   chan struct{} // signals that queue is not empty
+
+	// sending is held during a report. It is not a mutex, because virtual time stands still while a
+	// goroutine waits for a mutex.
+	sending chan struct{}
+
+	mu    sync.Mutex
+	queue [][]byte // outputs that are not sent yet
+	bytes int      // of queue
+	next  uint64   // index of the next output
+}
+
+func newReporter(ctx context.Context, cancel context.CancelCauseFunc, cfg *Config, info worker.TaskAttempt) *reporter {
+	return &reporter{ctx: ctx, cancel: cancel, cfg: cfg, info: info, wake: make(chan struct{}, 1), sending: make(chan struct{}, 1), next: info.Outputs}
+}
+
+// queueOutput reports false if the queue is full.
+func (r *reporter) queueOutput(value []byte) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.queue) >= outputsMax || r.bytes >= outputsBytesMax {
+		return false
+	}
+	push := topic.EncodeOutput(r.info.Name, topic.Output{Key: r.info.Key, Attempt: int(r.info.Number), Index: r.next, Value: value})
+	r.queue, r.bytes, r.next = append(r.queue, push), r.bytes+len(push), r.next+1
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+	return true
+}
+
+// sendOutputs sends queued outputs until the attempt ends. Outputs that are queued during one report
+// share the next.
+func (r *reporter) sendOutputs() {
+	for {
+		select {
+		case <-r.wake:
+			_ = r.flushOutputs() // a failure cancels the attempt
+		case <-r.ctx.Done():
+			return
+		}
+	}
+}
+
+func (r *reporter) flushOutputs() error { return r.sendAfterOutputs(nil) }
+
+// sendAfterOutputs sends the queued outputs, and then report, if it is not nil.
+func (r *reporter) sendAfterOutputs(report *wire.TaskReport) error {
+	r.sending <- struct{}{}
+	defer func() { <-r.sending }()
+	r.mu.Lock()
+	pushes, outputs := r.queue, r.next
+	r.queue, r.bytes = nil, 0
+	r.mu.Unlock()
+	if len(pushes) > 0 {
+		if err := r.send(&wire.TaskReport{Pushes: pushes}); err != nil {
+			r.cancel(err) // later outputs must not follow a gap
+			return err
+		}
+	}
+	if report == nil {
+		return nil
+	}
+	report.CheckpointOutputs = outputs
+	return r.send(report)
+}
+
+// sendResult reports the end of the attempt. If retryAfter is not 0, another attempt follows. A result
+// that does not fit the session is replaced by an error.
+func (r *reporter) sendResult(result []byte, failure error, retryAfter time.Duration) error {
+	reply := &wire.Reply{Payload: result}
+	if failure == nil && len(result) > wire.ValueBytesMax {
+		failure = wire.Errorf(wire.Code_VALUE_TOO_LARGE, "the result of a task has at most %d bytes, not %d", wire.ValueBytesMax, len(result))
+	}
+	if failure != nil {
+		reply = worker.ErrorReply(failure)
+	}
+	err := r.sendAfterOutputs(&wire.TaskReport{Result: reply, RetryUs: uint64(retryAfter.Microseconds())})
+	if wire.CodeOf(err) == wire.Code_STATE_TOO_LARGE {
+		return r.sendAfterOutputs(&wire.TaskReport{Result: &wire.Reply{Code: wire.Code_STATE_TOO_LARGE, Message: "the result of the task does not fit the session's state"}})
+	}
+	return err
+}
+
+// send commits a report. It retries while the cluster has no room. Any other error but
+// STATE_TOO_LARGE cancels the attempt, because the report may or may not have taken effect.
+func (r *reporter) send(report *wire.TaskReport) error {
+	report.Attempt = r.info.Ref
+	payload, err := proto.Marshal(report)
+	for err == nil && r.ctx.Err() == nil {
+		_, err = r.cfg.Call(r.ctx, r.info.Session, wire.TaskReportMethod, payload)
+		switch wire.CodeOf(err) {
+		case wire.Code_OK, wire.Code_STATE_TOO_LARGE:
+			return err
+		case wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED, wire.Code_OVERLOADED:
+			err = env.Sleep(r.ctx, r.cfg.Clock, roomRetry)
+		}
+	}
+	r.cancel(err)
+	return context.Cause(r.ctx)
+}

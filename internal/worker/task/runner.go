@@ -1,0 +1,262 @@
+// Package task runs the attempts of tasks: slow work of an application, beside its sessions. An
+// attempt reports its output, checkpoints and result to the session's current owner, so it continues
+// when the session moves. Package worker decides when an attempt begins.
+package task
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/observe/meter"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	// RunningMax bounds the attempts on one node. Further tasks wait.
+	RunningMax = 10_000
+	// watchEvery is how often an attempt checks in the local state machine that it is still current.
+	watchEvery = 100 * time.Millisecond
+	// watchForeignEvery replaces watchEvery while the session is in another cell, where each check is a request.
+	watchForeignEvery = 500 * time.Millisecond
+)
+
+// Definition is a task of the application.
+type Definition struct {
+	worker.TaskPolicy
+	// Run returns the encoded result.
+	Run func(*Attempt) ([]byte, error)
+}
+
+// Apps runs the tasks of apps; see package app.
+type Apps interface {
+	// TaskPolicy returns nil if no connected app has the task.
+	TaskPolicy(session, name string) *worker.TaskPolicy
+	// RunTask is the Run of a Definition.
+	RunTask(*Attempt) ([]byte, error)
+}
+
+// Config holds the dependencies of a Runner. All fields but Apps, Tracer, Meter and HasEnded are required.
+type Config struct {
+	Tasks  map[string]*Definition
+	Apps   Apps
+	Tracer trace.Tracer
+	Meter  *meter.Meter
+	// Call runs a method on a session once, with retries, at its current owner.
+	Call func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
+	// HasEnded is worker.Router.HasAttemptEnded. It is called only if there are several cells.
+	HasEnded func(context.Context, worker.TaskAttempt) bool
+	View     func(func(*store.Store))
+	Clock    env.Clock
+	Log      *slog.Logger
+}
+
+// Stats counts a node's attempts by their outcome.
+type Stats struct {
+	Running                         int
+	OK, Retried, Failed, Superseded uint64
+	// Postponed counts the starts that had to wait because RunningMax attempts were running.
+	Postponed uint64
+}
+
+// Runner implements worker.TaskRunner.
+type Runner struct {
+	cfg    Config
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+
+	ok, retried, failed, superseded, postponed atomic.Uint64
+
+	mu      sync.Mutex
+	running int
+	began   map[*Attempt]time.Duration // of the functions that are running
+	idle    chan struct{}              // closed while running is 0
+}
+
+// NewRunner returns a Runner without attempts.
+func NewRunner(cfg Config) *Runner {
+	r := &Runner{cfg: cfg, idle: make(chan struct{}), began: map[*Attempt]time.Duration{}}
+	r.ctx, r.cancel = context.WithCancelCause(context.Background())
+	close(r.idle)
+	return r
+}
+
+// Policy implements worker.TaskRunner.
+func (r *Runner) Policy(session, name string) *worker.TaskPolicy {
+	if d := r.cfg.Tasks[name]; d != nil {
+		return &d.TaskPolicy
+	}
+	if r.cfg.Apps != nil && wire.IsAppTask(name) {
+		return r.cfg.Apps.TaskPolicy(session, name)
+	}
+	return nil
+}
+
+// HasTasks implements worker.TaskRunner.
+func (r *Runner) HasTasks() bool { return len(r.cfg.Tasks) > 0 }
+
+// HasRoom implements worker.TaskRunner.
+func (r *Runner) HasRoom() bool {
+	if r.Stats().Running < RunningMax {
+		return true
+	}
+	r.postponed.Add(1)
+	return false
+}
+
+// Start implements worker.TaskRunner.
+func (r *Runner) Start(info worker.TaskAttempt) {
+	r.addRunning(1)
+	go func() {
+		defer r.addRunning(-1)
+		def := r.cfg.Tasks[info.Name]
+		if def == nil {
+			def = &Definition{TaskPolicy: info.Policy, Run: r.cfg.Apps.RunTask}
+		}
+		r.runAttempt(info, def)
+	}()
+}
+
+func (r *Runner) addRunning(n int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.running == 0 {
+		r.idle = make(chan struct{})
+	}
+	if r.running += n; r.running == 0 {
+		close(r.idle)
+	}
+}
+
+// Idle returns a channel that is closed when no attempt is running.
+func (r *Runner) Idle() <-chan struct{} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.idle
+}
+
+// Stats returns the counts since the Runner was made.
+func (r *Runner) Stats() Stats {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return Stats{r.running, r.ok.Load(), r.retried.Load(), r.failed.Load(), r.superseded.Load(), r.postponed.Load()}
+}
+
+// Close cancels all attempts, and does not wait for them. They report nothing more: their tasks
+// continue on another node when this node's incarnation has ended.
+func (r *Runner) Close() {
+	r.mu.Lock()
+	for a, began := range r.began {
+		r.cfg.Meter.RecordCutOff(meter.CutOff{
+			At: r.cfg.Clock.Wall(), Session: a.Session, Identity: a.Identity, Method: meter.Method{Kind: meter.Task.String(), Name: a.Name},
+			Ran: r.cfg.Clock.Now() - began, Why: meter.Shutdown,
+		})
+	}
+	clear(r.began)
+	r.mu.Unlock()
+	r.cancel(wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is stopping; the task continues on another node"))
+}
+
+var (
+	errSuperseded = wire.Errorf(wire.Code_TASK_SUPERSEDED, "the task was cancelled, or a later attempt has begun")
+	errTimedOut   = wire.Errorf(wire.Code_TASK_LOST, "the attempt has timed out")
+)
+
+// runAttempt runs the task's function and reports its result.
+func (r *Runner) runAttempt(info worker.TaskAttempt, def *Definition) {
+	ctx, cancel := context.WithCancelCause(r.ctx)
+	defer cancel(context.Canceled)
+	timed, stop := context.WithTimeoutCause(ctx, def.Timeout, errTimedOut)
+	defer stop()
+	traced, endSpan := startSpan(timed, r.cfg.Tracer, &info)
+	a := &Attempt{Context: traced, TaskAttempt: info, reporter: newReporter(ctx, cancel, &r.cfg, info)}
+	watch, stopWatch := context.WithCancel(ctx)
+	go r.watchAttempt(watch, cancel, info)
+	go a.reporter.sendOutputs()
+
+	endRun := r.beginRun(a)
+	result, err := r.callFunction(a, def)
+	if err != nil && context.Cause(timed) == error(errTimedOut) {
+		err = errTimedOut
+	}
+	endSpan(err)
+	endRun(err)
+	stop()
+	stopWatch() // the result ends the attempt in the log, which must not cancel its report
+	var retryAfter time.Duration
+	if err != nil && info.Number < def.Attempts && !errors.As(err, new(worker.PermanentError)) {
+		retryAfter = max(worker.Backoff(def.Backoff, info.Number, info.Session), time.Microsecond)
+	}
+	reportErr := a.reporter.sendResult(result, err, retryAfter)
+	log := r.cfg.Log.With("session", info.Session, "task", info.Name, "key", info.Key, "attempt", info.Number)
+	switch {
+	case reportErr != nil:
+		r.superseded.Add(1)
+		log.Info("an attempt of a task has ended without a result", "why", reportErr)
+	case retryAfter != 0:
+		r.retried.Add(1)
+		log.Warn("a task failed and will be retried", "err", err, "after", retryAfter)
+	case err != nil:
+		r.failed.Add(1)
+		log.Warn("a task failed and will not be retried", "err", err)
+	default:
+		r.ok.Add(1)
+	}
+}
+
+// beginRun records that an attempt's function starts. Call end with the function's error.
+func (r *Runner) beginRun(a *Attempt) (end func(error)) {
+	began := r.cfg.Clock.Now()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.began[a] = began
+	return func(err error) {
+		r.mu.Lock()
+		delete(r.began, a)
+		r.mu.Unlock()
+		run := meter.Run{Session: a.Session, Kind: meter.Task, Method: a.Name, Known: true, Took: r.cfg.Clock.Now() - began}
+		if err != nil {
+			run.Code = worker.ErrorReply(err).GetCode()
+		}
+		r.cfg.Meter.RecordRun(run)
+	}
+}
+
+// callFunction calls the task's function, and turns a panic into an error.
+func (r *Runner) callFunction(a *Attempt, def *Definition) (_ []byte, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			r.cfg.Log.Error("a task panicked", "session", a.Session, "task", a.Name, "panic", p, "stack", string(debug.Stack()))
+			err = wire.Errorf(wire.Code_HANDLER_PANIC, "the task %q panicked: %s", a.Name, fmt.Sprint(p))
+		}
+	}()
+	return def.Run(a)
+}
+
+// watchAttempt cancels an attempt that the log has replaced or removed, even if it reports nothing.
+func (r *Runner) watchAttempt(ctx context.Context, cancel context.CancelCauseFunc, info worker.TaskAttempt) {
+	for every := watchEvery; env.Sleep(ctx, r.cfg.Clock, every) == nil; {
+		var here bool
+		r.cfg.View(func(st *store.Store) {
+			_, here = st.Cells().CellOf(info.Session)
+			if st.Index() >= info.Index && (here && !st.IsCurrentAttempt(info.Session, info.Ref) || !st.IsValidOwner(info.Runner)) {
+				cancel(errSuperseded)
+			}
+		})
+		if every = watchEvery; !here {
+			if every = watchForeignEvery; r.cfg.HasEnded(ctx, info) {
+				cancel(errSuperseded)
+			}
+		}
+	}
+}
