@@ -20,7 +20,6 @@ package batontest
 import (
 	"context"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -87,9 +86,9 @@ func (c *Cluster) AwaitTasks(session string) {
 	for {
 		c.Settle()
 		applied := c.world.log.nextEntry()
-		var alarms []*wire.Alarm
-		c.world.log.View(func(st *store.Store) { alarms = st.Row(session).GetAlarms() })
-		if !slices.ContainsFunc(alarms, func(a *wire.Alarm) bool { return strings.HasPrefix(a.GetName(), "baton.task/") && !a.GetKept() }) {
+		var timers []*wire.Timer
+		c.world.log.View(func(st *store.Store) { timers = st.Row(session).GetTimers() })
+		if !slices.ContainsFunc(timers, func(t *wire.Timer) bool { return t.GetId().IsTask() && !t.KeepsFailure() }) {
 			return
 		}
 		c.world.clock.ordered.Store(true)

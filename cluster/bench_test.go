@@ -59,6 +59,7 @@ func benchPropose(b *testing.B, disk raftlog.Disk, through string, inflight int)
 				if err != nil || res[0].GetCode() != wire.Code_OK {
 					b.Errorf("%v %v", res, err)
 				}
+				w.noteResult(id, res)
 				step(seq + 1)
 			})
 		}

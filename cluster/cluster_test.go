@@ -49,7 +49,9 @@ func TestProposeFromEveryNode(t *testing.T) {
 	for i, n := range nodes {
 		id := fmt.Sprintf("s%d", i)
 		epoch := w.session(t, n, id)
-		res, err := n.c.ProposeWait(ctx, w.write(id, epoch, 1), w.write(id, epoch, 2), w.write(id, epoch, 9))
+		second, third := w.write(id, epoch, 2), w.write(id, epoch, 9)
+		second.GetWrite().Follows, third.GetWrite().Follows = true, true
+		res, err := n.c.ProposeWait(ctx, w.write(id, epoch, 1), second, third)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -175,6 +177,7 @@ func (l *load) count(n *testNode, id string, epoch uint64) {
 			if err != nil || len(res) != 1 || res[0].GetCode() != wire.Code_OK {
 				l.t.Errorf("%s: write %d: %v %v", id, seq, res, err)
 			}
+			l.w.noteResult(id, res)
 			close(done)
 		})
 		select {
@@ -225,9 +228,7 @@ func TestRestartOfAllWithData(t *testing.T) {
 	}
 	w := register(t, nodes[1], "worker")
 	epoch := w.session(t, nodes[1], "s")
-	if _, err := nodes[1].c.ProposeWait(testCtx(t), w.write("s", epoch, 1)); err != nil {
-		t.Fatal(err)
-	}
+	w.commit(t, nodes[1], w.write("s", epoch, 1))
 	// The committed time counts. A leader's own time runs ahead of it, and what
 	// it had not committed ends with its term.
 	cluster, before := nodes[0].c.record.ClusterID(), uint64(0)

@@ -50,9 +50,7 @@ func (w *testWorker) writeMuch(t *testing.T, n *testNode, epoch, seq uint64) int
 	value := bytes.Repeat([]byte("v"), 200<<10)
 	cmd.GetWrite().Changes = []*wire.Change{{Key: "k", Value: value}}
 	cmd.GetWrite().Digest = wire.Digest(cmd.GetWrite())
-	if res, err := n.c.ProposeWait(testCtx(t), cmd); err != nil || res[0].GetCode() != wire.Code_OK {
-		t.Fatalf("%v %v", res, err)
-	}
+	w.commit(t, n, cmd)
 	return len(value)
 }
 

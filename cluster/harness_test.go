@@ -343,6 +343,7 @@ func sameState(t testing.TB, nodes []*testNode) {
 // testWorker is a registered worker with sessions that count.
 type testWorker struct {
 	owner *wire.Owner
+	seen  sync.Map // session → its change position
 }
 
 func register(t testing.TB, n *testNode, id string) *testWorker {
@@ -376,14 +377,34 @@ func (w *testWorker) session(t testing.TB, n *testNode, id string) (epoch uint64
 	if err != nil || res[0].GetCode() != wire.Code_OK {
 		t.Fatalf("attach %s: %v %v", id, res, err)
 	}
+	w.noteResult(id, res)
 	return epoch
+}
+
+// noteResult makes the session's next write follow the first command of a proposal.
+func (w *testWorker) noteResult(id string, res []*wire.Result) {
+	if len(res) > 0 {
+		w.seen.Store(id, res[0].GetAfter())
+	}
+}
+
+// commit proposes a write, which must take effect.
+func (w *testWorker) commit(t *testing.T, n *testNode, cmd *wire.Command) {
+	t.Helper()
+	res, err := n.c.ProposeWait(testCtx(t), cmd)
+	if err != nil || res[0].GetCode() != wire.Code_OK {
+		t.Fatalf("%v %v", res, err)
+	}
+	w.noteResult(cmd.Session(), res)
 }
 
 // write is the command that makes the session's counter seq, as its request seq.
 func (w *testWorker) write(id string, epoch, seq uint64) *wire.Command {
 	value := fmt.Append(nil, seq)
+	seen, _ := w.seen.Load(id)
 	cmd := &wire.Write{
-		Session: id, Epoch: epoch, Owner: w.owner, Client: testClient, Seq: seq, Prev: seq - 1, Ack: seq,
+		Session: id, Epoch: epoch, Owner: w.owner, Seen: seen.(uint64),
+		Origin:  &wire.Write_Client{Client: &wire.ClientOrigin{Instance: testClient, Seq: seq, Prev: seq - 1, Ack: seq}},
 		Changes: []*wire.Change{{Key: "count", Value: value}},
 		Reply:   &wire.Reply{Seq: seq, Payload: value},
 	}

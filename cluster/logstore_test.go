@@ -2,8 +2,6 @@ package cluster
 
 import (
 	"testing"
-
-	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // TestSnapshotReplacesLog: each node installs a snapshot when its log is too old, and restarts.
@@ -23,9 +21,7 @@ func TestSnapshotReplacesLog(t *testing.T) {
 	write := func(n *testNode) {
 		for range 20 {
 			seq++
-			if res, err := n.c.ProposeWait(testCtx(t), w.write("s", epoch, seq)); err != nil || res[0].GetCode() != wire.Code_OK {
-				t.Fatalf("%v %v", res, err)
-			}
+			w.commit(t, n, w.write("s", epoch, seq))
 		}
 	}
 	for i, away := range nodes {

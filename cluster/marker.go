@@ -20,7 +20,7 @@ func (c *Cluster) Propose(cmds []*wire.Command, done func([]*wire.Result, error)
 		go done(nil, err) // the caller may hold a lock that done needs
 		return
 	}
-	if len(cmds) == 1 && cmds[0].GetReadMarker() != nil && cmds[0].GetGroup() == 0 {
+	if len(cmds) == 1 && cmds[0].GetReadMarker() != nil {
 		c.proposeMarker(cmds, done)
 		return
 	}

@@ -18,6 +18,8 @@ type decodedWrite struct {
 	cmd     wire.Command
 	kind    wire.Command_Write
 	write   wire.Write
+	origin  wire.Write_Client
+	client  wire.ClientOrigin
 	owner   wire.Owner
 	reply   wire.Reply
 	change  wire.Change
@@ -78,19 +80,11 @@ func (c *decodedWrite) setNumber(num protowire.Number, v uint64) bool {
 	switch w := &c.write; num {
 	case 2:
 		w.Epoch = v
-	case 5:
-		w.Seq = v
-	case 6:
-		w.Prev = v
-	case 7:
-		w.Ack = v
-	case 11:
-		w.PushAck = v
 	case 12:
 		w.Digest = v
-	case 138:
+	case 13:
 		w.Seen = v
-	case 135:
+	case 14:
 		w.Follows = v != 0
 	default:
 		return false
@@ -107,8 +101,8 @@ func (c *decodedWrite) setBytes(num protowire.Number, v []byte) bool {
 		w.Owner = &c.owner
 		return decodeOwner(v, w.Owner)
 	case 4:
-		w.Client = cloneBytes(v)
-		return true
+		c.origin.Client, w.Origin = &c.client, &c.origin
+		return decodeClient(v, &c.client)
 	case 8:
 		change := &c.change
 		if w.Changes == nil {
@@ -132,6 +126,25 @@ func decodeOwner(b []byte, o *wire.Owner) bool {
 	}, func(num protowire.Number, v []byte) bool {
 		o.Worker = string(v)
 		return num == 1 && utf8.Valid(v)
+	})
+}
+
+func decodeClient(b []byte, c *wire.ClientOrigin) bool {
+	return wire.ScanFields(b, func(num protowire.Number, v uint64) bool {
+		switch num {
+		case 2:
+			c.Seq = v
+		case 3:
+			c.Prev = v
+		case 4:
+			c.Ack = v
+		case 5:
+			c.PushAck = v
+		}
+		return 2 <= num && num <= 5
+	}, func(num protowire.Number, v []byte) bool {
+		c.Instance = cloneBytes(v)
+		return num == 1
 	})
 }
 

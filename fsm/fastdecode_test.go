@@ -11,8 +11,9 @@ import (
 
 func plainWrite() *wire.Command {
 	return &wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{
-		Session: "s", Epoch: 1, Owner: &wire.Owner{Worker: "w", Incarnation: 2}, Client: []byte("c"),
-		Seq: 5, Prev: 4, Ack: 3, PushAck: 6, Digest: 7, Follows: true, Seen: 8, Reply: &wire.Reply{Seq: 5, Payload: []byte("p")},
+		Session: "s", Epoch: 1, Owner: &wire.Owner{Worker: "w", Incarnation: 2},
+		Origin: &wire.Write_Client{Client: &wire.ClientOrigin{Instance: []byte("c"), Seq: 5, Prev: 4, Ack: 3, PushAck: 6}},
+		Digest: 7, Follows: true, Seen: 8, Reply: &wire.Reply{Seq: 5, Payload: []byte("p")},
 		Changes: []*wire.Change{{Key: "a", Value: []byte("v")}, {Key: "b", Delete: true}},
 	}}}
 }
@@ -35,9 +36,9 @@ func FuzzUnmarshalEntry(f *testing.F) {
 		}
 		return b
 	}
-	// One field at a time in an entry, a Write, and its owner, change and reply.
-	for _, path := range [][]protowire.Number{{}, {10, 3}, {3, 10, 3}, {8, 10, 3}, {10, 10, 3}} {
-		for field := protowire.Number(1); field <= 15; field++ {
+	// One field at a time in an entry, a Write, and its owner, client, change and reply.
+	for _, path := range [][]protowire.Number{{}, {10, 3}, {3, 10, 3}, {4, 10, 3}, {8, 10, 3}, {10, 10, 3}} {
+		for field := protowire.Number(1); field <= 18; field++ {
 			f.Add(nest(append(protowire.AppendTag(nil, field, protowire.VarintType), 1), path...))
 			f.Add(nest(nest([]byte("text"), field), path...))
 			f.Add(nest(nest([]byte{0xff}, field), path...))

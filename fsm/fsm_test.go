@@ -57,7 +57,7 @@ func TestOtherLogTypesAreIgnored(t *testing.T) {
 // A refused command is a result, and does not stop the rest of its entry.
 func TestRefusalsAreResults(t *testing.T) {
 	f := populated(t, 1, 1)
-	res := f.Apply(&raft.Log{Index: 3, Data: encode(t, writeCommand(9, 1, nil), writeCommand(0, 2, nil))}).([]*wire.Result)
+	res := f.Apply(&raft.Log{Index: 3, Data: encodeFor(t, f, 3, writeCommand(9, 1, nil), writeCommand(0, 2, nil))}).([]*wire.Result)
 	if res[0].Code != wire.Code_UNKNOWN_SESSION || res[1].Code != wire.Code_OK || res[1].Position != 3<<12|1 {
 		t.Fatalf("results %v", res)
 	}
@@ -280,7 +280,7 @@ func BenchmarkApply(b *testing.B) {
 		for j := range n {
 			cmds = append(cmds, writeCommand(j, uint64(i)+2, value))
 		}
-		l := &raft.Log{Index: uint64(1000 + i), Data: encode(b, cmds...)}
+		l := &raft.Log{Index: uint64(1000 + i), Data: encodeFor(b, f, uint64(1000+i), cmds...)}
 		b.StartTimer()
 		f.Apply(l)
 	}

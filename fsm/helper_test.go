@@ -37,8 +37,9 @@ func sessionCommands(i int, value []byte) []*wire.Command {
 
 func writeCommand(i int, seq uint64, value []byte) *wire.Command {
 	w := &wire.Write{
-		Session: fmt.Sprintf("s%06d", i), Epoch: uint64(i) + 2, Owner: owner, Client: []byte("c"), Seq: seq, Prev: seq - 1,
-		Ack: seq, Changes: []*wire.Change{{Key: "key", Value: value}}, Reply: &wire.Reply{Seq: seq, Payload: []byte("reply")},
+		Session: fmt.Sprintf("s%06d", i), Epoch: uint64(i) + 2, Owner: owner,
+		Origin:  &wire.Write_Client{Client: &wire.ClientOrigin{Instance: []byte("c"), Seq: seq, Prev: seq - 1, Ack: seq}},
+		Changes: []*wire.Change{{Key: "key", Value: value}}, Reply: &wire.Reply{Seq: seq, Payload: []byte("reply")},
 	}
 	w.Digest = wire.Digest(w)
 	return &wire.Command{Kind: &wire.Command_Write{Write: w}}
@@ -53,9 +54,24 @@ func encode(t testing.TB, cmds ...*wire.Command) []byte {
 	return b
 }
 
+// encodeFor encodes the entry at index for f. Each Write names the state that it will find there.
+func encodeFor(t testing.TB, f *FSM, index uint64, cmds ...*wire.Command) []byte {
+	t.Helper()
+	changed := map[string]uint64{}
+	for place, c := range cmds {
+		if w := c.GetWrite(); w != nil {
+			var sum store.Summary
+			f.View(func(s *store.Store) { sum, _ = s.Session(w.Session) })
+			w.Seen = max(sum.Change, changed[w.Session])
+		}
+		changed[c.Session()] = store.CommandPosition(index, place)
+	}
+	return encode(t, cmds...)
+}
+
 func apply(t testing.TB, f *FSM, index uint64, cmds ...*wire.Command) []*wire.Result {
 	t.Helper()
-	results := f.Apply(&raft.Log{Index: index, Data: encode(t, cmds...)}).([]*wire.Result)
+	results := f.Apply(&raft.Log{Index: index, Data: encodeFor(t, f, index, cmds...)}).([]*wire.Result)
 	if len(results) != len(cmds) {
 		t.Fatalf("%d results for %d commands", len(results), len(cmds))
 	}

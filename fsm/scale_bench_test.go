@@ -43,7 +43,7 @@ func (c *crowd) key(i, purpose, n int) []byte {
 
 func (c *crowd) apply(b *testing.B, cmds ...*wire.Command) time.Duration {
 	c.index++
-	data := encode(b, cmds...)
+	data := encodeFor(b, c.f, c.index, cmds...)
 	begun := time.Now()
 	results := c.f.Apply(&raft.Log{Index: c.index, Data: data}).([]*wire.Result)
 	took := time.Since(begun)
@@ -86,8 +86,9 @@ func newCrowd(b *testing.B, n, active int) *crowd {
 
 func (c *crowd) write(i int, seq uint64) *wire.Command {
 	w := &wire.Write{
-		Session: c.id(i), Epoch: uint64(i) + 2, Owner: owner, Client: c.key(i, 1, wire.IDBytes), Seq: seq, Prev: seq - 1,
-		Ack: seq, Changes: []*wire.Change{{Key: "key", Value: c.value}}, Reply: &wire.Reply{Seq: seq},
+		Session: c.id(i), Epoch: uint64(i) + 2, Owner: owner,
+		Origin:  &wire.Write_Client{Client: &wire.ClientOrigin{Instance: c.key(i, 1, wire.IDBytes), Seq: seq, Prev: seq - 1, Ack: seq}},
+		Changes: []*wire.Change{{Key: "key", Value: c.value}}, Reply: &wire.Reply{Seq: seq},
 	}
 	w.Digest = wire.Digest(w)
 	return &wire.Command{Kind: &wire.Command_Write{Write: w}}

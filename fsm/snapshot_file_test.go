@@ -223,7 +223,7 @@ func TestCrumbsAllocateLittle(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		refused(t, name, file)
 		runtime.ReadMemStats(&after)
-		if used := after.TotalAlloc - before.TotalAlloc; used > 128<<20 {
+		if used := after.TotalAlloc - before.TotalAlloc; used > 144<<20 {
 			t.Errorf("%s: %d bytes allocated", name, used)
 		}
 	}

@@ -31,8 +31,8 @@ func BenchmarkStageApply(b *testing.B) {
 					n := done + i
 					cmds = append(cmds, writeCommand(n%sessions, uint64(n/sessions)+2, value))
 				}
-				data := encode(b, cmds...)
 				at++
+				data := encodeFor(b, f, at, cmds...)
 				b.StartTimer()
 				results, ok := f.Apply(&raft.Log{Index: at, Data: data}).([]*wire.Result)
 				if !ok || len(results) != batch || results[batch-1].GetCode() != wire.Code_OK {

@@ -144,7 +144,7 @@ func TestSessionsDoNotGrowWithTheirVisitors(t *testing.T) {
 		h.ok(h.writeCmd("s", page, 1, 0, put("k", "v")))
 		h.register("w2", fmt.Sprint("start ", n), h.owner("w2").Incarnation)
 		call := with(h.writeCmd("s", "", n, 0), func(c *wire.Command) {
-			c.GetWrite().Client, c.GetWrite().Caller = nil, h.owner("w2")
+			c.GetWrite().Origin = fromNode(&wire.NodeOrigin{Caller: h.owner("w2"), Seq: n})
 		})
 		h.ok(call)
 		if got := h.row("s").Clients; len(got) != 2 {

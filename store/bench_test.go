@@ -39,7 +39,7 @@ func loaded(b *testing.B, n int) *Store {
 			&wire.Command{Kind: &wire.Command_Attach{Attach: &wire.Attach{
 				Session: id, Epoch: epoch, Owner: o, Number: 1, Client: []byte("c"), Fresh: true,
 			}}},
-			writeTo(i, 1, changes...),
+			writeTo(i, 1, 0, changes...),
 		)
 	}
 	return s
@@ -47,10 +47,11 @@ func loaded(b *testing.B, n int) *Store {
 
 func sessionID(i int) string { return fmt.Sprintf("session-%08d", i) }
 
-func writeTo(i int, seq uint64, changes ...*wire.Change) *wire.Command {
+// writeTo is a write on the state seen or, if that is 0, on the result of the preceding command.
+func writeTo(i int, seq, seen uint64, changes ...*wire.Change) *wire.Command {
 	return &wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{
 		Session: sessionID(i), Epoch: uint64(i) + 2, Owner: &wire.Owner{Worker: "w1", Incarnation: 1},
-		Client: []byte("c"), Seq: seq, Prev: seq - 1, Ack: seq, Changes: changes,
+		Origin: fromClient(&wire.ClientOrigin{Instance: []byte("c"), Seq: seq, Prev: seq - 1, Ack: seq}), Seen: seen, Follows: seen == 0, Changes: changes,
 		Reply: &wire.Reply{Seq: seq, Payload: make([]byte, 32)}, Digest: 1,
 	}}}
 }
@@ -60,13 +61,16 @@ func writeTo(i int, seq uint64, changes ...*wire.Change) *wire.Command {
 func BenchmarkApplyWrite(b *testing.B) {
 	const n = 10_000
 	s := loaded(b, n)
-	value := make([]byte, 64)
+	value, seen := make([]byte, 64), make([]uint64, n)
+	for i := range seen {
+		seen[i] = s.Row(sessionID(i)).Change
+	}
 	b.ReportAllocs()
 	b.ResetTimer()
 	for i := range b.N {
-		c := writeTo(i%n, uint64(i/n)+2, &wire.Change{Key: "key7", Value: value})
+		c := writeTo(i%n, uint64(i/n)+2, seen[i%n], &wire.Change{Key: "key7", Value: value})
 		res, _ := s.Apply(s.Index()+1, &wire.Entry{Commands: []*wire.Command{c}})
-		if res[0].Code != wire.Code_OK {
+		if seen[i%n] = res[0].After; res[0].Code != wire.Code_OK {
 			b.Fatalf("%v", res[0])
 		}
 	}

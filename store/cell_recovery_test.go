@@ -323,7 +323,7 @@ func (c *trio) dispatch(from, to string) *wire.DeliverMessages {
 	b := c.cells[1]
 	c.apply(1, &wire.Assign{Session: from, Replaces: b.Row(from).Epoch, Owner: c.worker(1)})
 	r := b.Row(from)
-	c.must(1, &wire.Write{Session: from, Epoch: r.Epoch, Owner: r.Owner, Base: r.Change, Sends: []*wire.Message{{To: to, Method: "m"}}})
+	c.must(1, &wire.Write{Session: from, Epoch: r.Epoch, Owner: r.Owner, Origin: fromHook(), Seen: r.Change, Sends: []*wire.Message{{To: to, Method: "m"}}})
 	c.must(1, &wire.DispatchMessages{Number: b.Cells().Link(0).GetSent() + 1, Inboxes: []string{to}})
 	return b.Cells().PendingBatch(0)
 }

@@ -146,7 +146,7 @@ func (w *world) auditRow(c *testCell, id string, cmd *wire.Command) (err error) 
 	r := c.s.row(id).clone(0)
 	now := *e
 	now.in, now.parcelIn, now.exists, now.row, now.ownerValid = c, nil, true, r, c.s.isValidOwner(r.owner)
-	now.expiresUS, now.alarmUS, now.alarmLeftUS = w.realTime(c, c.s.expiryOf(r)), w.realTime(c, r.nextAlarmUS()), timeLeft(r.nextAlarmUS(), c.s.timeUS)
+	now.expiresUS, now.alarmUS, now.alarmLeftUS = w.realTime(c, c.s.expiryOf(r)), w.realTime(c, r.dueUS()), timeLeft(r.dueUS(), c.s.timeUS)
 	if now.inbox = c.s.Inbox(id, 0, 1); c.s.isExpiryAnnounced(r) { // the TTL has ended, so no jump extends it
 		now.expiresUS = w.realTime(c, r.expiresUS)
 	}
@@ -217,7 +217,8 @@ func (w *world) auditImport(c *testCell, before, now *sessionEntry, cmd *wire.Im
 			v.Attached = 0
 			return string(v.Client) != testClient && !c.s.isWindowOfValidNode(&window{client: string(v.Client)})
 		})
-		for _, a := range p.Alarms {
+		p = proto.CloneOf(p)
+		for _, a := range p.Timers {
 			a.DueUs, a.Set, a.State = 0, 0, nil
 		}
 		return p
@@ -262,26 +263,27 @@ func (w *world) auditWrite(c *testCell, e *sessionEntry, cmd *wire.Write) error 
 		}
 	}
 	switch {
-	case cmd.Delivery != nil:
-		return w.auditDelivery(e, cmd.Delivery)
-	case cmd.Ran != nil:
+	case cmd.GetDelivery() != nil:
+		return w.auditDelivery(e, cmd.GetDelivery())
+	case cmd.GetTimer() != nil:
 		w.seen["alarm"]++
 		return nil
-	case cmd.Base != 0:
+	case cmd.GetHook() != nil:
 		return nil
 	}
-	call := callKey{e.row.firstEpoch, cmd.Seq, string(cmd.Client) + NodeWindowName(cmd.Caller)}
+	caller, record := cmd.GetNode().GetCaller(), cmd.GetNode().GetRecord()
+	call := callKey{e.row.firstEpoch, cmd.Reply.Seq, string(cmd.GetClient().GetInstance()) + NodeWindowName(caller)}
 	if w.calls[call] {
 		return errors.New("C6, C8: a call has taken effect twice")
 	}
 	w.calls[call] = true
-	if row := c.s.Cells().AnyWorker(cmd.Caller.GetWorker()); cmd.Caller != nil && (row.GetIncarnation() != cmd.Caller.Incarnation || row.GetState() == wire.WorkerState_WORKER_STATE_FENCED) {
+	if row := c.s.Cells().AnyWorker(caller.GetWorker()); caller != nil && (row.GetIncarnation() != caller.Incarnation || row.GetState() == wire.WorkerState_WORKER_STATE_FENCED) {
 		return errors.New("C8: the caller's incarnation has ended")
 	}
-	if cmd.Record == nil {
+	if record == nil {
 		return nil
 	}
-	key := keyOfCall{e.row.firstEpoch * uint64(asInt(!wire.IsShareOfBackend(cmd.Record.Share))), cmd.Record.KeyLow}
+	key := keyOfCall{e.row.firstEpoch * uint64(asInt(!wire.IsShareOfBackend(record.Share))), record.KeyLow}
 	if atUS, used := w.keys[key]; !used {
 		w.keys[key] = w.nowUS
 	} else if w.nowUS <= atUS+recordLifeUS {

@@ -202,34 +202,34 @@ func (a *actors) call(id string) {
 	switch {
 	case w.Reply == nil && r.isAttached(testClient) && a.oneIn(2):
 		last := r.window(testClient).last
-		w.Client, w.Seq, w.Prev, w.PushAck = []byte(testClient), last+1, last, r.pushNext
+		w.Origin = fromClient(&wire.ClientOrigin{Instance: []byte(testClient), Seq: last + 1, Prev: last, PushAck: r.pushNext})
 	case w.Reply == nil && a.oneIn(2):
-		w.Record = &wire.KeyedCall{KeyLow: a.next(), Share: pick(a.world, []uint64{2, 3})}
+		w.Origin = fromNode(&wire.NodeOrigin{Record: &wire.KeyedCall{KeyLow: a.next(), Share: pick(a.world, []uint64{2, 3})}})
 		fallthrough
-	case w.Reply == nil, w.Record != nil: // any node may retry a call that has a key
-		w.Caller, w.Seq = a.workerOf(pick(a.world, a.cells)), a.next()
+	case w.Reply == nil, w.GetNode().GetRecord() != nil: // any node may retry a call that has a key
+		w.Origin = fromNode(&wire.NodeOrigin{Caller: a.workerOf(pick(a.world, a.cells)), Seq: a.next(), Record: w.GetNode().GetRecord()})
 	}
 	if w.Reply == nil {
 		a.retries = append(a.retries, w)
 	}
-	w.Reply = &wire.Reply{Seq: w.Seq}
+	w.Reply = &wire.Reply{Seq: w.GetClient().GetSeq() + w.GetNode().GetSeq()}
 	a.send(c, a.withEffects(r, w), nil)
 }
 
 // withEffects addresses a Write to the row's owner, and gives it new effects.
 func (a *actors) withEffects(r *row, w *wire.Write) *wire.Write {
 	w.Session, w.Epoch, w.Owner, w.Seen = r.id, r.epoch, r.owner.proto(), r.change
-	if w.Sends, w.Alarms = nil, nil; a.calm {
+	if w.Sends, w.Timers = nil, nil; a.calm {
 		return w
 	}
 	value := strconv.FormatUint(a.next(), 10)
 	w.Changes, w.Pushes = []*wire.Change{put("k"+value[len(value)-1:], value)}, [][]byte{[]byte(value)}
 	to := pick(a.world, sessionIDs[:pick(a.world, []int{3, len(sessionIDs)})])
-	for range a.rnd.IntN(3) * asInt(w.Delivery == nil) {
+	for range a.rnd.IntN(3) * asInt(w.GetDelivery() == nil) {
 		w.Sends = append(w.Sends, &wire.Message{To: to, Method: "m", Payload: fmt.Append(nil, a.next())})
 	}
 	if a.oneIn(12) {
-		w.Alarms = []*wire.AlarmChange{{Name: "alarm", AfterUs: a.rnd.Uint64N(ttl / 2)}}
+		w.Timers = []*wire.TimerChange{{Id: &wire.TimerID{Name: "alarm"}, AfterUs: a.rnd.Uint64N(ttl / 2)}}
 	}
 	return w
 }
@@ -253,9 +253,9 @@ func (a *actors) serve(id string) {
 		if inbox[0].Failure == wire.Code_OK && a.oneIn(5) {
 			d.Failure = wire.Code_INTERNAL
 		}
-		a.send(c, a.withEffects(r, &wire.Write{Delivery: d}), nil)
-	case len(r.alarms) > 0 && a.oneIn(2):
-		a.send(c, a.withEffects(r, &wire.Write{Ran: r.alarms[0].proto()}), nil)
+		a.send(c, a.withEffects(r, &wire.Write{Origin: &wire.Write_Delivery{Delivery: d}}), nil)
+	case len(r.timers) > 0 && a.oneIn(2):
+		a.send(c, a.withEffects(r, &wire.Write{Origin: fromTimer(r.timers[0])}), nil)
 	case !a.fault(4):
 	case r.hasAttachedClient():
 		a.send(c, &wire.Detach{Session: id, Epoch: r.epoch, Owner: owner, Number: r.attachHigh}, nil)

@@ -112,7 +112,10 @@ func (w *twoCells) move(id string) {
 func (w *twoCells) write(id string, cmd *wire.Write) wire.Code {
 	c := w.sessions[id].in
 	r := c.s.Row(id)
-	cmd.Session, cmd.Epoch, cmd.Owner, cmd.Base = id, r.Epoch, r.Owner, r.Change
+	cmd.Session, cmd.Epoch, cmd.Owner, cmd.Seen = id, r.Epoch, r.Owner, r.Change
+	if cmd.Origin == nil {
+		cmd.Origin = fromHook()
+	}
 	return w.apply(c, commandOf(cmd)).Code
 }
 
@@ -143,7 +146,7 @@ func TestOutgoingMessagesOfOneSenderAreBounded(t *testing.T) {
 		w.from.s.enqueueOutgoing(message{inbox: fmt.Sprint("receiver", i), from: "s0", method: "m"})
 	}
 	r := w.from.s.Row("s0")
-	send := &wire.Write{Session: "s0", Epoch: r.Epoch, Owner: r.Owner, Base: r.Change, Sends: []*wire.Message{{To: "s1", Method: "m"}}}
+	send := &wire.Write{Session: "s0", Epoch: r.Epoch, Owner: r.Owner, Origin: fromHook(), Seen: r.Change, Sends: []*wire.Message{{To: "s1", Method: "m"}}}
 	if results, _ := w.from.s.Apply(w.from.s.Index()+1, &wire.Entry{Commands: []*wire.Command{commandOf(send)}}); results[0].Code != wire.Code_INBOX_FULL {
 		t.Errorf("one more message, for an empty inbox: %v", results[0].Code)
 	}
@@ -158,7 +161,7 @@ func TestMessagesOfEndedSendersAreBounded(t *testing.T) {
 	w.mustApply(w.from, &wire.SetLimits{ByteBudget: 8 << 20})
 	send := func(to string) wire.Code {
 		r := s.Row("s0")
-		cmd := &wire.Write{Session: "s0", Epoch: r.Epoch, Owner: r.Owner, Base: r.Change, Sends: []*wire.Message{{To: to, Method: "m"}}}
+		cmd := &wire.Write{Session: "s0", Epoch: r.Epoch, Owner: r.Owner, Origin: fromHook(), Seen: r.Change, Sends: []*wire.Message{{To: to, Method: "m"}}}
 		results, _ := s.Apply(s.Index()+1, &wire.Entry{Commands: []*wire.Command{commandOf(cmd)}})
 		return results[0].Code
 	}
@@ -207,7 +210,7 @@ func TestDroppedReturnFailsNoOtherMessage(t *testing.T) {
 	w.mustApply(w.from, &wire.CloseSession{Session: "s0", Epoch: r.Epoch, Owner: r.Owner})
 	w.openInSource("s0")
 	w.mustApply(w.to, &wire.CopyRoster{Records: []*wire.CellRecord{w.from.s.Cells().Record(w.from.id)}})
-	w.write("s1", &wire.Write{Delivery: &wire.Delivery{Id: w.to.s.Inbox("s1", 0, 1)[0].Id, Failure: wire.Code_INTERNAL}})
+	w.write("s1", &wire.Write{Origin: &wire.Write_Delivery{Delivery: &wire.Delivery{Id: w.to.s.Inbox("s1", 0, 1)[0].Id, Failure: wire.Code_INTERNAL}}})
 	w.sendMessages("s1", "s0", 1)
 	if codes, want := w.carry(w.to, w.from, "s0"), []wire.Code{wire.Code_UNKNOWN_SESSION, wire.Code_OK}; !slices.Equal(codes, want) {
 		t.Fatalf("receipts %v, want %v", codes, want)
@@ -220,7 +223,7 @@ func TestMessageKeepsItsCause(t *testing.T) {
 	cause := w.from.s.Inbox("s1", 0, 1)[0].Cause
 	w.move("s1")
 	moved := w.to.s.Inbox("s1", 0, 1)[0]
-	w.write("s1", &wire.Write{Delivery: &wire.Delivery{Id: moved.Id, Failure: wire.Code_INTERNAL}})
+	w.write("s1", &wire.Write{Origin: &wire.Write_Delivery{Delivery: &wire.Delivery{Id: moved.Id, Failure: wire.Code_INTERNAL}}})
 	w.carry(w.to, w.from, "s0")
 	if returned := w.from.s.Inbox("s0", 0, 1)[0]; cause == 0 || moved.Cause != cause || returned.Cause != cause {
 		t.Errorf("the cause is %x, then %x in the other cell, and %x after the return", cause, moved.Cause, returned.Cause)
@@ -229,16 +232,12 @@ func TestMessageKeepsItsCause(t *testing.T) {
 
 func TestImportConvertsTheTimeInAnAlarmsState(t *testing.T) {
 	w := newTwoCells(t, "s0")
-	state, err := proto.Marshal(&wire.AlarmState{Failures: 2, ScheduledUs: w.from.s.timeUS + second, Cause: 7, Traceparent: "span"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.write("s0", &wire.Write{Alarms: []*wire.AlarmChange{{Name: "a", AfterUs: ttl, State: state}}})
-	got := &wire.AlarmState{}
+	state := &wire.TimerState{Failures: 2, ScheduledUs: w.from.s.timeUS + second, Cause: 7, Traceparent: "span"}
+	w.write("s0", &wire.Write{Timers: []*wire.TimerChange{{Id: &wire.TimerID{Name: "a"}, AfterUs: ttl, State: state}}})
 	w.move("s0")
-	want := &wire.AlarmState{Failures: 2, ScheduledUs: w.to.s.timeUS + second, Cause: 7, Traceparent: "span"}
-	if err := proto.Unmarshal(w.to.s.Row("s0").Alarms[0].State, got); err != nil || !proto.Equal(got, want) {
-		t.Fatalf("got %v (%v), want %v", got, err, want)
+	want := &wire.TimerState{Failures: 2, ScheduledUs: w.to.s.timeUS + second, Cause: 7, Traceparent: "span"}
+	if got := w.to.s.Row("s0").Timers[0].State; !proto.Equal(got, want) {
+		t.Fatalf("got %v, want %v", got, want)
 	}
 	if _, requested := w.to.s.RequestedMoveTime("s0"); requested {
 		t.Error("a handoff counts as a move that an operator has requested")

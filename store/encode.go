@@ -2,6 +2,7 @@ package store
 
 import (
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -53,9 +54,9 @@ func (r *row) appendSession(b []byte) []byte {
 	}
 	b = appendUint(b, 18, r.migration)
 	b = appendUint(b, 19, r.bytes)
-	for i := range r.alarms {
-		b = r.alarms[i].appendProto(b, alarmsField)
-	}
+	b = appendRepeated(b, timersField, r.timers)
+	b = appendRepeated(b, membersField, r.members)
+	b = appendUint(b, closingField, protowire.EncodeBool(r.closing))
 	b = appendText(b, identityField, r.identity)
 	b = appendRaw(b, addressField, r.address)
 	b = appendRaw(b, suspectsField, r.suspects)
@@ -68,26 +69,26 @@ func (r *row) appendSession(b []byte) []byte {
 	return appendUint(b, slotRecordField, r.opened.record)
 }
 
-func (a *alarm) appendProto(b []byte, field protowire.Number) []byte {
-	b, at := openMessage(b, field)
-	b = appendText(b, 1, a.name)
-	b = appendUint(b, 2, a.dueUS)
-	b = appendRaw(b, 3, a.payload)
-	b = appendUint(b, 4, a.set)
-	b = appendRaw(b, 5, a.state)
-	if a.token != 0 {
-		var attempt int
-		b, attempt = openMessage(b, 6)
-		b = a.runner.appendProto(b, 1)
-		b = closeMessage(appendUint(b, 2, a.token), attempt)
+func appendRepeated[M proto.Message](b []byte, field protowire.Number, list []M) []byte {
+	for _, m := range list {
+		var at int
+		b, at = openMessage(b, field)
+		b = closeMessage(appendMessage(b, m), at)
 	}
-	b = appendUint(b, 7, uint64(asInt(a.kept)))
-	return closeMessage(b, at)
+	return b
+}
+
+// appendMessage cannot fail, because m was decoded from the log or from a snapshot.
+func appendMessage(b []byte, m proto.Message) []byte {
+	b, _ = proto.MarshalOptions{}.MarshalAppend(b, m)
+	return b
 }
 
 // Field numbers of wire.SessionRow. ClientWindow uses identityField too.
 const (
-	alarmsField         = 130
+	timersField         = 130
+	membersField        = 131
+	closingField        = 132
 	identityField       = 140
 	addressField        = 141
 	suspectsField       = 150

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -50,7 +51,7 @@ func (h *harness) voters(ids ...string) {
 func (h *harness) entry(cmds ...*wire.Command) []*wire.Result {
 	h.t.Helper()
 	h.index++
-	results, events := h.s.Apply(h.index, &wire.Entry{TimeUs: h.time, WallUs: h.wall, Commands: cmds})
+	results, events := h.s.Apply(h.index, &wire.Entry{TimeUs: h.time, WallUs: h.wall, Commands: h.onCurrentState(cmds)})
 	h.events = events
 	checkInvariants(h.t, h.s)
 	return results
@@ -228,7 +229,7 @@ func (h *harness) writeCmd(id, client string, seq, prev uint64, changes ...*wire
 	h.t.Helper()
 	r := h.row(id)
 	w := &wire.Write{
-		Session: id, Epoch: r.Epoch, Owner: r.Owner, Client: []byte(client), Seq: seq, Prev: prev,
+		Session: id, Epoch: r.Epoch, Owner: r.Owner, Origin: fromClient(&wire.ClientOrigin{Instance: []byte(client), Seq: seq, Prev: prev}),
 		Changes: changes, Reply: &wire.Reply{Seq: seq, Payload: []byte("reply")},
 	}
 	w.Digest = wire.Digest(w)
@@ -314,4 +315,25 @@ func with(c *wire.Command, change func(*wire.Command)) *wire.Command {
 	c = proto.Clone(c).(*wire.Command)
 	change(c)
 	return c
+}
+
+func fromClient(c *wire.ClientOrigin) *wire.Write_Client { return &wire.Write_Client{Client: c} }
+func fromNode(c *wire.NodeOrigin) *wire.Write_Node       { return &wire.Write_Node{Node: c} }
+func fromHook() *wire.Write_Hook                         { return &wire.Write_Hook{Hook: &wire.HookOrigin{}} }
+
+func fromTimer(t *wire.Timer) *wire.Write_Timer {
+	return &wire.Write_Timer{Timer: &wire.TimerOrigin{Id: t.GetId(), Set: t.GetSet()}}
+}
+
+// onCurrentState lets each Write that names no state name the state before the entry. So most tests check the
+// rules of an origin alone.
+func (h *harness) onCurrentState(cmds []*wire.Command) []*wire.Command {
+	cmds = slices.Clone(cmds)
+	for i, c := range cmds {
+		if w := c.GetWrite(); w != nil && w.Seen == 0 {
+			cmds[i] = proto.CloneOf(c)
+			cmds[i].GetWrite().Seen = h.s.Row(w.Session).GetChange()
+		}
+	}
+	return cmds
 }

@@ -10,7 +10,7 @@ import (
 
 // The state hash is the xor of one hash per row of every table and one hash of the
 // cluster's own fields. A session's hash covers its fixed-size fields and the xor of
-// one hash per state entry, window, cached reply, push, alarm and ownership change. The
+// one hash per state entry, window, cached reply, push, timer, member and ownership change. The
 // cost of a write therefore depends on the size of the change, not of the session.
 // Every part is seeded with a tag for its kind and with the row's id, so that equal
 // parts of different rows or kinds do not cancel out.
@@ -33,7 +33,7 @@ const (
 	tagJob
 	tagPlan
 	tagAct
-	tagAlarm
+	tagTimer
 	tagRevocation
 	tagMessage
 	tagRecord
@@ -44,6 +44,7 @@ const (
 	tagParcel
 	tagImported
 	tagOutgoing
+	tagMember
 )
 
 // hasher collects the fields of one record, or of one part of a session's row, to hash them.
@@ -218,6 +219,7 @@ func (h *hasher) hashRow(r *row) uint64 {
 	h.addUint64(r.migration)
 	h.addUint64(r.bytes)
 	h.addUint64(uint64(r.recovery))
+	h.addBool(r.closing)
 	if r.identity != "" { // hashed only if set, so that older snapshots keep their hash
 		h.addUint64(1)
 		h.addString(r.identity)
@@ -286,21 +288,8 @@ func (h *hasher) hashPush(r *row, seq uint64, payload []byte) uint64 {
 	return h.sum()
 }
 
-func (h *hasher) hashAlarm(r *row, a *alarm) uint64 {
-	h.start(tagAlarm, r.seed)
-	h.addString(a.name)
-	h.addUint64(a.dueUS)
-	h.addBytes(a.payload)
-	h.addUint64(a.set)
-	h.addBool(a.kept)
-	if len(a.state) > 0 || a.token != 0 { // optional: see hasher.hashWorker
-		h.addBytes(a.state)
-		h.addString(a.runner.worker)
-		h.addUint64(a.runner.incarnation)
-		h.addUint64(a.token)
-	}
-	return h.sum()
-}
+// hashPart returns the hash of a part of a row that is stored as a message.
+func hashPart(tag byte, r *row, m proto.Message) uint64 { return hashPair(r.seed, hashProto(tag, m)) }
 
 func (h *hasher) hashMessage(m *message) uint64 {
 	h.start(tagMessage, m.id)

@@ -51,7 +51,7 @@ func keyedCall(credential, key, input string) *wire.KeyedCall {
 func (h *harness) nodeCallCmd(id string) *wire.Command {
 	r, seq := h.row(id), h.s.index+1
 	return &wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{
-		Session: id, Epoch: r.Epoch, Owner: r.Owner, Caller: h.owner("w1"), Seq: seq, Ack: seq,
+		Session: id, Epoch: r.Epoch, Owner: r.Owner, Origin: fromNode(&wire.NodeOrigin{Caller: h.owner("w1"), Seq: seq, Ack: seq}),
 		Reply: &wire.Reply{Seq: seq, Payload: fmt.Append(nil, "reply ", seq)},
 	}}}
 }
@@ -59,7 +59,7 @@ func (h *harness) nodeCallCmd(id string) *wire.Command {
 // keyedCmd is a nodeCallCmd with an idempotency key.
 func (h *harness) keyedCmd(id, credential, key, input string) *wire.Command {
 	return with(h.nodeCallCmd(id), func(c *wire.Command) {
-		w := c.GetWrite()
+		w := c.GetWrite().GetNode()
 		w.Record, w.Renew = keyedCall(credential, key, input), true
 	})
 }
@@ -79,7 +79,7 @@ func TestKeyTakesEffectOnce(t *testing.T) {
 
 	ofBackend := func(session string) *wire.Command {
 		return with(h.keyedCmd(session, "", "", ""), func(c *wire.Command) {
-			c.GetWrite().Record = wire.NewKeyedCall(session, &wire.NodeCall{Key: "k", Caller: &wire.ExternalCaller{Credential: "ada", Backend: true}})
+			c.GetWrite().GetNode().Record = wire.NewKeyedCall(session, &wire.NodeCall{Key: "k", Caller: &wire.ExternalCaller{Credential: "ada", Backend: true}})
 		})
 	}
 	h.ok(ofBackend("s"))
@@ -125,7 +125,7 @@ func TestFullShareRefusesOnlyItsCredential(t *testing.T) {
 	h.duplicate(h.keyedCmd("s", "ada", "0", "x"))
 	h.ok(h.keyedCmd("s", "bob", "new", "x"))
 	h.ok(with(h.keyedCmd("s", "", "", ""), func(c *wire.Command) {
-		c.GetWrite().Record = wire.NewKeyedCall("s", &wire.NodeCall{Key: "0", Caller: &wire.ExternalCaller{Credential: "ada", Backend: true}})
+		c.GetWrite().GetNode().Record = wire.NewKeyedCall("s", &wire.NodeCall{Key: "0", Caller: &wire.ExternalCaller{Credential: "ada", Backend: true}})
 	}))
 	h.tick(recordLifeUS + 1)
 	h.ok(h.keyedCmd("s", "ada", "new", "x"))

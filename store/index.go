@@ -113,7 +113,7 @@ type rowKeys struct {
 	owner    owner
 	expires  uint64
 	attached bool
-	due      uint64 // log time at which the first alarm is due; 0 if there is no alarm
+	due      uint64 // see row.dueUS
 	bytes    uint64
 	hash     uint64
 	idle     idleKey
@@ -123,7 +123,7 @@ type rowKeys struct {
 }
 
 func indexKeysOf(r *row) rowKeys {
-	return rowKeys{r.owner, r.expiresUS, r.hasAttachedClient(), r.nextAlarmUS(), r.bytes, r.hash, idleKeyOf(r), r.taskRunners(), r.stateVersion, r.keptFailures()}
+	return rowKeys{r.owner, r.expiresUS, r.hasAttachedClient(), r.dueUS(), r.bytes, r.hash, idleKeyOf(r), r.taskRunners(), r.stateVersion, r.keptFailures()}
 }
 
 // beginRowEdit returns a modifiable version of r, and the index keys to pass to endRowEdit.

@@ -154,7 +154,7 @@ func checkSlot(t fataler, s *Store, e slot, r *row) {
 	}
 	inGroup, _ := s.byOwner[r.owner].ids.Get(r.id)
 	inExpiry, expires := s.expiry.Get(deadline{r.expiresUS, r.id})
-	inAlarms, alarm := s.byOwner[r.owner].alarms.Get(deadline{r.nextAlarmUS(), r.id})
+	inAlarms, alarm := s.byOwner[r.owner].alarms.Get(deadline{r.dueUS(), r.id})
 	if !same(inGroup, e.id()) || expires && !same(inExpiry.id, e.id()) || alarm && !same(inAlarms.id, e.id()) {
 		t.Fatalf("session %s: its row and the indexes do not share the id", r.id)
 	}
@@ -174,13 +174,13 @@ func checkRow(t fataler, s *Store, r *row) {
 		t.Fatalf("session %s: change position from the future", r.id)
 	case s.isValidOwner(r.owner) && !s.canRead(r.owner, r):
 		t.Fatalf("session %s: its owner cannot read its state version", r.id)
-	case (r.hasAttachedClient() || len(r.alarms) > 0) == (r.expiresUS != 0):
+	case (r.hasAttachedClient() || len(r.timers)+len(r.members) > 0 || r.closing) == (r.expiresUS != 0):
 		t.Fatalf("session %s: TTL must run exactly while it has neither client nor alarm", r.id)
 	case !r.shared && len(r.attachments) > 1:
 		t.Fatalf("session %s: it is not shared and has %d attachments", r.id, len(r.attachments))
 	case r.stateBytes > wire.StateBytesMax, slices.ContainsFunc(r.windows, overShare),
 		len(r.outbox) > wire.OutboxMax, r.outboxBytes > wire.OutboxBytesMax,
-		len(r.windows) > wire.ClientWindowsMax, len(r.history) > wire.HistoryMax, len(r.alarms) > wire.AlarmsMax:
+		len(r.windows) > wire.ClientWindowsMax, len(r.history) > wire.HistoryMax, len(r.timers) > wire.AlarmsMax:
 		t.Fatalf("session %s: past a limit", r.id)
 	}
 	if h := r.history[len(r.history)-1]; h.epoch != r.epoch || h.owner != r.owner && r.owner != (owner{worker: h.owner.worker}) { // an import may leave no owner

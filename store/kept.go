@@ -6,10 +6,10 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// keptFailures returns the number of the row's alarms that hold a wire.KeptFailure.
+// keptFailures returns the number of the row's timers that hold a wire.KeptFailure.
 func (r *row) keptFailures() (n int) {
-	for i := range r.alarms {
-		n += asInt(r.alarms[i].kept)
+	for _, t := range r.timers {
+		n += asInt(t.KeepsFailure())
 	}
 	return n
 }

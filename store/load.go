@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -352,11 +353,12 @@ func loadRow(h *hasher, p *wire.SessionRow) (*row, error) {
 		}
 		r.attachments = append(r.attachments, attachment{a.GetNumber(), client})
 	}
-	if err := r.loadAlarms(h, p.GetAlarms()); err != nil {
+	r.closing = p.GetClosing()
+	if err := cmp.Or(r.loadTimers(p.GetTimers()), r.loadMembers(p.GetMembers())); err != nil {
 		return nil, err
 	}
-	if r.hasClientOrAlarm() == (r.expiresUS != 0) {
-		return nil, errContentf("attachments, alarms and expiry disagree")
+	if r.isInUse() == (r.expiresUS != 0) {
+		return nil, errContentf("attachments, timers, members and expiry disagree")
 	}
 	for i, q := range p.GetOutbox() {
 		if q.GetSeq() >= p.GetPushNext() || (i > 0 && q.GetSeq() <= p.GetOutbox()[i-1].GetSeq()) {

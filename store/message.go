@@ -257,11 +257,7 @@ func (s *Store) returnInbox(r *row, why wire.Code) {
 }
 
 // applyDeliveryWrite applies the outcome of a message's handler, at most once and in the inbox's order.
-func (s *Store) applyDeliveryWrite(c *wire.Write, res *wire.Result) {
-	r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
-	if r == nil {
-		return
-	}
+func (s *Store) applyDeliveryWrite(r *row, c *wire.Write, res *wire.Result) {
 	d := c.GetDelivery()
 	first := s.messages.list(r.id, 0, 1)
 	switch {

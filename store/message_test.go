@@ -9,7 +9,7 @@ import (
 // deliverCmd is the outcome of the first message in a session's inbox.
 func (h *harness) deliverCmd(id string, change func(*wire.Write)) *wire.Command {
 	r := h.row(id)
-	w := &wire.Write{Session: id, Epoch: r.Epoch, Owner: r.Owner, Delivery: &wire.Delivery{Id: h.s.Inbox(id, 0, 1)[0].Id}}
+	w := &wire.Write{Session: id, Epoch: r.Epoch, Owner: r.Owner, Origin: &wire.Write_Delivery{Delivery: &wire.Delivery{Id: h.s.Inbox(id, 0, 1)[0].Id}}}
 	change(w)
 	return &wire.Command{Kind: &wire.Command_Write{Write: w}}
 }
@@ -30,20 +30,29 @@ func TestMessagesTakeEffectOnceAndInOrder(t *testing.T) {
 	h.open("s", "w1")
 	h.sendTo("s", 2)
 	first := h.deliverCmd("s", func(*wire.Write) {})
-	h.refuse(wire.Code_SEQ_MISMATCH, h.deliverCmd("s", func(w *wire.Write) { w.Delivery.Id++ }))
+	h.refuse(wire.Code_SEQ_MISMATCH, h.deliverCmd("s", func(w *wire.Write) { w.GetDelivery().Id++ }))
 	h.ok(first)
 	h.duplicate(first)
 }
 
-// The delayed copy of a refused Write arrives after another Write.
+// A Write of any origin is refused if it names no state, or if another Write has overtaken it.
 func TestWriteOfEarlierStateIsRefused(t *testing.T) {
-	h := newHarness(t)
-	h.open("s", "w1")
+	h := newHarness(t).attached()
 	h.sendTo("s", 1)
-	delayed := h.deliverCmd("s", func(w *wire.Write) { w.Seen, w.Changes = h.row("s").Change, []*wire.Change{put("k", "old")} })
-	h.ok(h.attachCmd("s", "c", 1))
-	h.ok(h.writeCmd("s", "c", 1, 0, put("k", "new")))
-	h.refuse(wire.Code_SEQ_MISMATCH, delayed)
+	h.ok(h.setAlarm(1, "a", 1))
+	h.tick(second)
+	for _, delayed := range []*wire.Command{
+		h.writeCmd("s", "c", 2, 1), h.nodeCallCmd("s"), h.ranCmd("s", "a"), h.deliverCmd("s", func(*wire.Write) {}), h.hookCmd(func(*wire.Write) {}),
+	} {
+		delayed.GetWrite().Seen = 0
+		h.index++
+		if res, _ := h.s.Apply(h.index, &wire.Entry{Commands: []*wire.Command{delayed}}); res[0].Code != wire.Code_SEQ_MISMATCH {
+			t.Errorf("%v: %v", delayed, res[0])
+		}
+		delayed.GetWrite().Seen = h.row("s").Change
+		h.ok(h.hookCmd(func(w *wire.Write) { w.Changes = []*wire.Change{put("k", "new")} }))
+		h.refuse(wire.Code_SEQ_MISMATCH, delayed)
+	}
 }
 
 // No client revives a session that waits for its expiry hook. An earlier message can, and then the
@@ -55,7 +64,7 @@ func TestAnnouncedExpiry(t *testing.T) {
 	h.tick(2 * ttl)
 	h.ok(with(h.expireCmd("s"), func(c *wire.Command) { c.GetExpire().Announce = true }))
 	h.refuse(wire.Code_SESSION_EXPIRED, h.attachCmd("s", "c", 1))
-	h.ok(h.deliverCmd("s", func(w *wire.Write) { w.Alarms = []*wire.AlarmChange{{Name: "a", AfterUs: second}} }))
+	h.ok(h.deliverCmd("s", func(w *wire.Write) { w.Timers = []*wire.TimerChange{{Id: &wire.TimerID{Name: "a"}, AfterUs: second}} }))
 	h.do(h.deliverCmd("s", func(w *wire.Write) { w.Changes = []*wire.Change{put("k", "paid out")} }))
 	if state, inbox := h.row("s").State, h.s.Inbox("s", 0, 1); len(state)+len(inbox) != 0 {
 		t.Errorf("state %v, inbox %v", state, inbox)

@@ -33,40 +33,25 @@ func (s *Store) isWindowOfValidNode(w *window) bool {
 	return s.isValidCaller(owner{name[:max(i, 0)], incarnation})
 }
 
-// findRowAndWindow returns the row of a Write and the deduplication window of its client or
-// node. If the Write is refused or a duplicate, it fills in res and returns a nil row.
-func (s *Store) findRowAndWindow(c *wire.Write, res *wire.Result) (*row, *window) {
-	if c.GetCaller() == nil {
-		client := string(c.GetClient())
-		r := s.findRowForClient(c.GetSession(), c.GetEpoch(), c.GetOwner(), client, res)
-		if r == nil {
-			return nil, nil
-		}
-		w := r.window(client)
-		if resolveDuplicate(w, c.GetSeq(), res) || refuseIfOutOfOrder(w, c.GetSeq(), c.GetPrev(), res) {
-			return nil, nil
-		}
-		return r, w
+// applyNodeWrite applies a node's call, at most once.
+func (s *Store) applyNodeWrite(r *row, c *wire.Write, res *wire.Result) {
+	from := c.GetNode()
+	w := r.window(NodeWindowName(from.GetCaller()))
+	if w == nil {
+		w = &window{client: NodeWindowName(from.GetCaller())}
 	}
-	r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
-	if r == nil {
-		return nil, nil
-	}
-	w := r.window(NodeWindowName(c.GetCaller()))
-	switch {
+	switch caller := ownerOf(from.GetCaller()); {
 	case s.isExpiryAnnounced(r):
 		res.Code = wire.Code_SESSION_EXPIRED
-		return nil, nil
-	case !s.isValidCaller(ownerOf(c.GetCaller())):
-		if res.Code = wire.Code_CLIENT_GONE; s.mayBecomeValidCaller(ownerOf(c.GetCaller())) {
+	case !s.isValidCaller(caller):
+		if res.Code = wire.Code_CLIENT_GONE; s.mayBecomeValidCaller(caller) {
 			res.Code = wire.Code_RETRY
 		}
-		return nil, nil
-	case w == nil:
-		w = &window{client: NodeWindowName(c.GetCaller())}
+	case resolveDuplicate(w, from.GetSeq(), res):
+	case s.records.resolveKey(r.firstEpoch, from.GetRecord(), s.quotas[0], res):
+	case from.GetReport() != nil && !r.isCurrentAttempt(from.GetReport()):
+		res.Code = wire.Code_TASK_SUPERSEDED
+	default:
+		s.applyCall(r, c, call{w, from.GetSeq(), from.GetAck(), r.pushSeqAckedByAttached()}, res)
 	}
-	if resolveDuplicate(w, c.GetSeq(), res) {
-		return nil, nil
-	}
-	return r, w
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -146,20 +147,29 @@ func (r *row) pack(b []byte, n *names) []byte {
 		b = r.history[i].pack(b, r.owner, before, n)
 		before = &r.history[i]
 	}
-	b = binary.AppendUvarint(b, uint64(len(r.alarms)))
-	for i := range r.alarms {
-		a := &r.alarms[i]
-		b = appendString(b, a.name)
-		b = binary.AppendUvarint(b, a.dueUS)
-		b = appendBytes(b, a.payload)
-		b = binary.AppendUvarint(b, a.set)
-		b = binary.AppendUvarint(b, uint64(asInt(a.kept)))
-		b = appendBytes(b, a.state)
-		if b = binary.AppendUvarint(b, a.token); a.token != 0 {
-			b = n.appendOwner(b, a.runner)
-		}
+	b = binary.AppendUvarint(b, uint64(asInt(r.closing)))
+	return packMessages(packMessages(b, r.timers), r.members)
+}
+
+func packMessages[M proto.Message](b []byte, list []M) []byte {
+	b = binary.AppendUvarint(b, uint64(len(list)))
+	for _, m := range list {
+		b = appendMessage(binary.AppendUvarint(b, uint64(proto.Size(m))), m)
 	}
 	return b
+}
+
+// unpackMessages is the inverse of packMessages.
+func unpackMessages[T any, M interface {
+	*T
+	proto.Message
+}](u *unpacker) (list []M) {
+	for range u.uint() {
+		m := M(new(T))
+		_ = proto.Unmarshal(u.bytes(), m) // packMessages wrote it
+		list = append(list, m)
+	}
+	return list
 }
 
 func (w *window) pack(b []byte) []byte {
@@ -296,7 +306,7 @@ func (c *scanner) unpackSlot(e slot) *row {
 	}
 	c.bytes = append(c.bytes[:0], e.packed...)
 	r := &c.r
-	*r = row{gen: genUnpacked, state: r.state, windows: r.windows, outbox: r.outbox, history: r.history, alarms: r.alarms}
+	*r = row{gen: genUnpacked, state: r.state, windows: r.windows, outbox: r.outbox, history: r.history}
 	r.unpack(unpacker{b: e.packed, names: c.names, scratch: c.bytes})
 	return r
 }
@@ -357,15 +367,13 @@ func (r *row) unpack(u unpacker) {
 		r.history[i].unpack(&u, r.owner, before)
 		before = &r.history[i]
 	}
-	r.alarms = resizeSlice(r.alarms, u.uint())
-	for i := range r.alarms {
-		a := &r.alarms[i]
-		a.name, a.dueUS, a.payload, a.set = u.string(), u.uint(), u.bytes(), u.uint()
-		a.kept = u.uint() == 1
-		if a.state, a.token, a.runner = u.bytes(), u.uint(), (owner{}); a.token != 0 {
-			a.runner = u.owner()
-		}
-		r.stateBytes += a.size()
+	r.closing = u.uint() == 1
+	r.timers, r.members = unpackMessages[wire.Timer](&u), unpackMessages[wire.Member](&u)
+	for _, t := range r.timers {
+		r.stateBytes += TimerBytes(t)
+	}
+	for _, m := range r.members {
+		r.chargeBytes(memberBytes(m))
 	}
 	r.chargeBytes(r.stateBytes)
 }
@@ -449,10 +457,11 @@ func (r *row) rehashAll(h *hasher) {
 		c.sum = h.hashOwnerChange(r, c)
 		r.replacePartHash(0, c.sum)
 	}
-	for i := range r.alarms {
-		a := &r.alarms[i]
-		a.sum = h.hashAlarm(r, a)
-		r.replacePartHash(0, a.sum)
+	for _, t := range r.timers {
+		r.replacePartHash(0, hashPart(tagTimer, r, t))
+	}
+	for _, m := range r.members {
+		r.replacePartHash(0, hashPart(tagMember, r, m))
 	}
 	r.hash = h.hashRow(r)
 }

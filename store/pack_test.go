@@ -24,7 +24,8 @@ func fullRow() *wire.SessionRow {
 		},
 		Outbox: []*wire.Push{{Seq: 5, Payload: []byte("push")}, {Seq: 6}}, PushNext: 7,
 		Change: 1 << 30, Migration: 12,
-		Alarms: []*wire.Alarm{{Name: "a", DueUs: 1 << 42, Payload: []byte("alarm"), Set: 1 << 29}, {Name: "b", DueUs: 5}},
+		Timers:  []*wire.Timer{{Id: &wire.TimerID{Name: "a"}, DueUs: 1 << 42, Payload: []byte("alarm"), Set: 1 << 29, State: &wire.TimerState{Cause: 1}}, {Id: &wire.TimerID{Name: "b"}, DueUs: 5}},
+		Members: []*wire.Member{{Id: "ada", Identity: "ada", Cause: 3, Joining: true, Set: 8}},
 		History: []*wire.OwnerChange{
 			{Epoch: 3, Owner: &wire.Owner{Worker: "v", Incarnation: 1}, Index: 2, WallUs: -5, Reason: reasonOpened, By: "me"},
 			{Epoch: 9, Owner: &wire.Owner{Worker: "w", Incarnation: 7}, From: "v", Index: 8, WallUs: 1 << 50, Reason: "moved", Migration: 11, PauseUs: 900},
@@ -74,7 +75,7 @@ func TestPackedRowIsTheRow(t *testing.T) {
 	}
 	check(0, "nothing", full)
 	eachField([]*wire.SnapshotRecord{full}, check)
-	full.GetSession().Alarms, full.GetSession().ExpiresUs = nil, 1<<41
+	full.GetSession().Timers, full.GetSession().Members, full.GetSession().ExpiresUs = nil, nil, 1<<41
 	check(0, "no alarms", full)
 	eachField([]*wire.SnapshotRecord{full}, check)
 	if tried < 40 {
@@ -98,8 +99,11 @@ func withBytes(h *hasher, p *wire.SessionRow) *wire.SessionRow {
 	for _, q := range p.GetOutbox() {
 		n += uint64(pushCharge(q.GetPayload()))
 	}
-	for _, a := range p.GetAlarms() {
-		n += uint64(EntryBytes(a.GetName(), a.GetPayload()))
+	for _, a := range p.GetTimers() {
+		n += uint64(TimerBytes(a))
+	}
+	for _, m := range p.GetMembers() {
+		n += uint64(memberBytes(m))
 	}
 	p.Bytes = n
 	return p

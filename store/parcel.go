@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -221,16 +220,15 @@ func (s *Store) importRecordsWithoutRow(c *wire.ImportSessions) {
 // to is later. So a converted time may be late, but never early (C6).
 type timeShift struct{ from, to uint64 }
 
-// apply converts a log time. It keeps 0, which stands for none, and returns no other time below 2, because
-// an alarm that is due at 1 is a marker.
+// apply converts a log time. It keeps 0, which stands for none, and returns 0 for no other time.
 func (t timeShift) apply(us uint64) uint64 {
 	switch {
-	case us <= 1:
-		return us
+	case us == 0:
+		return 0
 	case us >= t.from:
-		return max(saturatingAdd(t.to, us-t.from), 2)
+		return max(saturatingAdd(t.to, us-t.from), 1)
 	}
-	return max(t.to-min(t.to, t.from-us), 2)
+	return max(t.to-min(t.to, t.from-us), 1)
 }
 
 // rebase converts the times and positions of a row from the log of another cell. position is the current command's.
@@ -239,10 +237,16 @@ func (r *row) rebase(h *hasher, shift timeShift, position uint64) {
 	if r.expiresUS != 0 {
 		r.expiresUS = shift.apply(r.expiresUS)
 	}
-	for _, a := range slices.Clone(r.alarms) {
-		r.dropAlarm(a.name)
-		a.dueUS, a.set, a.state = shift.apply(a.dueUS), position, rebaseAlarmState(a.state, shift)
-		r.addAlarm(h, a)
+	for _, old := range slices.Clone(r.timers) {
+		t := proto.CloneOf(old)
+		t.DueUs, t.Set = shift.apply(t.DueUs), position
+		if t.State != nil {
+			t.State.ScheduledUs = shift.apply(t.State.ScheduledUs)
+		}
+		r.replaceTimer(t.Id, t)
+	}
+	for _, m := range slices.Clone(r.members) {
+		r.replaceMember(m.Id, MemberAfter(&wire.MemberChange{Member: m}, position))
 	}
 	// Only the order of attachments matters, and all positions of this log are above their number.
 	var attached []*window
@@ -260,26 +264,4 @@ func (r *row) rebase(h *hasher, shift timeShift, position uint64) {
 		last, w.attached = w.attached, rank
 		r.rehashWindow(h, w)
 	}
-}
-
-// scheduledField is the number of the only field of wire.AlarmState that refers to a log.
-const scheduledField = 4
-
-// rebaseAlarmState converts the log time in an encoded wire.AlarmState. It copies all other bytes, because the state is
-// hashed and protobuf has no canonical encoding.
-func rebaseAlarmState(state []byte, shift timeShift) (shifted []byte) {
-	for rest := state; len(rest) > 0; {
-		field, kind, n := protowire.ConsumeField(rest)
-		if n < 0 {
-			return state
-		}
-		if field == scheduledField && kind == protowire.VarintType {
-			us, _ := protowire.ConsumeVarint(rest[protowire.SizeTag(field):])
-			shifted = appendUint(shifted, field, shift.apply(us))
-		} else {
-			shifted = append(shifted, rest[:n]...)
-		}
-		rest = rest[n:]
-	}
-	return shifted
 }

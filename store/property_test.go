@@ -413,7 +413,7 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 		return g.alarmCommand(id, epoch, o, r)
 	}
 	if kind == "deliver" {
-		return g.deliveryCommand(id, epoch, o)
+		return g.deliveryCommand(id, epoch, o, r)
 	}
 	win := (*twinRow)(r).window(client)
 	prev := win.GetLast()
@@ -440,7 +440,7 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 		}}}
 	}
 	w := &wire.Write{
-		Session: id, Epoch: epoch, Owner: o, Client: client, Seq: seq, Prev: prev, Ack: ack, PushAck: pushAck,
+		Session: id, Epoch: epoch, Owner: o, Origin: fromClient(&wire.ClientOrigin{Instance: client, Seq: seq, Prev: prev, Ack: ack, PushAck: pushAck}),
 		Reply: &wire.Reply{Seq: seq, Payload: make([]byte, g.number("reply", 20))},
 	}
 	for range g.number("changes", 10) {
@@ -453,33 +453,47 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 	for range g.number("pushes", 3) / 2 {
 		w.Pushes = append(w.Pushes, []byte("push"))
 	}
-	w.Alarms, w.Sends, w.Follows, w.Refused = g.alarms(), g.sends(), g.rarely("follows"), g.rarely("refused")
-	if g.rarely("seen") {
-		w.Seen = r.Change + g.number("other state", 1)
-	}
+	w.Timers, w.Sends, w.Follows, w.Seen, w.Close = g.alarms(), g.sends(), g.rarely("follows"), g.seen(r), g.number("closes", 30) == 30
 	if rapid.IntRange(0, 2).Draw(g.t, "from a node") == 0 {
-		w.Caller, w.Client, w.PushAck = g.owner(g.pick("caller", "w1", "w2")), nil, 0
-		w.Seq = 1 + g.number("call", 8)
-		w.Ack = min(w.Seq, g.number("acknowledged", 8))
-		w.Reply.Seq = w.Seq
-		if w.Renew = rapid.Bool().Draw(g.t, "external"); w.Renew {
-			w.Record = keyedCall(g.pick("credential", "ada", "bob"), g.pick("idempotency key", "k", "l"), g.pick("input", "x", "x", "y"))
-			w.Record.Secret = g.number("secret", 2) << 62
+		from := &wire.NodeOrigin{Caller: g.owner(g.pick("caller", "w1", "w2")), Seq: 1 + g.number("call", 8), Refused: g.rarely("refused")}
+		from.Ack = min(from.Seq, g.number("acknowledged", 8))
+		w.Origin, w.Reply.Seq = fromNode(from), from.Seq
+		if from.Renew = rapid.Bool().Draw(g.t, "external"); from.Renew {
+			from.Record = keyedCall(g.pick("credential", "ada", "bob"), g.pick("idempotency key", "k", "l"), g.pick("input", "x", "x", "y"))
+			from.Record.Secret = g.number("secret", 2) << 62
 			w.Reply.Message = g.pick("message", "", "failed")
 		} else if rapid.Bool().Draw(g.t, "report") {
-			w.Report = &wire.AttemptRef{Alarm: g.pick("task", "a", "b"), Token: g.number("token", 2)}
+			from.Report = &wire.AttemptRef{Task: g.timerID(), Token: g.number("token", 2)}
 		}
 	}
 	w.Digest = wire.Digest(w)
 	return &wire.Command{Kind: &wire.Command_Write{Write: w}}
 }
 
+// seen draws the state that a handler saw.
+func (g *generator) seen(r *wire.SessionRow) uint64 {
+	if g.rarely("other state") {
+		return r.Change + 1
+	}
+	return r.Change
+}
+
+func (g *generator) timerID() *wire.TimerID {
+	if name := g.pick("timer", "a", "b", "task"); name != "task" {
+		return &wire.TimerID{Name: name}
+	}
+	return wire.TaskTimer("a", "k")
+}
+
 // alarms draws a handler's alarm changes.
-func (g *generator) alarms() (list []*wire.AlarmChange) {
+func (g *generator) alarms() (list []*wire.TimerChange) {
 	for range g.number("alarms", 4) / 2 {
-		c := &wire.AlarmChange{
-			Name: g.pick("alarm", "a", "b", "c"), AfterUs: g.number("after", 20*second), Payload: []byte(g.pick("payload", "", "x")),
-			Cancel: g.rarely("cancelled"), KeepPayload: g.rarely("same payload"), Kept: g.rarely("kept"), State: make([]byte, 200*g.number("state", 2)),
+		c := &wire.TimerChange{
+			Id: g.timerID(), AfterUs: g.number("after", 20*second), Payload: []byte(g.pick("payload", "", "x")),
+			Cancel: g.rarely("cancelled"), KeepPayload: g.rarely("same payload"), State: &wire.TimerState{Checkpoint: make([]byte, 200*g.number("state", 2))},
+		}
+		if g.rarely("kept") {
+			c.State.Kept = &wire.KeptFailure{Cause: 1}
 		}
 		if g.rarely("log time") {
 			c.DueUs = g.time + second
@@ -501,7 +515,7 @@ func (g *generator) sends() (list []*wire.Message) {
 }
 
 // deliveryCommand is the outcome of a message's handler, sometimes out of order.
-func (g *generator) deliveryCommand(id string, epoch uint64, o *wire.Owner) *wire.Command {
+func (g *generator) deliveryCommand(id string, epoch uint64, o *wire.Owner, r *wire.SessionRow) *wire.Command {
 	d := &wire.Delivery{Id: 1}
 	if inbox := g.s.Inbox(id, 0, 2); len(inbox) > 0 {
 		d.Id = inbox[g.number("which", uint64(len(inbox)-1))].Id - g.number("an earlier message", 3)/3
@@ -509,24 +523,27 @@ func (g *generator) deliveryCommand(id string, epoch uint64, o *wire.Owner) *wir
 	if rapid.Bool().Draw(g.t, "fails") {
 		d.Failure, d.FailureText = wire.Code_HANDLER_ERROR, "why"
 	}
-	w := &wire.Write{Session: id, Epoch: epoch, Owner: o, Delivery: d, Sends: g.sends(), Changes: []*wire.Change{put("a", "by the message")}}
+	w := &wire.Write{Session: id, Epoch: epoch, Owner: o, Origin: &wire.Write_Delivery{Delivery: d}, Seen: g.seen(r), Sends: g.sends(), Changes: []*wire.Change{put("a", "by the message")}}
 	w.Digest = wire.Digest(w)
 	return &wire.Command{Kind: &wire.Command_Write{Write: w}}
 }
 
 // alarmCommand is the outcome of an alarm's handler, sometimes of one that has run before.
 func (g *generator) alarmCommand(id string, epoch uint64, o *wire.Owner, r *wire.SessionRow) *wire.Command {
-	ran := &wire.Alarm{Name: "a", Set: 1}
-	if len(r.Alarms) > 0 {
-		ran = r.Alarms[g.number("which", uint64(len(r.Alarms)-1))]
+	ran := &wire.Timer{Id: g.timerID(), Set: 1}
+	if len(r.Timers) > 0 {
+		ran = r.Timers[g.number("which", uint64(len(r.Timers)-1))]
 	}
-	w := &wire.Write{Session: id, Epoch: epoch, Owner: o, Ran: &wire.Alarm{Name: ran.Name, Set: ran.Set}, Alarms: g.alarms()}
+	w := &wire.Write{Session: id, Epoch: epoch, Owner: o, Origin: fromTimer(ran), Seen: g.seen(r), Timers: g.alarms()}
 	if g.rarely("an earlier one") {
-		w.Ran.Set--
+		w.GetTimer().Set--
 	}
 	if r.Change > 1 && g.number("a hook instead", 3) == 3 {
-		w.Ran, w.Base = nil, r.Change-g.number("behind", 1)
-		w.Upgrade = w.Base != 0 && rapid.Bool().Draw(g.t, "upgrade")
+		w.Origin = &wire.Write_Hook{Hook: &wire.HookOrigin{Upgrade: rapid.Bool().Draw(g.t, "upgrade")}}
+		for range g.number("members", 2) {
+			m := &wire.Member{Id: g.pick("member", "ada", "bob"), Cause: g.number("cause", 1)}
+			w.Members = append(w.Members, &wire.MemberChange{Member: m, Delete: rapid.Bool().Draw(g.t, "leaves")})
+		}
 	}
 	if rapid.Bool().Draw(g.t, "change") {
 		w.Changes = append(w.Changes, put("a", "by the alarm"))

@@ -1,8 +1,12 @@
 package store
 
-import "github.com/baton-cluster/baton/internal/wire"
+import (
+	"slices"
 
-// The proto methods make fresh messages. Byte slices are shared with the tables,
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// The proto methods make fresh messages. Byte slices, timers and members are shared with the tables,
 // where they are immutable.
 
 func (r *row) proto() *wire.SessionRow {
@@ -52,9 +56,7 @@ func (r *row) proto() *wire.SessionRow {
 	for i := range r.history {
 		p.History = append(p.History, r.history[i].proto())
 	}
-	for i := range r.alarms {
-		p.Alarms = append(p.Alarms, r.alarms[i].proto())
-	}
+	p.Timers, p.Members, p.Closing = slices.Clone(r.timers), slices.Clone(r.members), r.closing
 	return p
 }
 

@@ -12,8 +12,8 @@ type Summary struct {
 	// ExpiresUS is the log time at which the TTL ends, 0 while it does not run.
 	ExpiresUS uint64
 	TTLUS     uint64
-	// Alarm is the log time at which the first alarm is due, or 0 if there is no alarm.
-	Alarm uint64
+	// DueUS is the log time at which the first timer is due, DueAlwaysUS, or 0 if the session has no work without a client.
+	DueUS uint64
 	// KeptFailures is the number of failures that wait for an operator.
 	KeptFailures int
 	// Bytes is the session's charge against the byte budget.
@@ -74,7 +74,7 @@ func (s *Store) Cluster() *wire.ClusterRow {
 func (s *Store) summary(r *row) Summary {
 	return Summary{
 		ID: r.id, Owner: r.owner.proto(), Epoch: r.epoch, Attached: len(r.attachments),
-		ExpiresUS: s.expiryOf(r), TTLUS: r.ttlUS, Alarm: r.nextAlarmUS(), KeptFailures: r.keptFailures(), Bytes: r.bytes, Change: r.change,
+		ExpiresUS: s.expiryOf(r), TTLUS: r.ttlUS, DueUS: r.dueUS(), KeptFailures: r.keptFailures(), Bytes: r.bytes, Change: r.change,
 		Migration: r.migration, Identity: r.identity, Shared: r.shared, StateVersion: r.stateVersion, Valid: s.isValidOwner(r.owner),
 	}
 }

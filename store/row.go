@@ -105,14 +105,16 @@ type row struct {
 	owner          owner
 	epoch          uint64
 	// attachments is sorted by number. Invariant: each attached client has a window,
-	// and expiresUS is 0 exactly when there is an attachment or an alarm (S8).
+	// and expiresUS is 0 exactly while isInUse (S8).
 	attachments []attachment
 	attachHigh  uint64
 	expiresUS   uint64
-	state       []entry  // sorted by key
-	windows     []window // sorted by client
-	outbox      []push   // sorted by seq
-	alarms      []alarm  // sorted by name
+	state       []entry        // sorted by key
+	windows     []window       // sorted by client
+	outbox      []push         // sorted by seq
+	timers      []*wire.Timer  // sorted by id
+	members     []*wire.Member // sorted by id
+	closing     bool           // a handler has closed the session
 	pushNext    uint64
 	change      uint64        // change position: log position of the last command that changed the row
 	history     []ownerChange // oldest first
@@ -129,12 +131,12 @@ type row struct {
 	opened                    slotVersion // of its slot at its Open
 
 	// Cached totals of the fields above, for cheap limit checks.
-	stateBytes  int // size of state and alarms
+	stateBytes  int // size of state and timers
 	replyCount  int
 	replyBytes  int
 	outboxBytes int
 
-	parts uint64 // xor of the sums of state, windows, replies, outbox, alarms, history
+	parts uint64 // xor of the sums of state, windows, replies, outbox, timers, members, history
 	hash  uint64 // hash of the whole row, as included in Store.sum
 }
 
@@ -156,7 +158,8 @@ func (r *row) clone(gen uint64) *row {
 		c.windows[i].replies = slices.Clone(c.windows[i].replies)
 	}
 	c.outbox = slices.Clone(r.outbox)
-	c.alarms = slices.Clone(r.alarms)
+	c.timers = slices.Clone(r.timers)
+	c.members = slices.Clone(r.members)
 	c.history = slices.Clone(r.history)
 	return &c
 }
@@ -180,14 +183,15 @@ func trimCapacity[T any](s []T) []T {
 
 func (r *row) hasAttachedClient() bool { return len(r.attachments) > 0 }
 
-// hasClientOrAlarm reports whether the session has a client or an alarm. Its TTL does not run then.
-func (r *row) hasClientOrAlarm() bool { return r.hasAttachedClient() || len(r.alarms) > 0 }
+// isInUse reports whether the session has a client, or work for its owner. Its TTL does not run then.
+func (r *row) isInUse() bool {
+	return r.hasAttachedClient() || len(r.timers) > 0 || len(r.members) > 0 || r.closing
+}
 
-// resetTTL starts the TTL at log time fromUS, or stops it if the session has a client
-// or an alarm (S8).
+// resetTTL starts the TTL at log time fromUS, or stops it if the session is in use (S8).
 func (r *row) resetTTL(fromUS uint64) {
 	r.expiresUS = 0
-	if !r.hasClientOrAlarm() {
+	if !r.isInUse() {
 		r.expiresUS = saturatingAdd(fromUS, r.ttlUS)
 	}
 }

@@ -200,7 +200,7 @@ func (s *Store) applyExpire(c *wire.Expire, res *wire.Result) {
 	switch {
 	case r.epoch != c.GetEpoch():
 		res.Code = wire.Code_STALE_EPOCH
-	case r.hasClientOrAlarm() || r.expiresUS > s.timeUS:
+	case r.isInUse() || r.expiresUS > s.timeUS:
 		res.Code = wire.Code_RETRY
 	case s.expiryOf(r) > s.timeUS:
 		r, keys := s.beginRowEdit(r)

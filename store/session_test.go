@@ -95,7 +95,6 @@ func TestPositionsAndGroup(t *testing.T) {
 	if !results[2].Duplicate || results[2].After != results[0].After {
 		t.Errorf("a retry in the same entry: %v", results[2])
 	}
-	h.refuse(wire.Code_WRONG_GROUP, with(h.openCmd("c", "w1"), func(c *wire.Command) { c.Group = 1 }))
 }
 
 func TestInitClusterOnce(t *testing.T) {

@@ -84,8 +84,9 @@ func TestLoadRestoresEverything(t *testing.T) {
 	// It goes on as the original does.
 	cmds := []*wire.Command{h.writeCmd("s", "c", 3, 2, put("m", "x")), h.openCmd("new", "w1"), h.assignCmd("t", "w1")}
 	for _, c := range cmds {
+		named := h.onCurrentState([]*wire.Command{c})
 		want := h.do(c)
-		got, _ := s.Apply(h.index, &wire.Entry{TimeUs: h.time, WallUs: h.wall, Commands: []*wire.Command{c}})
+		got, _ := s.Apply(h.index, &wire.Entry{TimeUs: h.time, WallUs: h.wall, Commands: named})
 		if !proto.Equal(want, got[0]) {
 			t.Fatalf("%v:\nwant %v\ngot  %v", c, want, got[0])
 		}

@@ -315,10 +315,6 @@ func (s *Store) applyCommand(c *wire.Command, res *wire.Result) {
 	if !ok {
 		panic(fmt.Sprintf("store: unknown command kind %T at position %d", c.GetKind(), s.position))
 	}
-	if c.GetGroup() != 0 {
-		res.Code = wire.Code_WRONG_GROUP
-		return
-	}
 	if len(s.clusterID) == 0 && needsInitCluster(c) {
 		res.Code = wire.Code_NOT_INITIALISED
 		return

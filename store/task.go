@@ -7,26 +7,26 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A task is an alarm that the owner sets again for each step. The store enforces two rules (T1,
+// A task is a timer that the owner sets again for each step. The store enforces two rules (T1,
 // T2): only the current attempt reports, and an attempt is replaced only after it has reported its
 // end, has timed out, or has lost its runner.
 
-// isDue reports whether the alarm's handler may run.
-func (s *Store) isDue(a *alarm) bool {
-	return a.dueUS <= s.timeUS || a.token != 0 && !s.isValidCaller(a.runner)
+// isDue reports whether the timer's handler may run.
+func (s *Store) isDue(t *wire.Timer) bool {
+	return t.GetDueUs() <= s.timeUS || t.GetAttempt() != nil && !s.isValidCaller(ownerOf(t.GetAttempt().GetRunner()))
 }
 
 // isCurrentAttempt reports whether ref names the running attempt of a task.
 func (r *row) isCurrentAttempt(ref *wire.AttemptRef) bool {
-	i, ok := r.findAlarm(ref.GetAlarm())
-	return ok && r.alarms[i].token != 0 && r.alarms[i].token == ref.GetToken()
+	attempt := r.timer(ref.GetTask()).GetAttempt()
+	return attempt != nil && attempt.GetToken() == ref.GetToken()
 }
 
 // taskRunners returns the runner of each running attempt.
 func (r *row) taskRunners() (runners []owner) {
-	for i := range r.alarms {
-		if r.alarms[i].token != 0 {
-			runners = append(runners, r.alarms[i].runner)
+	for _, t := range r.timers {
+		if t.GetAttempt() != nil {
+			runners = append(runners, ownerOf(t.GetAttempt().GetRunner()))
 		}
 	}
 	return runners

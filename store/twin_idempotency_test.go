@@ -36,7 +36,7 @@ func (w *twin) bindClose(c *wire.BindClose) *wire.Result {
 		}
 	}
 	if c.FirstEpoch != 0 || w.cluster.BytesUsed+128 <= w.cluster.ByteBudget {
-		w.remember(&wire.SessionRow{Id: c.Session, FirstEpoch: c.FirstEpoch}, &wire.Write{Record: c.Key, Reply: &wire.Reply{}})
+		w.remember(&wire.SessionRow{Id: c.Session, FirstEpoch: c.FirstEpoch}, &wire.Write{Origin: fromNode(&wire.NodeOrigin{Record: c.Key}), Reply: &wire.Reply{}})
 		w.account()
 	}
 	return &wire.Result{Epoch: c.FirstEpoch}
@@ -46,13 +46,13 @@ func (w *twin) bindClose(c *wire.BindClose) *wire.Result {
 // the history of one session.
 func (w *twin) remember(r *wire.SessionRow, c *wire.Write) {
 	now := w.cluster.TimeUs - w.jumped()
-	if c.Record != nil {
+	if c.GetNode().GetRecord() != nil {
 		w.records = append(w.records, &wire.IdempotencyRecord{
-			Position: w.cluster.Position, FirstEpoch: r.FirstEpoch, UntilUs: now + 600*second, Call: c.Record, SessionHash: wire.SessionHash(r.Id),
+			Position: w.cluster.Position, FirstEpoch: r.FirstEpoch, UntilUs: now + 600*second, Call: c.GetNode().GetRecord(), SessionHash: wire.SessionHash(r.Id),
 			Reply: &wire.Reply{Code: c.Reply.Code, Message: c.Reply.Message, Payload: c.Reply.Payload},
 		})
 	}
-	if c.Renew && r.ExpiresUs != 0 {
+	if c.GetNode().GetRenew() && r.ExpiresUs != 0 {
 		r.ExpiresUs = max(r.ExpiresUs, w.cluster.TimeUs+r.TtlUs)
 	}
 	for i, payload := range c.Pushes {

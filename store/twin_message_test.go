@@ -25,7 +25,7 @@ func (w *twin) exchange(r *wire.SessionRow, c *wire.Write) {
 		}
 		w.messages = append(w.messages, m)
 	}
-	if d := c.Delivery; d != nil {
+	if d := c.GetDelivery(); d != nil {
 		m := w.inbox(r.Id)[0]
 		if w.removeMessage(m, d.Failure, d.FailureText); m.ExpiresUs != 0 && m.ExpiresUs == r.ExpiresUs {
 			w.retire(r, wire.Code_SESSION_EXPIRED, "session expired")

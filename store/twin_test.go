@@ -89,8 +89,11 @@ func (w *twin) account() {
 		for _, p := range r.Outbox {
 			r.Bytes += uint64(len(p.Payload) + 64)
 		}
-		for _, a := range r.Alarms {
-			r.Bytes += uint64(len(a.Name) + len(a.Payload) + max(0, len(a.State)-384) + 64)
+		for _, a := range r.Timers {
+			r.Bytes += uint64(len(a.Id.Name) + len(a.Id.Key) + len(a.Payload) + max(0, proto.Size(a.State)-384) + 64)
+		}
+		for _, m := range r.Members {
+			r.Bytes += uint64(len(m.Id) + len(m.Identity) + 64)
 		}
 		w.cluster.BytesUsed += r.Bytes
 	}
@@ -194,7 +197,7 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 	case *wire.Command_Write:
 		return w.gated(k.Write, func(r *wire.SessionRow) *wire.Result {
 			res := w.write(r, k.Write)
-			if k.Write.Upgrade && res.Code == wire.Code_OK && !res.Duplicate {
+			if k.Write.GetHook().GetUpgrade() && res.Code == wire.Code_OK && !res.Duplicate {
 				r.StateVersion = w.workers[r.Owner.Worker].StateVersion
 			}
 			return res
@@ -610,10 +613,14 @@ func (w *twin) detach(r *wire.SessionRow, c *wire.Detach) *wire.Result {
 	return code(wire.Code_OK)
 }
 
-// idle lets the TTL run if there is neither client nor alarm.
+func twinInUse(r *wire.SessionRow) bool {
+	return len(r.Attachments)+len(r.Timers)+len(r.Members) > 0 || r.Closing
+}
+
+// idle lets the TTL run unless the session is in use.
 func (w *twin) idle(r *wire.SessionRow, laterUS uint64) {
 	r.ExpiresUs = 0
-	if len(r.Attachments)+len(r.Alarms) == 0 {
+	if !twinInUse(r) {
 		r.ExpiresUs = w.cluster.TimeUs + laterUS + r.TtlUs
 	}
 }
@@ -646,79 +653,77 @@ func seqResolved(win *wire.ClientWindow, seq, prev uint64) *wire.Result {
 }
 
 func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
-	if c.Ran != nil {
-		i := slices.IndexFunc(r.Alarms, func(a *wire.Alarm) bool { return a.Name == c.Ran.Name && a.Set == c.Ran.Set })
+	ran, node := c.GetTimer(), c.GetNode()
+	client, seq, ack := c.GetClient().GetInstance(), c.GetClient().GetSeq()+node.GetSeq(), c.GetClient().GetAck()+node.GetAck()
+	if ran != nil {
+		i := slices.IndexFunc(r.Timers, func(a *wire.Timer) bool { return proto.Equal(a.Id, ran.Id) && a.Set == ran.Set })
 		if i < 0 {
 			return &wire.Result{Duplicate: true}
 		}
-		if a := r.Alarms[i]; a.DueUs > w.cluster.TimeUs && (a.Attempt == nil || w.valid(a.Attempt.Runner)) {
+		if a := r.Timers[i]; a.DueUs > w.cluster.TimeUs && (a.Attempt == nil || w.valid(a.Attempt.Runner)) {
 			return &wire.Result{Code: wire.Code_RETRY, TimeUs: w.cluster.TimeUs}
 		}
-	} else if c.Delivery != nil {
+	} else if c.GetDelivery() != nil {
 		switch inbox := w.inbox(r.Id); {
-		case len(inbox) == 0 || inbox[0].Id > c.Delivery.Id:
+		case len(inbox) == 0 || inbox[0].Id > c.GetDelivery().Id:
 			return &wire.Result{Duplicate: true}
-		case inbox[0].Id < c.Delivery.Id:
+		case inbox[0].Id < c.GetDelivery().Id:
 			return code(wire.Code_SEQ_MISMATCH)
 		case inbox[0].ExpiresUs != 0 && inbox[0].ExpiresUs != r.ExpiresUs:
 			w.removeMessage(inbox[0], wire.Code_OK, "")
 			return &wire.Result{Duplicate: true}
 		}
-	} else if c.Base != 0 {
-		if c.Base != r.Change {
-			return &wire.Result{Duplicate: true}
-		}
-	} else if c.Caller != nil {
+	} else if node != nil {
 		if w.isExpiring(r) {
 			return code(wire.Code_SESSION_EXPIRED)
 		}
-		if !w.valid(c.Caller) {
+		if !w.valid(node.Caller) {
 			return code(wire.Code_CLIENT_GONE)
 		}
-		c.Client = []byte(fmt.Sprintf("calls of the node %s %d", c.Caller.Worker, c.Caller.Incarnation))
-		win := (*twinRow)(r).window(c.Client)
+		client = []byte(fmt.Sprintf("calls of the node %s %d", node.Caller.Worker, node.Caller.Incarnation))
+		win := (*twinRow)(r).window(client)
 		for _, p := range win.GetReplies() {
-			if p.Reply.Seq == c.Seq {
+			if p.Reply.Seq == seq {
 				return &wire.Result{Duplicate: true, Reply: p.Reply, Digest: p.Digest}
 			}
 		}
-		switch repeat := w.repeatOf(r, c.Record); {
-		case c.Seq < win.GetAck():
+		switch repeat := w.repeatOf(r, node.GetRecord()); {
+		case seq < win.GetAck():
 			return code(wire.Code_REPLY_GONE)
 		case repeat != nil:
 			return repeat
-		case c.Report != nil && !slices.ContainsFunc(r.Alarms, func(a *wire.Alarm) bool {
-			return a.Name == c.Report.Alarm && a.Attempt != nil && a.Attempt.Token == c.Report.Token
+		case node.Report != nil && !slices.ContainsFunc(r.Timers, func(a *wire.Timer) bool {
+			return proto.Equal(a.Id, node.Report.Task) && a.Attempt != nil && a.Attempt.Token == node.Report.Token
 		}):
 			return code(wire.Code_TASK_SUPERSEDED)
-		case c.Ack > c.Seq:
+		case ack > seq:
 			return code(wire.Code_BAD_REQUEST)
 		}
-	} else {
-		if res := member(r, c.Client); res != nil {
+	} else if c.GetHook() == nil {
+		if res := member(r, client); res != nil {
 			return res
 		}
-		if res := seqResolved((*twinRow)(r).window(c.Client), c.Seq, c.Prev); res != nil {
+		if res := seqResolved((*twinRow)(r).window(client), seq, c.GetClient().Prev); res != nil {
 			return res
 		}
-		if c.Ack > c.Seq {
+		if ack > seq {
 			return code(wire.Code_BAD_REQUEST)
 		}
 	}
-	if c.Follows && r.Change != w.cluster.Position-1 || c.Seen != 0 && c.Seen != r.Change {
+	if c.Follows && r.Change != w.cluster.Position-1 || !c.Follows && c.Seen != r.Change {
 		return code(wire.Code_SEQ_MISMATCH)
 	}
-	replies := c.Ran == nil && c.Delivery == nil && c.Base == 0
+	replies := node != nil || c.GetClient() != nil
 	// Apply it to a copy and check the result.
 	old, oldUsed := proto.Clone(r).(*wire.SessionRow), w.cluster.BytesUsed
 	state := map[string][]byte{}
 	for _, s := range r.State {
 		state[s.Key] = s.Value
 	}
-	deletes := len(c.Changes) > 0 && len(c.Pushes) == 0 && len(c.Alarms) == 0 && len(c.Sends) == 0
-	if c.Ran != nil && len(c.Alarms) == 1 && len(c.Changes)+len(c.Pushes)+len(c.Sends) == 0 { // the record of a failure
-		a := c.Alarms[0]
-		deletes = a.Name == c.Ran.Name && a.KeepPayload && a.Attempt == nil
+	deletes := (len(c.Changes) > 0 || c.Close) && len(c.Pushes) == 0 && len(c.Timers) == 0 && len(c.Sends) == 0
+	if ran != nil && len(c.Timers) == 1 && len(c.Changes)+len(c.Pushes)+len(c.Sends) == 0 { // the record of a failure
+		a := c.Timers[0]
+		deletes = proto.Equal(a.Id, ran.Id) && a.KeepPayload && a.Attempt == nil
 	}
 	for _, ch := range c.Changes {
 		if deletes = deletes && ch.Delete; ch.Delete {
@@ -731,16 +736,16 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	for _, k := range slices.Sorted(maps.Keys(state)) {
 		r.State = append(r.State, &wire.Change{Key: k, Value: state[k]})
 	}
-	first := c.Caller != nil && (*twinRow)(r).window(c.Client) == nil
+	first := node != nil && (*twinRow)(r).window(client) == nil
 	if first {
-		r.Clients = append(r.Clients, &wire.ClientWindow{Client: c.Client})
+		r.Clients = append(r.Clients, &wire.ClientWindow{Client: client})
 		slices.SortFunc(r.Clients, func(a, b *wire.ClientWindow) int { return bytes.Compare(a.Client, b.Client) })
 	}
-	if replies && (c.Caller == nil || len(r.Attachments) > 0) {
-		w.received(r, c.Client, c.Ack, c.PushAck)
+	if replies && (node == nil || len(r.Attachments) > 0) {
+		w.received(r, client, ack, c.GetClient().GetPushAck())
 	} else if replies {
-		win := (*twinRow)(r).window(c.Client)
-		win.Ack = max(win.Ack, c.Ack)
+		win := (*twinRow)(r).window(client)
+		win.Ack = max(win.Ack, ack)
 		win.Replies = slices.DeleteFunc(win.Replies, func(p *wire.CachedReply) bool { return p.Reply.Seq < win.Ack })
 	} else if len(r.Attachments) > 0 {
 		dropReceived(r)
@@ -749,12 +754,12 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 		r.Outbox = append(r.Outbox, &wire.Push{Seq: r.PushNext, Payload: p})
 		r.PushNext++
 	}
-	if (r.Shared || !replies || c.Caller != nil) && len(c.Pushes) > 0 {
+	if (r.Shared || !replies || node != nil) && len(c.Pushes) > 0 {
 		r.Outbox = r.Outbox[max(0, len(r.Outbox)-wire.OutboxMax):]
 	}
 	w.ring(r, c)
 	if replies {
-		w.reply(r, c.Client, &wire.CachedReply{Reply: c.Reply, Digest: c.Digest})
+		w.reply(r, client, &wire.CachedReply{Reply: c.Reply, Digest: c.Digest})
 	}
 	undo := func(why wire.Code) *wire.Result {
 		w.sessions[r.Id] = old
@@ -763,7 +768,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	switch {
 	case len(c.Pushes) > 0 && len(r.Outbox) > wire.OutboxMax:
 		return undo(wire.Code_OUTBOX_FULL)
-	case len((*twinRow)(r).window(c.Client).GetReplies()) > wire.RepliesMax && replies:
+	case len((*twinRow)(r).window(client).GetReplies()) > wire.RepliesMax && replies:
 		return undo(wire.Code_REPLY_CACHE_FULL)
 	}
 	w.account()
@@ -771,51 +776,67 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	for _, m := range c.Sends {
 		used += uint64(len(m.Payload) + 1024)
 	}
-	if c.Record != nil {
+	if node.GetRecord() != nil {
 		used += twinRecordBytes(c.Reply)
 	}
-	if used > oldUsed && used > w.cluster.ByteBudget && (!deletes && !c.Refused || c.Record != nil) {
+	if used > oldUsed && used > w.cluster.ByteBudget && (!deletes && !node.GetRefused() || node.GetRecord() != nil) {
 		return undo(wire.Code_BUDGET_EXCEEDED)
 	}
-	if w.cluster.BytesUsed > oldUsed && !deletes && !c.Refused && w.overQuota(r.Identity, r.Address, 0, 0, r.Shared) {
+	if w.cluster.BytesUsed > oldUsed && !deletes && !node.GetRefused() && w.overQuota(r.Identity, r.Address, 0, 0, r.Shared) {
 		return undo(wire.Code_QUOTA_EXCEEDED)
 	}
 	if first {
 		w.dropPast(r)
 	}
+	w.changeMembers(r, c)
 	w.exchange(r, c)
 	w.remember(r, c)
 	res := &wire.Result{Reply: c.Reply, Digest: c.Digest}
-	if len(c.Alarms) > 0 {
+	if len(c.Timers) > 0 {
 		res.TimeUs = w.cluster.TimeUs
 	}
 	return res
 }
 
-// ring changes the alarms.
-func (w *twin) ring(r *wire.SessionRow, c *wire.Write) {
-	drop := func(name string) {
-		r.Alarms = slices.DeleteFunc(r.Alarms, func(a *wire.Alarm) bool { return a.Name == name })
-	}
-	for _, a := range c.Alarms {
-		if i := slices.IndexFunc(r.Alarms, func(old *wire.Alarm) bool { return old.Name == a.Name }); i >= 0 && a.KeepPayload {
-			a.Payload = r.Alarms[i].Payload
+// changeMembers applies the parts of a Write that no budget refuses.
+func (w *twin) changeMembers(r *wire.SessionRow, c *wire.Write) {
+	for _, change := range c.Members {
+		m := proto.CloneOf(change.Member)
+		r.Members = slices.DeleteFunc(r.Members, func(old *wire.Member) bool { return old.Id == m.Id })
+		if m.Set = w.cluster.Position; !change.Delete {
+			r.Members = append(r.Members, m)
 		}
 	}
-	if c.Ran != nil {
-		drop(c.Ran.Name)
+	slices.SortFunc(r.Members, func(a, b *wire.Member) int { return cmp.Compare(a.Id, b.Id) })
+	r.Closing = r.Closing || c.Close
+	if twinInUse(r) || r.ExpiresUs == 0 {
+		w.idle(r, 0)
 	}
-	for _, a := range c.Alarms {
-		if drop(a.Name); !a.Cancel {
-			r.Alarms = append(r.Alarms, &wire.Alarm{
-				Name: a.Name, DueUs: cmp.Or(a.DueUs, max(w.cluster.TimeUs, 1)+a.AfterUs), Payload: a.Payload, Set: w.cluster.Position, State: a.State, Attempt: a.Attempt, Kept: a.Kept,
+}
+
+// ring changes the timers.
+func (w *twin) ring(r *wire.SessionRow, c *wire.Write) {
+	drop := func(id *wire.TimerID) {
+		r.Timers = slices.DeleteFunc(r.Timers, func(a *wire.Timer) bool { return proto.Equal(a.Id, id) })
+	}
+	for _, a := range c.Timers {
+		if i := slices.IndexFunc(r.Timers, func(old *wire.Timer) bool { return proto.Equal(old.Id, a.Id) }); i >= 0 && a.KeepPayload {
+			a.Payload = r.Timers[i].Payload
+		}
+	}
+	if c.GetTimer() != nil {
+		drop(c.GetTimer().Id)
+	}
+	for _, a := range c.Timers {
+		if drop(a.Id); !a.Cancel {
+			r.Timers = append(r.Timers, &wire.Timer{
+				Id: a.Id, DueUs: cmp.Or(a.DueUs, max(w.cluster.TimeUs, 1)+a.AfterUs), Payload: a.Payload, Set: w.cluster.Position, State: a.State, Attempt: a.Attempt,
 			})
 		}
 	}
-	slices.SortFunc(r.Alarms, func(a, b *wire.Alarm) int { return cmp.Compare(a.Name, b.Name) })
-	if len(r.Attachments)+len(r.Alarms) > 0 || r.ExpiresUs == 0 {
-		w.idle(r, 0)
-	}
+	slices.SortFunc(r.Timers, func(a, b *wire.Timer) int {
+		return cmp.Or(cmp.Compare(a.Id.Kind, b.Id.Kind), cmp.Compare(a.Id.Name, b.Id.Name))
+	})
 }
 
 // callsNoMore reports whether a window is for the calls of a node whose incarnation is over.
@@ -910,7 +931,7 @@ func (w *twin) expire(c *wire.Expire) *wire.Result {
 	res := code(wire.Code_STALE_EPOCH)
 	res.Before, res.After = r.Change, r.Change
 	if r.Epoch == c.Epoch {
-		if res.Code = wire.Code_RETRY; len(r.Attachments)+len(r.Alarms) == 0 && r.ExpiresUs <= w.cluster.TimeUs {
+		if res.Code = wire.Code_RETRY; !twinInUse(r) && r.ExpiresUs <= w.cluster.TimeUs {
 			if r.ExpiresUs = w.ttlEnd(r); r.ExpiresUs > w.cluster.TimeUs {
 				res.Code, res.TimeUs = wire.Code_OK, r.ExpiresUs
 				return res

@@ -22,14 +22,22 @@ const (
 // (S7). It returns nil and sets res.Code if the command is refused.
 func (s *Store) findRowForClient(id string, epoch uint64, o *wire.Owner, client string, res *wire.Result) *row {
 	r := s.findRowForOwner(id, epoch, o, res)
-	if r == nil || r.isAttached(client) {
-		return r
+	if r == nil || r.refuseIfDetached(client, res) {
+		return nil
+	}
+	return r
+}
+
+// refuseIfDetached sets res.Code and returns true unless the client is attached.
+func (r *row) refuseIfDetached(client string, res *wire.Result) bool {
+	if r.isAttached(client) {
+		return false
 	}
 	res.Code = wire.Code_NOT_ATTACHED
 	if !r.shared && r.hasAttachedClient() {
 		res.Code = wire.Code_DISPLACED
 	}
-	return nil
+	return true
 }
 
 // resolveDuplicate enforces exactly-once (P3). If seq already has an outcome, or is 0,
@@ -72,95 +80,89 @@ func refuseIfOutOfOrder(w *window, seq, prev uint64, res *wire.Result) bool {
 // that a refusal changes nothing.
 type writePlan struct {
 	changes []*wire.Change // sorted by key, with only the last change of each key
-	floor   uint64         // pushes up to this seq are removed from the outbox
-	grown   int            // growth of the row in bytes
+	timers  []timerEdit
+	floor   uint64 // pushes up to this seq are removed from the outbox
+	grown   int    // growth of the row in bytes
 
-	// The following fields are not set for an alarm's Write.
+	// The following fields are set only if the Write has a caller.
 	reply cachedReply
-	ack   uint64
 	evict []string // windows of detached clients that are dropped
 }
 
+// applyWrite checks that a Write comes from the session's owner. Its origin then decides whether it is a duplicate,
+// and planEffects checks the rules that hold for all origins.
 func (s *Store) applyWrite(c *wire.Write, res *wire.Result) {
-	if c.GetRan() != nil {
-		s.applyAlarmWrite(c, res)
-		return
-	}
-	if c.GetDelivery() != nil {
-		s.applyDeliveryWrite(c, res)
-		return
-	}
-	if c.GetBase() != 0 {
-		s.applyHookWrite(c, res)
-		return
-	}
-	r, w := s.findRowAndWindow(c, res)
-	if r == nil || s.records.resolveKey(r.firstEpoch, c.GetRecord(), s.quotas[0], res) {
-		return
-	}
-	if c.GetReport() != nil && !r.isCurrentAttempt(c.GetReport()) {
-		res.Code = wire.Code_TASK_SUPERSEDED
-		return
-	}
-	if res.Code = checkWrite(c); res.Code != wire.Code_OK {
-		return
-	}
-	p, code := s.planWrite(r, w, c)
-	if code != wire.Code_OK {
-		res.Code = code
-		return
-	}
-	client := w.client
-	r, keys := s.beginRowEdit(r)
-	for _, client := range p.evict {
-		r.dropWindow(client)
-	}
-	s.applyEffects(r, &p, c)
-	if r.window(client) == nil { // a node's first call
-		s.dropStaleWindows(r)
-		r.addWindow(&s.h, window{client: client})
-	}
-	w = r.window(client)
-	w.pushAck = max(w.pushAck, min(c.GetPushAck(), r.pushNext-1-uint64(len(c.GetPushes()))))
-	s.recordResult(r, w, p.ack, p.reply, res)
-	if c.GetRecord() != nil {
-		s.recordReply(r.id, r.firstEpoch, c.GetRecord(), c.GetReply())
-	}
-	if c.GetRenew() && r.expiresUS != 0 {
-		r.expiresUS = max(r.expiresUS, saturatingAdd(s.timeUS, r.ttlUS))
-	}
-	res.TimeUs = s.logTimeIfAlarmsChange(c)
-	s.endRowEdit(r, keys)
-}
-
-// applyAlarmWrite applies the outcome of an alarm's handler, at most once. A repeated
-// or delayed command finds the alarm removed, or set again at another position.
-func (s *Store) applyAlarmWrite(c *wire.Write, res *wire.Result) {
 	r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
 	if r == nil {
 		return
 	}
-	i, ok := r.findAlarm(c.GetRan().GetName())
-	if !ok || r.alarms[i].set != c.GetRan().GetSet() {
-		res.Duplicate = true
-		return
+	switch c.GetOrigin().(type) {
+	case *wire.Write_Client:
+		s.applyClientWrite(r, c, res)
+	case *wire.Write_Node:
+		s.applyNodeWrite(r, c, res)
+	case *wire.Write_Timer:
+		s.applyTimerWrite(r, c, res)
+	case *wire.Write_Delivery:
+		s.applyDeliveryWrite(r, c, res)
+	case *wire.Write_Hook:
+		s.applyUnattendedWrite(r, c, res)
+	default:
+		res.Code = wire.Code_BAD_REQUEST
 	}
-	if !s.isDue(&r.alarms[i]) { // the owner only estimates log time
-		res.Code, res.TimeUs = wire.Code_RETRY, s.timeUS
-		return
-	}
-	s.applyUnattendedWrite(r, c, res)
 }
 
-// applyHookWrite applies the outcome of a join, leave or upgrade hook, at most once.
-func (s *Store) applyHookWrite(c *wire.Write, res *wire.Result) {
-	switch r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res); {
-	case r == nil:
-	case r.change != c.GetBase():
-		res.Duplicate = true
-	default:
-		s.applyUnattendedWrite(r, c, res)
+// applyClientWrite applies a client's request, at most once and after its predecessor.
+func (s *Store) applyClientWrite(r *row, c *wire.Write, res *wire.Result) {
+	from := c.GetClient()
+	client := string(from.GetInstance())
+	if r.refuseIfDetached(client, res) {
+		return
 	}
+	w := r.window(client)
+	if resolveDuplicate(w, from.GetSeq(), res) || refuseIfOutOfOrder(w, from.GetSeq(), from.GetPrev(), res) {
+		return
+	}
+	s.applyCall(r, c, call{w, from.GetSeq(), from.GetAck(), r.pushSeqAckedByAll(client, from.GetPushAck())}, res)
+}
+
+// call is what the Writes of clients and nodes have in common.
+type call struct {
+	window   *window // of the caller; it is not in the row before a node's first call
+	seq, ack uint64
+	floor    uint64 // all attached clients have received the pushes up to this seq
+}
+
+// applyCall applies a Write that has a caller, and records its reply.
+func (s *Store) applyCall(r *row, c *wire.Write, from call, res *wire.Result) {
+	if res.Code = checkCall(c, from); res.Code != wire.Code_OK {
+		return
+	}
+	p, code := s.planCall(r, c, from)
+	if code != wire.Code_OK {
+		res.Code = code
+		return
+	}
+	client := from.window.client
+	r, keys := s.beginRowEdit(r)
+	for _, client := range p.evict {
+		r.dropWindow(client)
+	}
+	s.applyEffects(r, &p, c, res)
+	if r.window(client) == nil { // a node's first call
+		s.dropStaleWindows(r)
+		r.addWindow(&s.h, window{client: client})
+	}
+	w := r.window(client)
+	w.pushAck = max(w.pushAck, min(c.GetClient().GetPushAck(), r.pushNext-1-uint64(len(c.GetPushes()))))
+	s.recordResult(r, w, from.ack, p.reply, res)
+	if key := c.GetNode().GetRecord(); key != nil {
+		s.recordReply(r.id, r.firstEpoch, key, c.GetReply())
+	}
+	if c.GetNode().GetRenew() && r.expiresUS != 0 {
+		r.expiresUS = max(r.expiresUS, saturatingAdd(s.timeUS, r.ttlUS))
+	}
+	s.endRowEdit(r, keys)
 }
 
 // applyUnattendedWrite applies a Write that has no caller and no reply. It reports whether the Write
@@ -178,31 +180,32 @@ func (s *Store) applyUnattendedWrite(r *row, c *wire.Write, res *wire.Result) bo
 		return false
 	}
 	r, keys := s.beginRowEdit(r)
-	s.applyEffects(r, &p, c)
-	if c.GetUpgrade() {
+	s.applyEffects(r, &p, c, res)
+	if c.GetHook().GetUpgrade() {
 		r.stateVersion = s.worker(r.owner.worker).stateVersion
 	}
 	s.markChanged(r, res)
-	res.Digest, res.TimeUs = c.GetDigest(), s.logTimeIfAlarmsChange(c)
+	res.Digest = c.GetDigest()
 	s.endRowEdit(r, keys)
 	return true
 }
 
-// logTimeIfAlarmsChange returns the current log time if the Write changes alarms, and 0 otherwise.
-// The owner needs it to compute when the alarms are due.
-func (s *Store) logTimeIfAlarmsChange(c *wire.Write) uint64 {
-	if len(c.GetAlarms()) == 0 {
-		return 0
-	}
-	return s.timeUS
-}
-
-// applyEffects applies a Write's planned changes to state, alarms and outbox, and sends its messages.
-func (s *Store) applyEffects(r *row, p *writePlan, c *wire.Write) {
+// applyEffects applies a Write's planned changes, sends its messages, and starts or stops the TTL accordingly.
+func (s *Store) applyEffects(r *row, p *writePlan, c *wire.Write, res *wire.Result) {
 	s.sendMessages(r, c.GetSends())
 	r.setEntries(&s.h, p.changes)
-	if c.GetRan() != nil || len(c.GetAlarms()) > 0 {
-		s.setAlarms(r, c.GetRan(), c.GetAlarms())
+	for _, e := range p.timers {
+		r.replaceTimer(e.id, e.new)
+	}
+	if len(c.GetTimers()) > 0 {
+		res.TimeUs = s.timeUS // the owner computes from it when the timers are due
+	}
+	for _, change := range c.GetMembers() {
+		r.replaceMember(change.GetMember().GetId(), MemberAfter(change, s.position))
+	}
+	r.closing = r.closing || c.GetClose()
+	if r.isInUse() == (r.expiresUS != 0) {
+		r.resetTTL(s.timeUS)
 	}
 	r.trimOutbox(p.floor)
 	for _, payload := range c.GetPushes() {
@@ -223,9 +226,9 @@ func (s *Store) recordResult(r *row, w *window, ack uint64, p cachedReply, res *
 	res.Reply = p.proto()
 }
 
-// checkWrite validates a Write without reference to the state.
-func checkWrite(c *wire.Write) wire.Code {
-	if c.GetAck() > c.GetSeq() || c.GetReply() == nil {
+// checkCall validates a Write that has a caller, without reference to the state.
+func checkCall(c *wire.Write, from call) wire.Code {
+	if from.ack > from.seq || c.GetReply() == nil {
 		return wire.Code_BAD_REQUEST
 	}
 	if code := checkEffects(c); code != wire.Code_OK {
@@ -257,21 +260,17 @@ func checkEffects(c *wire.Write) wire.Code {
 			return wire.Code_VALUE_TOO_LARGE
 		}
 	}
-	return cmp.Or(checkAlarms(c.GetAlarms()), checkSends(c.GetSends()))
+	return cmp.Or(checkTimers(c.GetTimers()), checkSends(c.GetSends()))
 }
 
-func (s *Store) planWrite(r *row, w *window, c *wire.Write) (writePlan, wire.Code) {
-	floor := r.pushSeqAckedByAttached()
-	if c.GetCaller() == nil {
-		floor = r.pushSeqAckedByAll(w.client, c.GetPushAck())
-	}
-	p, code := s.planEffects(r, c, floor)
+func (s *Store) planCall(r *row, c *wire.Write, from call) (writePlan, wire.Code) {
+	w := from.window
+	p, code := s.planEffects(r, c, from.floor)
 	if code != wire.Code_OK {
 		return p, code
 	}
-	p.ack = c.GetAck()
 	p.reply = cachedReply{
-		seq:     c.GetSeq(),
+		seq:     from.seq,
 		code:    c.GetReply().GetCode(),
 		message: c.GetReply().GetMessage(),
 		payload: c.GetReply().GetPayload(),
@@ -280,7 +279,7 @@ func (s *Store) planWrite(r *row, w *window, c *wire.Write) (writePlan, wire.Cod
 	if r.window(w.client) == nil {
 		p.grown += windowBytes(w)
 	}
-	replies, ok := r.roomForReply(w, p.ack, p.reply.size())
+	replies, ok := r.roomForReply(w, from.ack, p.reply.size())
 	if !ok {
 		return p, wire.Code_REPLY_CACHE_FULL
 	}
@@ -298,9 +297,9 @@ func (s *Store) checkBudgetAndQuota(r *row, c *wire.Write, grown int) wire.Code 
 		sent += messageCharge(m.GetPayload())
 	}
 	switch {
-	case c.GetRecord() != nil && s.wouldExceedBudget(grown+sent+recordCharge(c.GetReply())):
+	case c.GetNode().GetRecord() != nil && s.wouldExceedBudget(grown+sent+recordCharge(c.GetReply())):
 		return wire.Code_BUDGET_EXCEEDED
-	case deletesOnly(c), c.GetRefused():
+	case deletesOnly(c), c.GetNode().GetRefused():
 	case s.wouldExceedBudget(grown + sent):
 		return wire.Code_BUDGET_EXCEEDED
 	case s.wouldExceedQuota(r, grown):
@@ -309,25 +308,34 @@ func (s *Store) checkBudgetAndQuota(r *row, c *wire.Write, grown int) wire.Code 
 	return wire.Code_OK
 }
 
-// planEffects plans a Write's changes to state, alarms and outbox. Pushes up to floor
+// sawState reports whether the row has the state that a Write's handler saw (R1).
+func (s *Store) sawState(r *row, c *wire.Write) bool {
+	if c.GetFollows() {
+		return r.change == s.position-1
+	}
+	return r.change == c.GetSeen()
+}
+
+// planEffects plans a Write's changes to state, timers, members and outbox. Pushes up to floor
 // have been received.
 func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (writePlan, wire.Code) {
-	p := writePlan{changes: lastChangePerKey(c.GetChanges()), floor: floor}
-	if c.GetFollows() && r.change != s.position-1 || c.GetSeen() != 0 && c.GetSeen() != r.change {
-		return p, wire.Code_SEQ_MISMATCH
+	if !s.sawState(r, c) {
+		return writePlan{}, wire.Code_SEQ_MISMATCH
+	}
+	p := writePlan{changes: lastChangeOfEach(c.GetChanges(), compareKeys), timers: s.planTimers(r, c), floor: floor}
+	if code := r.checkMembers(c.GetMembers()); code != wire.Code_OK {
+		return p, code
 	}
 	if !s.messages.hasRoom(r.id, c.GetSends(), s.cells.outgoing.sizes) || s.sendsToBackloggedCell(c.GetSends()) {
 		return p, wire.Code_INBOX_FULL
 	}
 	state := r.stateGrowth(p.changes)
-	if c.GetRan() != nil || len(c.GetAlarms()) > 0 {
-		alarms, bytes := r.alarmGrowth(c.GetRan(), c.GetAlarms())
-		if alarms > 0 && len(r.alarms)+alarms > wire.AlarmsMax {
-			return p, wire.Code_TOO_MANY
-		}
-		if !recordsFailureOnly(c, bytes) {
-			state += bytes
-		}
+	timers, bytes := timerGrowth(p.timers)
+	if timers > 0 && len(r.timers)+timers > wire.AlarmsMax {
+		return p, wire.Code_TOO_MANY
+	}
+	if !recordsFailureOnly(c, bytes) {
+		state += bytes
 	}
 	if state > 0 && r.stateBytes+state > wire.StateBytesMax {
 		return p, wire.Code_STATE_TOO_LARGE
@@ -365,31 +373,32 @@ func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (writePlan, wir
 // client's Write to a session that is not shared: it fails instead, because only that
 // client is behind.
 func mayDropPushes(r *row, c *wire.Write) bool {
-	return r.shared || c.GetRan() != nil || c.GetCaller() != nil || c.GetDelivery() != nil || c.GetBase() != 0
+	return r.shared || c.GetClient() == nil
 }
 
 // deletesOnly reports whether the Write only deletes keys, or its session. Such a Write is exempt from
 // the byte budget, so that a full cluster can be emptied (S9).
 func deletesOnly(c *wire.Write) bool {
-	closes := len(c.GetAlarms()) == 1 && c.GetAlarms()[0].GetName() == wire.CloseAlarm
 	for _, ch := range c.GetChanges() {
 		if !ch.GetDelete() {
 			return false
 		}
 	}
-	return (closes || len(c.GetChanges()) > 0 && len(c.GetAlarms()) == 0) && len(c.GetPushes()) == 0 && len(c.GetSends()) == 0
+	return (c.GetClose() || len(c.GetChanges()) > 0) && len(c.GetTimers())+len(c.GetPushes())+len(c.GetSends()) == 0
 }
 
-// lastChangePerKey sorts changes by key and keeps the last of each key.
-func lastChangePerKey(changes []*wire.Change) []*wire.Change {
+func compareKeys(a, b *wire.Change) int { return strings.Compare(a.GetKey(), b.GetKey()) }
+
+// lastChangeOfEach sorts changes, and keeps the last of those that compare as equal.
+func lastChangeOfEach[C any](changes []C, compare func(a, b C) int) []C {
 	if len(changes) < 2 {
 		return changes
 	}
 	sorted := slices.Clone(changes)
-	slices.SortStableFunc(sorted, func(a, b *wire.Change) int { return strings.Compare(a.GetKey(), b.GetKey()) })
+	slices.SortStableFunc(sorted, compare)
 	kept := sorted[:0]
 	for i, c := range sorted {
-		if i+1 == len(sorted) || sorted[i+1].GetKey() != c.GetKey() {
+		if i+1 == len(sorted) || compare(sorted[i+1], c) != 0 {
 			kept = append(kept, c)
 		}
 	}
@@ -426,7 +435,7 @@ func (r *row) pushSeqAckedByAll(client string, ack uint64) uint64 {
 	return floor
 }
 
-// pushSeqAckedByAttached is pushSeqAckedByAll for a Write from an alarm or a node. If no client is
+// pushSeqAckedByAttached is pushSeqAckedByAll for a Write that is not a client's. If no client is
 // attached, it returns 0, which keeps all pushes for the next client.
 func (r *row) pushSeqAckedByAttached() uint64 {
 	if !r.hasAttachedClient() {

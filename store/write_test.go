@@ -44,7 +44,7 @@ func TestExactlyOnce(t *testing.T) {
 		w.Changes = []*wire.Change{put("a", "2"), put("", "bad key")}
 		w.Reply.Payload = []byte("other")
 		w.Digest = 5
-		w.Ack = 1
+		w.GetClient().Ack = 1
 	})
 	for _, retry := range []*wire.Command{c, again, h.cancelCmd("s", "c", 1, 0)} {
 		dup := h.duplicate(retry)
@@ -73,7 +73,7 @@ func TestExactlyOnceAcrossOwners(t *testing.T) {
 func TestSeqRules(t *testing.T) {
 	h := newHarness(t).attached()
 	write := func(seq, prev, ack uint64) *wire.Command {
-		return with(h.writeCmd("s", "c", seq, prev, put("k", fmt.Sprint(seq))), func(c *wire.Command) { c.GetWrite().Ack = ack })
+		return with(h.writeCmd("s", "c", seq, prev, put("k", fmt.Sprint(seq))), func(c *wire.Command) { c.GetWrite().GetClient().Ack = ack })
 	}
 	h.refuse(wire.Code_BAD_REQUEST, write(0, 0, 0))
 	h.refuse(wire.Code_SEQ_MISMATCH, write(2, 1, 0))
@@ -119,7 +119,7 @@ func TestStateChanges(t *testing.T) {
 	write := func(changes ...*wire.Change) {
 		t.Helper()
 		seq++
-		h.ok(with(h.writeCmd("s", "c", seq, seq-1, changes...), func(c *wire.Command) { c.GetWrite().Ack = seq }))
+		h.ok(with(h.writeCmd("s", "c", seq, seq-1, changes...), func(c *wire.Command) { c.GetWrite().GetClient().Ack = seq }))
 	}
 	write(put("b", "1"), put("a", "1"))
 	h.wantState("a=1 b=1")
@@ -181,14 +181,14 @@ func TestReplyCacheFull(t *testing.T) {
 	h.ok(h.cancelCmd("s", "c", wire.RepliesMax+1, wire.RepliesMax))
 	h.refuse(wire.Code_REPLY_CACHE_FULL, h.writeCmd("s", "c", wire.RepliesMax+2, wire.RepliesMax+1))
 	h.refuse(wire.Code_REPLY_CACHE_FULL, with(h.writeCmd("s", "c", wire.RepliesMax+2, wire.RepliesMax+1),
-		func(c *wire.Command) { c.GetWrite().Ack = 2 }))
-	h.ok(with(h.writeCmd("s", "c", wire.RepliesMax+2, wire.RepliesMax+1), func(c *wire.Command) { c.GetWrite().Ack = 3 }))
+		func(c *wire.Command) { c.GetWrite().GetClient().Ack = 2 }))
+	h.ok(with(h.writeCmd("s", "c", wire.RepliesMax+2, wire.RepliesMax+1), func(c *wire.Command) { c.GetWrite().GetClient().Ack = 3 }))
 
 	bytesFull := newHarness(t).attached()
 	large := func(seq, ack uint64) *wire.Command {
 		return with(bytesFull.writeCmd("s", "c", seq, seq-1), func(c *wire.Command) {
 			c.GetWrite().Reply.Payload = make([]byte, wire.ReplyBytesMax/2)
-			c.GetWrite().Ack = ack
+			c.GetWrite().GetClient().Ack = ack
 		})
 	}
 	bytesFull.ok(large(1, 0))
@@ -259,8 +259,8 @@ func TestOutbox(t *testing.T) {
 	h := newHarness(t).attached()
 	pushing := func(seq, pushAck uint64, pushes ...string) *wire.Command {
 		return with(h.writeCmd("s", "c", seq, seq-1), func(c *wire.Command) {
-			c.GetWrite().PushAck = pushAck
-			c.GetWrite().Ack = seq
+			c.GetWrite().GetClient().PushAck = pushAck
+			c.GetWrite().GetClient().Ack = seq
 			for _, p := range pushes {
 				c.GetWrite().Pushes = append(c.GetWrite().Pushes, []byte(p))
 			}
@@ -396,7 +396,7 @@ func TestResultsAreNotAliased(t *testing.T) {
 	row := h.ok(h.claimCmd("s")).Row
 	want := h.row("s")
 	h.ok(with(h.writeCmd("s", "c", 2, 1, put("k", "new"), del("l")), func(c *wire.Command) {
-		c.GetWrite().Ack = 2
+		c.GetWrite().GetClient().Ack = 2
 		c.GetWrite().Pushes = [][]byte{{1}}
 	}))
 	h.ok(h.detachCmd("s", 1))

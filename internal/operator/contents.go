@@ -17,21 +17,18 @@ func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) s
 	for _, key := range state[:min(len(state), admin.SessionKeysMax)] {
 		c.Keys = append(c.Keys, admin.KeySize{Key: key.GetKey(), Bytes: len(key.GetValue())})
 	}
-	for _, a := range row.GetAlarms() {
-		if a.GetName() == wire.MembersAlarm || a.GetName() == wire.CloseAlarm {
-			continue // the owner's own records
-		}
-		progress, task, isTask := worker.DecodeAlarm(a)
+	for _, a := range row.GetTimers() {
+		progress, id, isTask := a.GetState(), a.GetId(), a.GetId().IsTask()
 		dueIn, bytes := int64(a.GetDueUs())-int64(nowUS), len(a.GetPayload())
-		if !isTask && a.GetKept() && progress.GetEveryUs() == 0 {
+		if !isTask && a.KeepsFailure() && progress.GetEveryUs() == 0 {
 			continue // it is never due
 		}
 		if !isTask {
-			c.Alarms = append(c.Alarms, admin.AlarmInfo{Name: a.GetName(), DueInUS: dueIn, EveryUS: progress.GetEveryUs(), Bytes: bytes, Failures: progress.GetFailures()})
+			c.Alarms = append(c.Alarms, admin.AlarmInfo{Name: id.Label(), DueInUS: dueIn, EveryUS: progress.GetEveryUs(), Bytes: bytes, Failures: progress.GetFailures()})
 			continue
 		}
-		info := admin.TaskInfo{Name: task.Name, Key: task.Key, State: admin.TaskWaiting, Attempts: progress.GetAttempts(), DueInUS: dueIn, Bytes: bytes}
-		if a.GetKept() {
+		info := admin.TaskInfo{Name: id.GetName(), Key: id.GetKey(), State: admin.TaskWaiting, Attempts: progress.GetAttempts(), DueInUS: dueIn, Bytes: bytes}
+		if a.KeepsFailure() {
 			info.State, info.DueInUS = admin.TaskKept, 0
 		} else if progress.GetResult() != nil {
 			info.State = admin.TaskEnded

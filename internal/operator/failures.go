@@ -28,11 +28,11 @@ var outcomeNames = [...]string{
 
 func failureInfo(k worker.Kept) admin.FailureInfo {
 	info := admin.FailureInfo{
-		ID: fmt.Sprintf("%016x", k.GetCause()), Kind: admin.FailureOfAlarm, Name: k.Alarm, At: time.UnixMicro(k.GetWallUs()).UTC(),
+		ID: fmt.Sprintf("%016x", k.GetCause()), Kind: admin.FailureOfAlarm, Name: k.Timer.Label(), At: time.UnixMicro(k.GetWallUs()).UTC(),
 		Code: k.GetError().GetCode().Label(), Message: k.GetError().GetMessage(), Later: k.GetLater(),
 	}
-	if task, ok := k.Task(); ok {
-		info.Kind, info.Name, info.Key = admin.FailureOfResult, task.Name, task.Key
+	if k.Timer.IsTask() {
+		info.Kind, info.Name, info.Key = admin.FailureOfResult, k.Timer.GetName(), k.Timer.GetKey()
 	} else if k.GetTo() != "" {
 		info.Kind, info.Name, info.To = admin.FailureOfMessage, k.GetMethod(), k.GetTo()
 	}
@@ -65,7 +65,7 @@ func (o *Operator) resolveFailures(act string, resolve func(Failures, context.Co
 			if err != nil {
 				out.Outcome, out.Error = admin.OutcomeFailed, err.Error()
 			}
-			o.cfg.Log.Info("an operator resolves a kept failure", "session", req.ID, "alarm", k.Alarm, "act", act, "outcome", out.Outcome, "by", req.By)
+			o.cfg.Log.Info("an operator resolves a kept failure", "session", req.ID, "alarm", k.Timer.Label(), "act", act, "outcome", out.Outcome, "by", req.By)
 			outcomes = append(outcomes, out)
 		}
 		return outcomes, nil

@@ -14,7 +14,7 @@ func TestExpiryOfASession(t *testing.T) {
 	}{
 		{store.Summary{TTLUS: 60e6, ExpiresUS: 100e6}, 30},
 		{store.Summary{TTLUS: 60e6, ExpiresUS: 50e6}, 0},
-		{store.Summary{TTLUS: 60e6, Alarm: 100e6}, -1},
+		{store.Summary{TTLUS: 60e6, DueUS: 100e6}, -1},
 		{store.Summary{TTLUS: 60e6, Attached: 1}, -1},
 	} {
 		if got := (&Operator{}).sessionInfo(c.s, 70e6).ExpiresInS; got != c.want {

@@ -99,7 +99,6 @@ const (
 	Code_ALREADY_INITIALISED  Code = 143
 	Code_NOT_INITIALISED      Code = 144
 	Code_WRONG_CLUSTER        Code = 145
-	Code_WRONG_GROUP          Code = 146
 	Code_WRONG_VERSION        Code = 147
 	Code_NAME_IN_USE          Code = 148
 	Code_NOT_AUTHORISED       Code = 149
@@ -249,7 +248,6 @@ var (
 		143: "ALREADY_INITIALISED",
 		144: "NOT_INITIALISED",
 		145: "WRONG_CLUSTER",
-		146: "WRONG_GROUP",
 		147: "WRONG_VERSION",
 		148: "NAME_IN_USE",
 		149: "NOT_AUTHORISED",
@@ -380,7 +378,6 @@ var (
 		"ALREADY_INITIALISED":    143,
 		"NOT_INITIALISED":        144,
 		"WRONG_CLUSTER":          145,
-		"WRONG_GROUP":            146,
 		"WRONG_VERSION":          147,
 		"NAME_IN_USE":            148,
 		"NOT_AUTHORISED":         149,
@@ -472,7 +469,7 @@ var File_wire_code_proto protoreflect.FileDescriptor
 
 const file_wire_code_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/code.proto\x12\rbaton.wire.v1*\xd1\x13\n" +
+	"\x0fwire/code.proto\x12\rbaton.wire.v1*\xbf\x13\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -543,8 +540,7 @@ const file_wire_code_proto_rawDesc = "" +
 	"\x14PREDECESSOR_MISMATCH\x10\x8e\x01\x12\x18\n" +
 	"\x13ALREADY_INITIALISED\x10\x8f\x01\x12\x14\n" +
 	"\x0fNOT_INITIALISED\x10\x90\x01\x12\x12\n" +
-	"\rWRONG_CLUSTER\x10\x91\x01\x12\x10\n" +
-	"\vWRONG_GROUP\x10\x92\x01\x12\x12\n" +
+	"\rWRONG_CLUSTER\x10\x91\x01\x12\x12\n" +
 	"\rWRONG_VERSION\x10\x93\x01\x12\x10\n" +
 	"\vNAME_IN_USE\x10\x94\x01\x12\x13\n" +
 	"\x0eNOT_AUTHORISED\x10\x95\x01\x12\x10\n" +

@@ -6,7 +6,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Digest returns the digest of a Write's effect: its changes, pushes, alarms, messages and reply.
+// Digest returns the digest of a Write's effect: its changes, pushes, timers, messages, members and reply.
 // It hashes fields, not marshalled bytes, because protobuf is not canonical.
 func Digest(w *Write) uint64 {
 	d := xxhash.New()
@@ -24,12 +24,20 @@ func Digest(w *Write) uint64 {
 		writeBytes(d, p)
 	}
 	writeUint(d, uint64(len(w.GetPushes())))
-	for _, a := range w.GetAlarms() {
-		writeString(d, a.GetName())
-		writeUint(d, a.GetAfterUs())
-		writeBytes(d, a.GetPayload())
-		writeUint(d, a.GetDueUs())
-		writeBytes(d, a.GetState())
+	for _, t := range w.GetTimers() {
+		writeString(d, t.GetId().GetName())
+		writeString(d, t.GetId().GetKey())
+		writeUint(d, t.GetAfterUs())
+		writeBytes(d, t.GetPayload())
+		writeUint(d, t.GetDueUs())
+		writeUint(d, t.GetState().GetCause())
+	}
+	for _, c := range w.GetMembers() {
+		writeString(d, c.GetMember().GetId())
+		writeUint(d, c.GetMember().GetCause())
+	}
+	if w.GetClose() {
+		writeUint(d, 1)
 	}
 	for _, m := range w.GetSends() {
 		writeString(d, m.GetTo())

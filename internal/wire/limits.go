@@ -56,8 +56,11 @@ const (
 	// OutboxMax and OutboxBytesMax bound the unreceived durable pushes.
 	OutboxMax      = 256
 	OutboxBytesMax = 1 << 20
-	// AlarmsMax bounds the alarms of a session. Their bytes count towards StateBytesMax.
+	// AlarmsMax bounds the timers of a session. Their bytes count towards StateBytesMax.
 	AlarmsMax = 256
+	// MembersMax bounds the recorded members of a session. Besides those that are attached, it leaves room for those
+	// that may return after a failover, and those whose leave hook waits.
+	MembersMax = 32 * ClientWindowsMax
 	// SendsMax and SendBytesMax bound the messages of one Write, and also the messages of one
 	// sender that wait for one receiver.
 	SendsMax     = 256
@@ -210,14 +213,7 @@ const PushMethod = "baton.push"
 // calls.
 const AckMethod = "baton.ack"
 
-// MembersAlarm and CloseAlarm are the alarms in which an owner records a session's members and a
-// pending close. They are never refused for lack of space (S9).
-const (
-	MembersAlarm = "baton.members"
-	CloseAlarm   = "baton.close"
-)
-
-// AppPrefix begins the keys and the names of the alarms that apps keep in a session.
+// AppPrefix begins the keys that apps keep in a session.
 const AppPrefix = "baton.app/"
 
 // IsAppTask reports whether a task belongs to an app. Such a task is named TYPE:NAME, after its session type.

@@ -70,6 +70,54 @@ func (x WorkerState) Number() protoreflect.EnumNumber {
 	return protoreflect.EnumNumber(x)
 }
 
+// TimerKind says what happens when a timer is due.
+type TimerKind int32
+
+const (
+	TimerKind_TIMER_KIND_ALARM     TimerKind = 0 // the alarm handler of the node runs
+	TimerKind_TIMER_KIND_APP_ALARM TimerKind = 1 // the alarm handler of an app runs
+	TimerKind_TIMER_KIND_TASK      TimerKind = 2 // the task's next attempt begins, or its result handler runs
+	TimerKind_TIMER_KIND_RETURNED  TimerKind = 3 // nothing: the timer only keeps a returned message for an operator
+)
+
+// Enum value maps for TimerKind.
+var (
+	TimerKind_name = map[int32]string{
+		0: "TIMER_KIND_ALARM",
+		1: "TIMER_KIND_APP_ALARM",
+		2: "TIMER_KIND_TASK",
+		3: "TIMER_KIND_RETURNED",
+	}
+	TimerKind_value = map[string]int32{
+		"TIMER_KIND_ALARM":     0,
+		"TIMER_KIND_APP_ALARM": 1,
+		"TIMER_KIND_TASK":      2,
+		"TIMER_KIND_RETURNED":  3,
+	}
+)
+
+func (x TimerKind) Enum() *TimerKind {
+	p := new(TimerKind)
+	*p = x
+	return p
+}
+
+func (x TimerKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TimerKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_wire_log_proto_enumTypes[1].Descriptor()
+}
+
+func (TimerKind) Type() protoreflect.EnumType {
+	return &file_wire_log_proto_enumTypes[1]
+}
+
+func (x TimerKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
 type Reason int32
 
 const (
@@ -115,11 +163,11 @@ func (x Reason) String() string {
 }
 
 func (Reason) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[1].Descriptor()
+	return file_wire_log_proto_enumTypes[2].Descriptor()
 }
 
 func (Reason) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[1]
+	return &file_wire_log_proto_enumTypes[2]
 }
 
 func (x Reason) Number() protoreflect.EnumNumber {
@@ -160,11 +208,11 @@ func (x JumpDecision) String() string {
 }
 
 func (JumpDecision) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[2].Descriptor()
+	return file_wire_log_proto_enumTypes[3].Descriptor()
 }
 
 func (JumpDecision) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[2]
+	return &file_wire_log_proto_enumTypes[3]
 }
 
 func (x JumpDecision) Number() protoreflect.EnumNumber {
@@ -204,11 +252,11 @@ func (x JobKind) String() string {
 }
 
 func (JobKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[3].Descriptor()
+	return file_wire_log_proto_enumTypes[4].Descriptor()
 }
 
 func (JobKind) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[3]
+	return &file_wire_log_proto_enumTypes[4]
 }
 
 func (x JobKind) Number() protoreflect.EnumNumber {
@@ -259,11 +307,11 @@ func (x JobState) String() string {
 }
 
 func (JobState) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[4].Descriptor()
+	return file_wire_log_proto_enumTypes[5].Descriptor()
 }
 
 func (JobState) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[4]
+	return &file_wire_log_proto_enumTypes[5]
 }
 
 func (x JobState) Number() protoreflect.EnumNumber {
@@ -307,11 +355,11 @@ func (x Placement) String() string {
 }
 
 func (Placement) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[5].Descriptor()
+	return file_wire_log_proto_enumTypes[6].Descriptor()
 }
 
 func (Placement) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[5]
+	return &file_wire_log_proto_enumTypes[6]
 }
 
 func (x Placement) Number() protoreflect.EnumNumber {
@@ -356,11 +404,11 @@ func (x KeyKind) String() string {
 }
 
 func (KeyKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[6].Descriptor()
+	return file_wire_log_proto_enumTypes[7].Descriptor()
 }
 
 func (KeyKind) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[6]
+	return &file_wire_log_proto_enumTypes[7]
 }
 
 func (x KeyKind) Number() protoreflect.EnumNumber {
@@ -520,11 +568,11 @@ func (x KeyOpKind) String() string {
 }
 
 func (KeyOpKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[7].Descriptor()
+	return file_wire_log_proto_enumTypes[8].Descriptor()
 }
 
 func (KeyOpKind) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[7]
+	return &file_wire_log_proto_enumTypes[8]
 }
 
 func (x KeyOpKind) Number() protoreflect.EnumNumber {
@@ -568,11 +616,11 @@ func (x TokenRole) String() string {
 }
 
 func (TokenRole) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[8].Descriptor()
+	return file_wire_log_proto_enumTypes[9].Descriptor()
 }
 
 func (TokenRole) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[8]
+	return &file_wire_log_proto_enumTypes[9]
 }
 
 func (x TokenRole) Number() protoreflect.EnumNumber {
@@ -621,11 +669,11 @@ func (x Phase) String() string {
 }
 
 func (Phase) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[9].Descriptor()
+	return file_wire_log_proto_enumTypes[10].Descriptor()
 }
 
 func (Phase) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[9]
+	return &file_wire_log_proto_enumTypes[10]
 }
 
 func (x Phase) Number() protoreflect.EnumNumber {
@@ -669,11 +717,11 @@ func (x CellState) String() string {
 }
 
 func (CellState) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[10].Descriptor()
+	return file_wire_log_proto_enumTypes[11].Descriptor()
 }
 
 func (CellState) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[10]
+	return &file_wire_log_proto_enumTypes[11]
 }
 
 func (x CellState) Number() protoreflect.EnumNumber {
@@ -713,11 +761,11 @@ func (x ResolveFailure_Step) String() string {
 }
 
 func (ResolveFailure_Step) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[11].Descriptor()
+	return file_wire_log_proto_enumTypes[12].Descriptor()
 }
 
 func (ResolveFailure_Step) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[11]
+	return &file_wire_log_proto_enumTypes[12]
 }
 
 func (x ResolveFailure_Step) Number() protoreflect.EnumNumber {
@@ -782,11 +830,9 @@ func (x *Entry) GetCommands() []*Command {
 	return nil
 }
 
-// Command is one step of the state machine. group is always 0: a node is in
-// one Raft group only.
+// Command is one step of the state machine.
 type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Group uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
 	// Types that are valid to be assigned to Kind:
 	//
 	//	*Command_InitCluster
@@ -879,13 +925,6 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 		return ms
 	}
 	return mi.MessageOf(x)
-}
-
-func (x *Command) GetGroup() uint32 {
-	if x != nil {
-		return x.Group
-	}
-	return 0
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -1862,7 +1901,7 @@ type Result struct {
 	// StartJob, UpdateJob, EndJob: the job, without its plan. StartJob refused with
 	// JOB_ACTIVE: the conflicting job.
 	Job *Job `protobuf:"bytes,13,opt,name=job,proto3" json:"job,omitempty"`
-	// Open refused with OPEN_TOO_LATE: the open clock. Write that changes alarms: log time. Both are in
+	// Open refused with OPEN_TOO_LATE: the open clock. Write that changes timers, or whose timer is not due: log time. Both are in
 	// microseconds.
 	TimeUs uint64 `protobuf:"varint,105,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"`
 	// KeyWrite: the results of its operations.
@@ -3495,58 +3534,35 @@ func (x *PastPush) GetPush() *Push {
 	return nil
 }
 
-// Write is the atomic commit of one request: state, durable pushes and reply.
+// Write is the atomic commit of one run of a handler: its effects and, if it has a caller, its reply.
 type Write struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
 	Epoch   uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Owner   *Owner                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
-	Client  []byte                 `protobuf:"bytes,4,opt,name=client,proto3" json:"client,omitempty"`
-	Seq     uint64                 `protobuf:"varint,5,opt,name=seq,proto3" json:"seq,omitempty"`
-	Prev    uint64                 `protobuf:"varint,6,opt,name=prev,proto3" json:"prev,omitempty"` // the client's previous write-class seq
-	Ack     uint64                 `protobuf:"varint,7,opt,name=ack,proto3" json:"ack,omitempty"`   // the client's lowest unacknowledged seq
-	Changes []*Change              `protobuf:"bytes,8,rep,name=changes,proto3" json:"changes,omitempty"`
-	Pushes  [][]byte               `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
-	Reply   *Reply                 `protobuf:"bytes,10,opt,name=reply,proto3" json:"reply,omitempty"`
-	PushAck uint64                 `protobuf:"varint,11,opt,name=push_ack,json=pushAck,proto3" json:"push_ack,omitempty"` // highest push seq that the client has received
-	Digest  uint64                 `protobuf:"varint,12,opt,name=digest,proto3" json:"digest,omitempty"`                  // of the Write's effects and reply; see Digest
-	// record is set if the Write also records its reply under an idempotency key. If the key has
-	// a record, the Write has no effect: it is a duplicate, or IDEMPOTENCY_KEY_REUSED.
-	Record *KeyedCall     `protobuf:"bytes,13,opt,name=record,proto3" json:"record,omitempty"`
-	Renew  bool           `protobuf:"varint,14,opt,name=renew,proto3" json:"renew,omitempty"` // the Write restarts the session's TTL, if that is running
-	Alarms []*AlarmChange `protobuf:"bytes,130,rep,name=alarms,proto3" json:"alarms,omitempty"`
-	// ran is set if this Write is the outcome of an alarm's handler. It names the alarm
-	// and the position at which it was set. Such a Write has no client, seq or reply. It
-	// takes effect only if the alarm still exists, and removes the alarm.
-	Ran *Alarm `protobuf:"bytes,131,opt,name=ran,proto3" json:"ran,omitempty"`
-	// caller is set if a node's application called the session, instead of a client. seq
-	// and ack work as for a client, but the calls may arrive in any order, so prev is
-	// unused.
-	Caller *Owner `protobuf:"bytes,132,opt,name=caller,proto3" json:"caller,omitempty"`
-	// The messages that the handler sent, with the fields to, method and payload.
-	Sends []*Message `protobuf:"bytes,133,rep,name=sends,proto3" json:"sends,omitempty"`
-	// delivery is set if this Write is the outcome of a message's handler. Such a Write has
-	// no client, seq or reply. It takes effect only if the message is the first in the
-	// session's inbox, and removes the message.
-	Delivery *Delivery `protobuf:"bytes,134,opt,name=delivery,proto3" json:"delivery,omitempty"`
-	// follows is set if the handler saw the changes of the command directly before this one
-	// in the entry. The Write is refused with SEQ_MISMATCH unless that command took effect.
-	Follows bool `protobuf:"varint,135,opt,name=follows,proto3" json:"follows,omitempty"`
-	// report is set if this Write carries output of a task. It is refused with
-	// TASK_SUPERSEDED unless the task's alarm still has the same attempt.
-	Report *AttemptRef `protobuf:"bytes,136,opt,name=report,proto3" json:"report,omitempty"`
-	// base is set if this Write is the outcome of a join or leave hook. Such a Write has no
-	// client, seq or reply. It takes effect only if base is the row's change position.
-	Base uint64 `protobuf:"varint,137,opt,name=base,proto3" json:"base,omitempty"`
-	// seen is set unless follows is: the change position of the state that the handler saw. The Write is refused with
-	// SEQ_MISMATCH if the row has changed since. So no copy of a Write can overwrite changes that it has not seen.
-	Seen uint64 `protobuf:"varint,138,opt,name=seen,proto3" json:"seen,omitempty"`
-	// upgrade is set, together with base, if this Write is the outcome of the upgrade hook. It raises
-	// the session's state version to its owner's.
-	Upgrade bool `protobuf:"varint,200,opt,name=upgrade,proto3" json:"upgrade,omitempty"`
-	// refused is set if this Write only records the refusal of a node's call, so that no other copy of the call takes
-	// effect. It has no effects, and is never refused for the byte budget or a quota.
-	Refused       bool `protobuf:"varint,700,opt,name=refused,proto3" json:"refused,omitempty"`
+	// The origin is the work that the Write completes. It decides whether the Write is a duplicate.
+	//
+	// Types that are valid to be assigned to Origin:
+	//
+	//	*Write_Client
+	//	*Write_Node
+	//	*Write_Timer
+	//	*Write_Delivery
+	//	*Write_Hook
+	Origin isWrite_Origin `protobuf_oneof:"origin"`
+	// Every Write names the state that its handler saw, and is refused with SEQ_MISMATCH on any other state (R1). That is
+	// the state with the change position seen or, if follows is set, the state that the preceding command of the
+	// entry has produced.
+	Seen          uint64          `protobuf:"varint,13,opt,name=seen,proto3" json:"seen,omitempty"`
+	Follows       bool            `protobuf:"varint,14,opt,name=follows,proto3" json:"follows,omitempty"`
+	Digest        uint64          `protobuf:"varint,12,opt,name=digest,proto3" json:"digest,omitempty"` // of the effects and the reply; see Digest
+	Reply         *Reply          `protobuf:"bytes,10,opt,name=reply,proto3" json:"reply,omitempty"`    // only for a client or a node
+	Changes       []*Change       `protobuf:"bytes,8,rep,name=changes,proto3" json:"changes,omitempty"`
+	Pushes        [][]byte        `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
+	Timers        []*TimerChange  `protobuf:"bytes,15,rep,name=timers,proto3" json:"timers,omitempty"`
+	Sends         []*Message      `protobuf:"bytes,16,rep,name=sends,proto3" json:"sends,omitempty"` // with the fields to, method, payload and traceparent
+	Members       []*MemberChange `protobuf:"bytes,17,rep,name=members,proto3" json:"members,omitempty"`
+	Close         bool            `protobuf:"varint,18,opt,name=close,proto3" json:"close,omitempty"` // sets SessionRow.closing
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3597,32 +3613,84 @@ func (x *Write) GetOwner() *Owner {
 	return nil
 }
 
-func (x *Write) GetClient() []byte {
+func (x *Write) GetOrigin() isWrite_Origin {
 	if x != nil {
-		return x.Client
+		return x.Origin
 	}
 	return nil
 }
 
-func (x *Write) GetSeq() uint64 {
+func (x *Write) GetClient() *ClientOrigin {
 	if x != nil {
-		return x.Seq
+		if x, ok := x.Origin.(*Write_Client); ok {
+			return x.Client
+		}
+	}
+	return nil
+}
+
+func (x *Write) GetNode() *NodeOrigin {
+	if x != nil {
+		if x, ok := x.Origin.(*Write_Node); ok {
+			return x.Node
+		}
+	}
+	return nil
+}
+
+func (x *Write) GetTimer() *TimerOrigin {
+	if x != nil {
+		if x, ok := x.Origin.(*Write_Timer); ok {
+			return x.Timer
+		}
+	}
+	return nil
+}
+
+func (x *Write) GetDelivery() *Delivery {
+	if x != nil {
+		if x, ok := x.Origin.(*Write_Delivery); ok {
+			return x.Delivery
+		}
+	}
+	return nil
+}
+
+func (x *Write) GetHook() *HookOrigin {
+	if x != nil {
+		if x, ok := x.Origin.(*Write_Hook); ok {
+			return x.Hook
+		}
+	}
+	return nil
+}
+
+func (x *Write) GetSeen() uint64 {
+	if x != nil {
+		return x.Seen
 	}
 	return 0
 }
 
-func (x *Write) GetPrev() uint64 {
+func (x *Write) GetFollows() bool {
 	if x != nil {
-		return x.Prev
+		return x.Follows
+	}
+	return false
+}
+
+func (x *Write) GetDigest() uint64 {
+	if x != nil {
+		return x.Digest
 	}
 	return 0
 }
 
-func (x *Write) GetAck() uint64 {
+func (x *Write) GetReply() *Reply {
 	if x != nil {
-		return x.Ack
+		return x.Reply
 	}
-	return 0
+	return nil
 }
 
 func (x *Write) GetChanges() []*Change {
@@ -3639,58 +3707,9 @@ func (x *Write) GetPushes() [][]byte {
 	return nil
 }
 
-func (x *Write) GetReply() *Reply {
+func (x *Write) GetTimers() []*TimerChange {
 	if x != nil {
-		return x.Reply
-	}
-	return nil
-}
-
-func (x *Write) GetPushAck() uint64 {
-	if x != nil {
-		return x.PushAck
-	}
-	return 0
-}
-
-func (x *Write) GetDigest() uint64 {
-	if x != nil {
-		return x.Digest
-	}
-	return 0
-}
-
-func (x *Write) GetRecord() *KeyedCall {
-	if x != nil {
-		return x.Record
-	}
-	return nil
-}
-
-func (x *Write) GetRenew() bool {
-	if x != nil {
-		return x.Renew
-	}
-	return false
-}
-
-func (x *Write) GetAlarms() []*AlarmChange {
-	if x != nil {
-		return x.Alarms
-	}
-	return nil
-}
-
-func (x *Write) GetRan() *Alarm {
-	if x != nil {
-		return x.Ran
-	}
-	return nil
-}
-
-func (x *Write) GetCaller() *Owner {
-	if x != nil {
-		return x.Caller
+		return x.Timers
 	}
 	return nil
 }
@@ -3702,51 +3721,364 @@ func (x *Write) GetSends() []*Message {
 	return nil
 }
 
-func (x *Write) GetDelivery() *Delivery {
+func (x *Write) GetMembers() []*MemberChange {
 	if x != nil {
-		return x.Delivery
+		return x.Members
 	}
 	return nil
 }
 
-func (x *Write) GetFollows() bool {
+func (x *Write) GetClose() bool {
 	if x != nil {
-		return x.Follows
+		return x.Close
 	}
 	return false
 }
 
-func (x *Write) GetReport() *AttemptRef {
+type isWrite_Origin interface {
+	isWrite_Origin()
+}
+
+type Write_Client struct {
+	Client *ClientOrigin `protobuf:"bytes,4,opt,name=client,proto3,oneof"`
+}
+
+type Write_Node struct {
+	Node *NodeOrigin `protobuf:"bytes,5,opt,name=node,proto3,oneof"`
+}
+
+type Write_Timer struct {
+	Timer *TimerOrigin `protobuf:"bytes,6,opt,name=timer,proto3,oneof"`
+}
+
+type Write_Delivery struct {
+	Delivery *Delivery `protobuf:"bytes,7,opt,name=delivery,proto3,oneof"`
+}
+
+type Write_Hook struct {
+	Hook *HookOrigin `protobuf:"bytes,11,opt,name=hook,proto3,oneof"`
+}
+
+func (*Write_Client) isWrite_Origin() {}
+
+func (*Write_Node) isWrite_Origin() {}
+
+func (*Write_Timer) isWrite_Origin() {}
+
+func (*Write_Delivery) isWrite_Origin() {}
+
+func (*Write_Hook) isWrite_Origin() {}
+
+// ClientOrigin is a request of an attached client. Its dedup window recognizes a duplicate.
+type ClientOrigin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Instance      []byte                 `protobuf:"bytes,1,opt,name=instance,proto3" json:"instance,omitempty"`
+	Seq           uint64                 `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`
+	Prev          uint64                 `protobuf:"varint,3,opt,name=prev,proto3" json:"prev,omitempty"`                      // the client's previous write-class seq
+	Ack           uint64                 `protobuf:"varint,4,opt,name=ack,proto3" json:"ack,omitempty"`                        // the client's lowest unacknowledged seq
+	PushAck       uint64                 `protobuf:"varint,5,opt,name=push_ack,json=pushAck,proto3" json:"push_ack,omitempty"` // highest push seq that the client has received
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClientOrigin) Reset() {
+	*x = ClientOrigin{}
+	mi := &file_wire_log_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClientOrigin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClientOrigin) ProtoMessage() {}
+
+func (x *ClientOrigin) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ClientOrigin) GetInstance() []byte {
+	if x != nil {
+		return x.Instance
+	}
+	return nil
+}
+
+func (x *ClientOrigin) GetSeq() uint64 {
+	if x != nil {
+		return x.Seq
+	}
+	return 0
+}
+
+func (x *ClientOrigin) GetPrev() uint64 {
+	if x != nil {
+		return x.Prev
+	}
+	return 0
+}
+
+func (x *ClientOrigin) GetAck() uint64 {
+	if x != nil {
+		return x.Ack
+	}
+	return 0
+}
+
+func (x *ClientOrigin) GetPushAck() uint64 {
+	if x != nil {
+		return x.PushAck
+	}
+	return 0
+}
+
+// NodeOrigin is a call from the application on a node. seq and ack work as for a client, but the calls may arrive in
+// any order.
+type NodeOrigin struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Caller *Owner                 `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Seq    uint64                 `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`
+	Ack    uint64                 `protobuf:"varint,3,opt,name=ack,proto3" json:"ack,omitempty"`
+	// record is set if the Write also records its reply under an idempotency key. If the key has
+	// a record, the Write has no effect: it is a duplicate, or IDEMPOTENCY_KEY_REUSED.
+	Record *KeyedCall `protobuf:"bytes,4,opt,name=record,proto3" json:"record,omitempty"`
+	Renew  bool       `protobuf:"varint,5,opt,name=renew,proto3" json:"renew,omitempty"` // the Write restarts the session's TTL, if that is running
+	// report is set if the Write carries output of a task. It is refused with TASK_SUPERSEDED unless the task
+	// still has that attempt.
+	Report *AttemptRef `protobuf:"bytes,6,opt,name=report,proto3" json:"report,omitempty"`
+	// refused is set if the Write only records the refusal of the call, so that no other copy of the call takes
+	// effect. It has no effects, and is never refused for the byte budget or a quota.
+	Refused       bool `protobuf:"varint,7,opt,name=refused,proto3" json:"refused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeOrigin) Reset() {
+	*x = NodeOrigin{}
+	mi := &file_wire_log_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeOrigin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeOrigin) ProtoMessage() {}
+
+func (x *NodeOrigin) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *NodeOrigin) GetCaller() *Owner {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *NodeOrigin) GetSeq() uint64 {
+	if x != nil {
+		return x.Seq
+	}
+	return 0
+}
+
+func (x *NodeOrigin) GetAck() uint64 {
+	if x != nil {
+		return x.Ack
+	}
+	return 0
+}
+
+func (x *NodeOrigin) GetRecord() *KeyedCall {
+	if x != nil {
+		return x.Record
+	}
+	return nil
+}
+
+func (x *NodeOrigin) GetRenew() bool {
+	if x != nil {
+		return x.Renew
+	}
+	return false
+}
+
+func (x *NodeOrigin) GetReport() *AttemptRef {
 	if x != nil {
 		return x.Report
 	}
 	return nil
 }
 
-func (x *Write) GetBase() uint64 {
+func (x *NodeOrigin) GetRefused() bool {
 	if x != nil {
-		return x.Base
-	}
-	return 0
-}
-
-func (x *Write) GetSeen() uint64 {
-	if x != nil {
-		return x.Seen
-	}
-	return 0
-}
-
-func (x *Write) GetUpgrade() bool {
-	if x != nil {
-		return x.Upgrade
+		return x.Refused
 	}
 	return false
 }
 
-func (x *Write) GetRefused() bool {
+// TimerOrigin is a timer that is due. The Write removes it, and is a duplicate if the timer was removed or set again.
+// It is refused with RETRY while the timer is not due.
+type TimerOrigin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            *TimerID               `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Set           uint64                 `protobuf:"varint,2,opt,name=set,proto3" json:"set,omitempty"` // as in Timer
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TimerOrigin) Reset() {
+	*x = TimerOrigin{}
+	mi := &file_wire_log_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TimerOrigin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TimerOrigin) ProtoMessage() {}
+
+func (x *TimerOrigin) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[25]
 	if x != nil {
-		return x.Refused
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *TimerOrigin) GetId() *TimerID {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *TimerOrigin) GetSet() uint64 {
+	if x != nil {
+		return x.Set
+	}
+	return 0
+}
+
+// Delivery is the first message in the session's inbox. The Write removes it, and is a duplicate if it is gone.
+// With a failure, the message returns to its sender.
+type Delivery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Failure       Code                   `protobuf:"varint,2,opt,name=failure,proto3,enum=baton.wire.v1.Code" json:"failure,omitempty"`
+	FailureText   string                 `protobuf:"bytes,3,opt,name=failure_text,json=failureText,proto3" json:"failure_text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Delivery) Reset() {
+	*x = Delivery{}
+	mi := &file_wire_log_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Delivery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Delivery) ProtoMessage() {}
+
+func (x *Delivery) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Delivery) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Delivery) GetFailure() Code {
+	if x != nil {
+		return x.Failure
+	}
+	return Code_OK
+}
+
+func (x *Delivery) GetFailureText() string {
+	if x != nil {
+		return x.FailureText
+	}
+	return ""
+}
+
+// HookOrigin is work that the owner derives from the session's state, such as a join, a leave or an upgrade. It needs no
+// record: a second copy of its Write finds another state than the one that it names.
+type HookOrigin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Upgrade       bool                   `protobuf:"varint,1,opt,name=upgrade,proto3" json:"upgrade,omitempty"` // the Write raises the session's state version to its owner's
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HookOrigin) Reset() {
+	*x = HookOrigin{}
+	mi := &file_wire_log_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HookOrigin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HookOrigin) ProtoMessage() {}
+
+func (x *HookOrigin) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *HookOrigin) GetUpgrade() bool {
+	if x != nil {
+		return x.Upgrade
 	}
 	return false
 }
@@ -3781,7 +4113,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_wire_log_proto_msgTypes[23]
+	mi := &file_wire_log_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3793,7 +4125,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[23]
+	mi := &file_wire_log_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3895,30 +4227,35 @@ func (x *Message) GetCause() uint64 {
 	return 0
 }
 
-// Presence is the payload of a session's presence alarm: the members whose join hook has run,
-// sorted by id.
-type Presence struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Members       []*Presence_Member     `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
+// Member is a user of a session whose application has a join or leave hook. It has its row from before its join hook
+// until its leave hook has run. Members are never refused for the byte budget or a quota (S9).
+type Member struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Identity string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`
+	// cause is not 0 while the member's join or leave hook is pending. It is a random number, as in TimerState.
+	Cause         uint64 `protobuf:"varint,3,opt,name=cause,proto3" json:"cause,omitempty"`
+	Joining       bool   `protobuf:"varint,4,opt,name=joining,proto3" json:"joining,omitempty"` // the pending hook is the join hook
+	Set           uint64 `protobuf:"varint,5,opt,name=set,proto3" json:"set,omitempty"`         // position of the Write that last changed the member
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Presence) Reset() {
-	*x = Presence{}
-	mi := &file_wire_log_proto_msgTypes[24]
+func (x *Member) Reset() {
+	*x = Member{}
+	mi := &file_wire_log_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Presence) String() string {
+func (x *Member) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Presence) ProtoMessage() {}
+func (*Member) ProtoMessage() {}
 
-func (x *Presence) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[24]
+func (x *Member) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3929,82 +4266,334 @@ func (x *Presence) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-func (x *Presence) GetMembers() []*Presence_Member {
-	if x != nil {
-		return x.Members
-	}
-	return nil
-}
-
-// Delivery names the message whose handler ran. With a failure, the message returns to its sender.
-type Delivery struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Failure       Code                   `protobuf:"varint,2,opt,name=failure,proto3,enum=baton.wire.v1.Code" json:"failure,omitempty"`
-	FailureText   string                 `protobuf:"bytes,3,opt,name=failure_text,json=failureText,proto3" json:"failure_text,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Delivery) Reset() {
-	*x = Delivery{}
-	mi := &file_wire_log_proto_msgTypes[25]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Delivery) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Delivery) ProtoMessage() {}
-
-func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[25]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-func (x *Delivery) GetId() uint64 {
+func (x *Member) GetId() string {
 	if x != nil {
 		return x.Id
-	}
-	return 0
-}
-
-func (x *Delivery) GetFailure() Code {
-	if x != nil {
-		return x.Failure
-	}
-	return Code_OK
-}
-
-func (x *Delivery) GetFailureText() string {
-	if x != nil {
-		return x.FailureText
 	}
 	return ""
 }
 
-// Attempt is the running attempt of a task. A task is stored as an alarm, which is due when the
-// attempt times out, or at once when the runner's incarnation ends.
+func (x *Member) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
+}
+
+func (x *Member) GetCause() uint64 {
+	if x != nil {
+		return x.Cause
+	}
+	return 0
+}
+
+func (x *Member) GetJoining() bool {
+	if x != nil {
+		return x.Joining
+	}
+	return false
+}
+
+func (x *Member) GetSet() uint64 {
+	if x != nil {
+		return x.Set
+	}
+	return 0
+}
+
+// MemberChange adds, replaces or deletes a member. The member's set is ignored.
+type MemberChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Member        *Member                `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
+	Delete        bool                   `protobuf:"varint,2,opt,name=delete,proto3" json:"delete,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MemberChange) Reset() {
+	*x = MemberChange{}
+	mi := &file_wire_log_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MemberChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MemberChange) ProtoMessage() {}
+
+func (x *MemberChange) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *MemberChange) GetMember() *Member {
+	if x != nil {
+		return x.Member
+	}
+	return nil
+}
+
+func (x *MemberChange) GetDelete() bool {
+	if x != nil {
+		return x.Delete
+	}
+	return false
+}
+
+// TimerID identifies a timer within its session. Timers are sorted by these fields, in this order.
+type TimerID struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          TimerKind              `protobuf:"varint,1,opt,name=kind,proto3,enum=baton.wire.v1.TimerKind" json:"kind,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Key           string                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"` // of a task
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TimerID) Reset() {
+	*x = TimerID{}
+	mi := &file_wire_log_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TimerID) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TimerID) ProtoMessage() {}
+
+func (x *TimerID) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *TimerID) GetKind() TimerKind {
+	if x != nil {
+		return x.Kind
+	}
+	return TimerKind_TIMER_KIND_ALARM
+}
+
+func (x *TimerID) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TimerID) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+// Timer is work that a session's owner does at a log time.
+type Timer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            *TimerID               `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	DueUs         uint64                 `protobuf:"varint,2,opt,name=due_us,json=dueUs,proto3" json:"due_us,omitempty"` // log time
+	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`           // of an alarm or a returned message; the input of a task
+	Set           uint64                 `protobuf:"varint,4,opt,name=set,proto3" json:"set,omitempty"`                  // position of the Write that set it
+	State         *TimerState            `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
+	Attempt       *Attempt               `protobuf:"bytes,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Timer) Reset() {
+	*x = Timer{}
+	mi := &file_wire_log_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Timer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Timer) ProtoMessage() {}
+
+func (x *Timer) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Timer) GetId() *TimerID {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *Timer) GetDueUs() uint64 {
+	if x != nil {
+		return x.DueUs
+	}
+	return 0
+}
+
+func (x *Timer) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
+func (x *Timer) GetSet() uint64 {
+	if x != nil {
+		return x.Set
+	}
+	return 0
+}
+
+func (x *Timer) GetState() *TimerState {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+func (x *Timer) GetAttempt() *Attempt {
+	if x != nil {
+		return x.Attempt
+	}
+	return nil
+}
+
+// TimerChange sets or cancels a timer. A later change replaces an earlier one with the same id.
+type TimerChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            *TimerID               `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	AfterUs       uint64                 `protobuf:"varint,2,opt,name=after_us,json=afterUs,proto3" json:"after_us,omitempty"` // delay in log time, counted from the entry that sets the timer
+	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
+	Cancel        bool                   `protobuf:"varint,4,opt,name=cancel,proto3" json:"cancel,omitempty"`
+	DueUs         uint64                 `protobuf:"varint,5,opt,name=due_us,json=dueUs,proto3" json:"due_us,omitempty"`                   // if not 0, the log time to use instead of after_us
+	KeepPayload   bool                   `protobuf:"varint,6,opt,name=keep_payload,json=keepPayload,proto3" json:"keep_payload,omitempty"` // use the payload that the timer had before this Write
+	State         *TimerState            `protobuf:"bytes,7,opt,name=state,proto3" json:"state,omitempty"`
+	Attempt       *Attempt               `protobuf:"bytes,8,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TimerChange) Reset() {
+	*x = TimerChange{}
+	mi := &file_wire_log_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TimerChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TimerChange) ProtoMessage() {}
+
+func (x *TimerChange) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *TimerChange) GetId() *TimerID {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *TimerChange) GetAfterUs() uint64 {
+	if x != nil {
+		return x.AfterUs
+	}
+	return 0
+}
+
+func (x *TimerChange) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
+func (x *TimerChange) GetCancel() bool {
+	if x != nil {
+		return x.Cancel
+	}
+	return false
+}
+
+func (x *TimerChange) GetDueUs() uint64 {
+	if x != nil {
+		return x.DueUs
+	}
+	return 0
+}
+
+func (x *TimerChange) GetKeepPayload() bool {
+	if x != nil {
+		return x.KeepPayload
+	}
+	return false
+}
+
+func (x *TimerChange) GetState() *TimerState {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+func (x *TimerChange) GetAttempt() *Attempt {
+	if x != nil {
+		return x.Attempt
+	}
+	return nil
+}
+
+// Attempt is the running attempt of a task. The task's timer is due when the attempt times out, or at once when the
+// runner's incarnation ends.
 type Attempt struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Runner        *Owner                 `protobuf:"bytes,1,opt,name=runner,proto3" json:"runner,omitempty"`
-	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"` // not 0, and never used again for this alarm name
+	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"` // not 0, and never used again for this timer's id
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_wire_log_proto_msgTypes[26]
+	mi := &file_wire_log_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4016,7 +4605,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[26]
+	mi := &file_wire_log_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4044,7 +4633,7 @@ func (x *Attempt) GetToken() uint64 {
 // AttemptRef names an attempt of a task.
 type AttemptRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Alarm         string                 `protobuf:"bytes,1,opt,name=alarm,proto3" json:"alarm,omitempty"`
+	Task          *TimerID               `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
 	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4052,7 +4641,7 @@ type AttemptRef struct {
 
 func (x *AttemptRef) Reset() {
 	*x = AttemptRef{}
-	mi := &file_wire_log_proto_msgTypes[27]
+	mi := &file_wire_log_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4064,7 +4653,7 @@ func (x *AttemptRef) String() string {
 func (*AttemptRef) ProtoMessage() {}
 
 func (x *AttemptRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[27]
+	mi := &file_wire_log_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4075,11 +4664,11 @@ func (x *AttemptRef) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-func (x *AttemptRef) GetAlarm() string {
+func (x *AttemptRef) GetTask() *TimerID {
 	if x != nil {
-		return x.Alarm
+		return x.Task
 	}
-	return ""
+	return nil
 }
 
 func (x *AttemptRef) GetToken() uint64 {
@@ -4089,41 +4678,42 @@ func (x *AttemptRef) GetToken() uint64 {
 	return 0
 }
 
-// AlarmState is the owner's record of an alarm or task. The store treats it as bytes.
-type AlarmState struct {
+// TimerState is the progress of a timer's work.
+type TimerState struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Failures    uint32                 `protobuf:"varint,1,opt,name=failures,proto3" json:"failures,omitempty"`                          // consecutive failed runs of the alarm's handler, or of a task's result handler
 	Failure     *Reply                 `protobuf:"bytes,2,opt,name=failure,proto3" json:"failure,omitempty"`                             // set after the last permitted run: the failure hook runs next
 	EveryUs     uint64                 `protobuf:"varint,3,opt,name=every_us,json=everyUs,proto3" json:"every_us,omitempty"`             // period of a recurring alarm
 	ScheduledUs uint64                 `protobuf:"varint,4,opt,name=scheduled_us,json=scheduledUs,proto3" json:"scheduled_us,omitempty"` // log time for which a recurring alarm was due, while it is retried
-	// cause is a random number from which the idempotency keys of the alarm's or task's handlers derive. Retries
+	// cause is a random number from which the idempotency keys of the timer's handlers derive. Retries
 	// keep it. Each occurrence of a recurring alarm has its own.
-	Cause             uint64       `protobuf:"varint,5,opt,name=cause,proto3" json:"cause,omitempty"`
-	Kept              *KeptFailure `protobuf:"bytes,6,opt,name=kept,proto3" json:"kept,omitempty"`
-	Attempts          uint32       `protobuf:"varint,11,opt,name=attempts,proto3" json:"attempts,omitempty"` // attempts that have begun
-	Checkpoint        []byte       `protobuf:"bytes,12,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
-	CheckpointOutputs uint64       `protobuf:"varint,13,opt,name=checkpoint_outputs,json=checkpointOutputs,proto3" json:"checkpoint_outputs,omitempty"` // outputs that were sent before the checkpoint
-	Result            *Reply       `protobuf:"bytes,14,opt,name=result,proto3" json:"result,omitempty"`                                                 // set when the task has ended: its result handler runs next
-	Traceparent       string       `protobuf:"bytes,15,opt,name=traceparent,proto3" json:"traceparent,omitempty"`                                       // the span of the handler that started the task, as in Message
+	Cause uint64       `protobuf:"varint,5,opt,name=cause,proto3" json:"cause,omitempty"`
+	Kept  *KeptFailure `protobuf:"bytes,6,opt,name=kept,proto3" json:"kept,omitempty"`
+	// The remaining fields belong to tasks.
+	Attempts          uint32 `protobuf:"varint,11,opt,name=attempts,proto3" json:"attempts,omitempty"` // attempts that have begun
+	Checkpoint        []byte `protobuf:"bytes,12,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
+	CheckpointOutputs uint64 `protobuf:"varint,13,opt,name=checkpoint_outputs,json=checkpointOutputs,proto3" json:"checkpoint_outputs,omitempty"` // outputs that were sent before the checkpoint
+	Result            *Reply `protobuf:"bytes,14,opt,name=result,proto3" json:"result,omitempty"`                                                 // set when the task has ended: its result handler runs next
+	Traceparent       string `protobuf:"bytes,15,opt,name=traceparent,proto3" json:"traceparent,omitempty"`                                       // the span of the handler that started the task, as in Message
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
-func (x *AlarmState) Reset() {
-	*x = AlarmState{}
-	mi := &file_wire_log_proto_msgTypes[28]
+func (x *TimerState) Reset() {
+	*x = TimerState{}
+	mi := &file_wire_log_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *AlarmState) String() string {
+func (x *TimerState) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*AlarmState) ProtoMessage() {}
+func (*TimerState) ProtoMessage() {}
 
-func (x *AlarmState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[28]
+func (x *TimerState) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4134,77 +4724,77 @@ func (x *AlarmState) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-func (x *AlarmState) GetFailures() uint32 {
+func (x *TimerState) GetFailures() uint32 {
 	if x != nil {
 		return x.Failures
 	}
 	return 0
 }
 
-func (x *AlarmState) GetFailure() *Reply {
+func (x *TimerState) GetFailure() *Reply {
 	if x != nil {
 		return x.Failure
 	}
 	return nil
 }
 
-func (x *AlarmState) GetEveryUs() uint64 {
+func (x *TimerState) GetEveryUs() uint64 {
 	if x != nil {
 		return x.EveryUs
 	}
 	return 0
 }
 
-func (x *AlarmState) GetScheduledUs() uint64 {
+func (x *TimerState) GetScheduledUs() uint64 {
 	if x != nil {
 		return x.ScheduledUs
 	}
 	return 0
 }
 
-func (x *AlarmState) GetCause() uint64 {
+func (x *TimerState) GetCause() uint64 {
 	if x != nil {
 		return x.Cause
 	}
 	return 0
 }
 
-func (x *AlarmState) GetKept() *KeptFailure {
+func (x *TimerState) GetKept() *KeptFailure {
 	if x != nil {
 		return x.Kept
 	}
 	return nil
 }
 
-func (x *AlarmState) GetAttempts() uint32 {
+func (x *TimerState) GetAttempts() uint32 {
 	if x != nil {
 		return x.Attempts
 	}
 	return 0
 }
 
-func (x *AlarmState) GetCheckpoint() []byte {
+func (x *TimerState) GetCheckpoint() []byte {
 	if x != nil {
 		return x.Checkpoint
 	}
 	return nil
 }
 
-func (x *AlarmState) GetCheckpointOutputs() uint64 {
+func (x *TimerState) GetCheckpointOutputs() uint64 {
 	if x != nil {
 		return x.CheckpointOutputs
 	}
 	return 0
 }
 
-func (x *AlarmState) GetResult() *Reply {
+func (x *TimerState) GetResult() *Reply {
 	if x != nil {
 		return x.Result
 	}
 	return nil
 }
 
-func (x *AlarmState) GetTraceparent() string {
+func (x *TimerState) GetTraceparent() string {
 	if x != nil {
 		return x.Traceparent
 	}
@@ -4227,7 +4817,7 @@ type KeptFailure struct {
 
 func (x *KeptFailure) Reset() {
 	*x = KeptFailure{}
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4239,7 +4829,7 @@ func (x *KeptFailure) String() string {
 func (*KeptFailure) ProtoMessage() {}
 
 func (x *KeptFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4295,8 +4885,8 @@ func (x *KeptFailure) GetMethod() string {
 // ResolveFailure is the payload of a node's call of ResolveMethod.
 type ResolveFailure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Alarm         string                 `protobuf:"bytes,1,opt,name=alarm,proto3" json:"alarm,omitempty"`
-	Cause         uint64                 `protobuf:"varint,2,opt,name=cause,proto3" json:"cause,omitempty"` // the call does nothing unless the alarm keeps this failure
+	Timer         *TimerID               `protobuf:"bytes,1,opt,name=timer,proto3" json:"timer,omitempty"`
+	Cause         uint64                 `protobuf:"varint,2,opt,name=cause,proto3" json:"cause,omitempty"` // the call does nothing unless the timer keeps this failure
 	Step          ResolveFailure_Step    `protobuf:"varint,3,opt,name=step,proto3,enum=baton.wire.v1.ResolveFailure_Step" json:"step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4304,7 +4894,7 @@ type ResolveFailure struct {
 
 func (x *ResolveFailure) Reset() {
 	*x = ResolveFailure{}
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4316,7 +4906,7 @@ func (x *ResolveFailure) String() string {
 func (*ResolveFailure) ProtoMessage() {}
 
 func (x *ResolveFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4327,11 +4917,11 @@ func (x *ResolveFailure) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-func (x *ResolveFailure) GetAlarm() string {
+func (x *ResolveFailure) GetTimer() *TimerID {
 	if x != nil {
-		return x.Alarm
+		return x.Timer
 	}
-	return ""
+	return nil
 }
 
 func (x *ResolveFailure) GetCause() uint64 {
@@ -4364,7 +4954,7 @@ type TaskReport struct {
 
 func (x *TaskReport) Reset() {
 	*x = TaskReport{}
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4376,7 +4966,7 @@ func (x *TaskReport) String() string {
 func (*TaskReport) ProtoMessage() {}
 
 func (x *TaskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4436,199 +5026,6 @@ func (x *TaskReport) GetRetryUs() uint64 {
 	return 0
 }
 
-// AlarmChange sets or cancels an alarm of the session. A later alarm replaces an earlier
-// one of the same name.
-type AlarmChange struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	AfterUs       uint64                 `protobuf:"varint,2,opt,name=after_us,json=afterUs,proto3" json:"after_us,omitempty"` // delay in log time, counted from the entry that sets the alarm
-	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
-	Cancel        bool                   `protobuf:"varint,4,opt,name=cancel,proto3" json:"cancel,omitempty"`
-	DueUs         uint64                 `protobuf:"varint,5,opt,name=due_us,json=dueUs,proto3" json:"due_us,omitempty"`                   // if not 0, the log time to use instead of after_us
-	KeepPayload   bool                   `protobuf:"varint,6,opt,name=keep_payload,json=keepPayload,proto3" json:"keep_payload,omitempty"` // use the payload that the alarm had before this Write
-	State         []byte                 `protobuf:"bytes,7,opt,name=state,proto3" json:"state,omitempty"`                                 // an encoded AlarmState
-	Attempt       *Attempt               `protobuf:"bytes,8,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	Kept          bool                   `protobuf:"varint,9,opt,name=kept,proto3" json:"kept,omitempty"` // as in Alarm
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *AlarmChange) Reset() {
-	*x = AlarmChange{}
-	mi := &file_wire_log_proto_msgTypes[32]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *AlarmChange) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*AlarmChange) ProtoMessage() {}
-
-func (x *AlarmChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[32]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-func (x *AlarmChange) GetName() string {
-	if x != nil {
-		return x.Name
-	}
-	return ""
-}
-
-func (x *AlarmChange) GetAfterUs() uint64 {
-	if x != nil {
-		return x.AfterUs
-	}
-	return 0
-}
-
-func (x *AlarmChange) GetPayload() []byte {
-	if x != nil {
-		return x.Payload
-	}
-	return nil
-}
-
-func (x *AlarmChange) GetCancel() bool {
-	if x != nil {
-		return x.Cancel
-	}
-	return false
-}
-
-func (x *AlarmChange) GetDueUs() uint64 {
-	if x != nil {
-		return x.DueUs
-	}
-	return 0
-}
-
-func (x *AlarmChange) GetKeepPayload() bool {
-	if x != nil {
-		return x.KeepPayload
-	}
-	return false
-}
-
-func (x *AlarmChange) GetState() []byte {
-	if x != nil {
-		return x.State
-	}
-	return nil
-}
-
-func (x *AlarmChange) GetAttempt() *Attempt {
-	if x != nil {
-		return x.Attempt
-	}
-	return nil
-}
-
-func (x *AlarmChange) GetKept() bool {
-	if x != nil {
-		return x.Kept
-	}
-	return false
-}
-
-// Alarm runs a handler at the session's owner.
-type Alarm struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	DueUs         uint64                 `protobuf:"varint,2,opt,name=due_us,json=dueUs,proto3" json:"due_us,omitempty"` // log time
-	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
-	Set           uint64                 `protobuf:"varint,4,opt,name=set,proto3" json:"set,omitempty"`    // position of the Write that set it
-	State         []byte                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"` // an encoded AlarmState
-	Attempt       *Attempt               `protobuf:"bytes,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	Kept          bool                   `protobuf:"varint,7,opt,name=kept,proto3" json:"kept,omitempty"` // state has a KeptFailure
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Alarm) Reset() {
-	*x = Alarm{}
-	mi := &file_wire_log_proto_msgTypes[33]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Alarm) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Alarm) ProtoMessage() {}
-
-func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[33]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-func (x *Alarm) GetName() string {
-	if x != nil {
-		return x.Name
-	}
-	return ""
-}
-
-func (x *Alarm) GetDueUs() uint64 {
-	if x != nil {
-		return x.DueUs
-	}
-	return 0
-}
-
-func (x *Alarm) GetPayload() []byte {
-	if x != nil {
-		return x.Payload
-	}
-	return nil
-}
-
-func (x *Alarm) GetSet() uint64 {
-	if x != nil {
-		return x.Set
-	}
-	return 0
-}
-
-func (x *Alarm) GetState() []byte {
-	if x != nil {
-		return x.State
-	}
-	return nil
-}
-
-func (x *Alarm) GetAttempt() *Attempt {
-	if x != nil {
-		return x.Attempt
-	}
-	return nil
-}
-
-func (x *Alarm) GetKept() bool {
-	if x != nil {
-		return x.Kept
-	}
-	return false
-}
-
 // Cancel records the outcome CANCELLED for a seq, unless the request already ran. It is
 // never refused for lack of space.
 type Cancel struct {
@@ -4646,7 +5043,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4658,7 +5055,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4733,7 +5130,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4745,7 +5142,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4809,7 +5206,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4821,7 +5218,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4866,7 +5263,7 @@ type BindClose struct {
 
 func (x *BindClose) Reset() {
 	*x = BindClose{}
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4878,7 +5275,7 @@ func (x *BindClose) String() string {
 func (*BindClose) ProtoMessage() {}
 
 func (x *BindClose) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4928,7 +5325,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4940,7 +5337,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5015,7 +5412,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5027,7 +5424,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5080,7 +5477,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5092,7 +5489,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5198,7 +5595,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5210,7 +5607,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5250,7 +5647,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5262,7 +5659,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5318,7 +5715,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5330,7 +5727,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5366,7 +5763,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5378,7 +5775,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5425,7 +5822,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5437,7 +5834,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5500,7 +5897,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5512,7 +5909,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5539,7 +5936,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5551,7 +5948,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5577,7 +5974,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5589,7 +5986,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5619,7 +6016,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5631,7 +6028,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5689,7 +6086,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5701,7 +6098,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5746,7 +6143,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5758,7 +6155,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5813,7 +6210,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5825,7 +6222,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5934,7 +6331,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5946,7 +6343,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6008,7 +6405,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6020,7 +6417,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6088,7 +6485,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6100,7 +6497,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6163,7 +6560,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6175,7 +6572,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6243,7 +6640,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6255,7 +6652,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6305,7 +6702,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6317,7 +6714,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6356,7 +6753,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6368,7 +6765,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6451,7 +6848,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6463,7 +6860,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6555,7 +6952,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6567,7 +6964,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6623,7 +7020,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6635,7 +7032,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6681,7 +7078,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6693,7 +7090,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6793,7 +7190,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6805,7 +7202,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6847,7 +7244,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6859,7 +7256,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6898,7 +7295,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6910,7 +7307,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6966,7 +7363,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6978,7 +7375,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7018,7 +7415,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7030,7 +7427,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7088,7 +7485,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7100,7 +7497,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7146,7 +7543,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7158,7 +7555,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7204,7 +7601,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7216,7 +7613,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7273,7 +7670,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7285,7 +7682,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7355,7 +7752,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7367,7 +7764,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7446,7 +7843,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7458,7 +7855,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7493,7 +7890,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7505,7 +7902,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7537,7 +7934,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7549,7 +7946,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7596,7 +7993,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7608,7 +8005,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7662,7 +8059,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7674,7 +8071,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7730,7 +8127,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7742,7 +8139,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7771,7 +8168,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7783,7 +8180,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7828,7 +8225,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7840,7 +8237,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7999,7 +8396,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8011,7 +8408,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8077,7 +8474,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8089,7 +8486,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8138,7 +8535,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8150,7 +8547,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8228,7 +8625,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8240,7 +8637,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8325,7 +8722,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8337,7 +8734,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8371,7 +8768,7 @@ type Voter struct {
 
 func (x *Voter) Reset() {
 	*x = Voter{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8383,7 +8780,7 @@ func (x *Voter) String() string {
 func (*Voter) ProtoMessage() {}
 
 func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8419,7 +8816,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8431,7 +8828,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8522,7 +8919,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8534,7 +8931,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8667,7 +9064,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8679,7 +9076,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8714,7 +9111,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8726,7 +9123,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8768,7 +9165,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8780,7 +9177,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8850,7 +9247,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8862,7 +9259,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8905,7 +9302,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8917,7 +9314,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9010,7 +9407,7 @@ type SessionRow struct {
 	Epoch          uint64                 `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Attachments    []*Attachment          `protobuf:"bytes,9,rep,name=attachments,proto3" json:"attachments,omitempty"`                   // sorted by number
 	AttachHigh     uint64                 `protobuf:"varint,10,opt,name=attach_high,json=attachHigh,proto3" json:"attach_high,omitempty"` // highest number seen in this epoch
-	ExpiresUs      uint64                 `protobuf:"varint,11,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`    // log time; 0 while attached, or while there is an alarm
+	ExpiresUs      uint64                 `protobuf:"varint,11,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`    // log time; 0 while the session has a client, a timer or a member, or is closing
 	State          []*Change              `protobuf:"bytes,12,rep,name=state,proto3" json:"state,omitempty"`                              // sorted by key, no deletes
 	Clients        []*ClientWindow        `protobuf:"bytes,13,rep,name=clients,proto3" json:"clients,omitempty"`                          // by client id
 	Outbox         []*Push                `protobuf:"bytes,14,rep,name=outbox,proto3" json:"outbox,omitempty"`                            // sorted by seq
@@ -9019,7 +9416,9 @@ type SessionRow struct {
 	History        []*OwnerChange         `protobuf:"bytes,17,rep,name=history,proto3" json:"history,omitempty"`                                       // oldest first, bounded
 	Migration      uint64                 `protobuf:"varint,18,opt,name=migration,proto3" json:"migration,omitempty"`                                  // the active migration, 0: none
 	Bytes          uint64                 `protobuf:"varint,19,opt,name=bytes,proto3" json:"bytes,omitempty"`                                          // charged against the byte budget
-	Alarms         []*Alarm               `protobuf:"bytes,130,rep,name=alarms,proto3" json:"alarms,omitempty"`                                        // sorted by name
+	Timers         []*Timer               `protobuf:"bytes,130,rep,name=timers,proto3" json:"timers,omitempty"`                                        // sorted by id
+	Members        []*Member              `protobuf:"bytes,131,rep,name=members,proto3" json:"members,omitempty"`                                      // sorted by id
+	Closing        bool                   `protobuf:"varint,132,opt,name=closing,proto3" json:"closing,omitempty"`                                     // a handler has closed the session: its owner runs no other handler, and proposes Close
 	Identity       string                 `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`                                    // of the client that opened it
 	Address        []byte                 `protobuf:"bytes,141,opt,name=address,proto3" json:"address,omitempty"`                                      // of the same client
 	Suspects       []byte                 `protobuf:"bytes,150,opt,name=suspects,proto3" json:"suspects,omitempty"`                                    // of the last NoteRun
@@ -9037,7 +9436,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9049,7 +9448,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9193,11 +9592,25 @@ func (x *SessionRow) GetBytes() uint64 {
 	return 0
 }
 
-func (x *SessionRow) GetAlarms() []*Alarm {
+func (x *SessionRow) GetTimers() []*Timer {
 	if x != nil {
-		return x.Alarms
+		return x.Timers
 	}
 	return nil
+}
+
+func (x *SessionRow) GetMembers() []*Member {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *SessionRow) GetClosing() bool {
+	if x != nil {
+		return x.Closing
+	}
+	return false
 }
 
 func (x *SessionRow) GetIdentity() string {
@@ -9299,7 +9712,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9311,7 +9724,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9502,7 +9915,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9514,7 +9927,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9697,7 +10110,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9709,7 +10122,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9747,7 +10160,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9759,7 +10172,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9812,7 +10225,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9824,7 +10237,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9902,7 +10315,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9914,7 +10327,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10247,7 +10660,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10259,7 +10672,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10294,7 +10707,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10306,7 +10719,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10329,7 +10742,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10341,7 +10754,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10387,7 +10800,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10399,7 +10812,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10457,7 +10870,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10469,7 +10882,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10520,7 +10933,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10532,7 +10945,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10593,7 +11006,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10605,7 +11018,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10759,7 +11172,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10771,7 +11184,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10850,7 +11263,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10862,7 +11275,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10911,7 +11324,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10923,7 +11336,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11002,7 +11415,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11014,7 +11427,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11065,7 +11478,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11077,7 +11490,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11162,7 +11575,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11174,7 +11587,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11212,7 +11625,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11224,7 +11637,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11269,7 +11682,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11281,7 +11694,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11372,7 +11785,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11384,7 +11797,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11422,7 +11835,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11434,7 +11847,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11485,7 +11898,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11497,7 +11910,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11534,7 +11947,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11546,7 +11959,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11581,7 +11994,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11593,7 +12006,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11621,7 +12034,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11633,7 +12046,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11655,7 +12068,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11667,7 +12080,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11700,7 +12113,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11712,7 +12125,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11766,7 +12179,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11778,7 +12191,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11822,7 +12235,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11834,7 +12247,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11881,7 +12294,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11893,7 +12306,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11977,7 +12390,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11989,7 +12402,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12021,7 +12434,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12033,7 +12446,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12083,7 +12496,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12095,7 +12508,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12126,7 +12539,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12138,7 +12551,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12184,7 +12597,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12196,7 +12609,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12248,7 +12661,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12260,7 +12673,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12305,7 +12718,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12317,7 +12730,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12359,7 +12772,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12371,7 +12784,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12451,7 +12864,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12463,7 +12876,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12498,7 +12911,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12510,7 +12923,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12519,70 +12932,6 @@ func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
 		return ms
 	}
 	return mi.MessageOf(x)
-}
-
-type Presence_Member struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Identity string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`
-	// cause is not 0 while the member's join or leave hook is pending. It is a random number, as in AlarmState.
-	Cause         uint64 `protobuf:"varint,3,opt,name=cause,proto3" json:"cause,omitempty"`
-	Joining       bool   `protobuf:"varint,4,opt,name=joining,proto3" json:"joining,omitempty"` // the pending hook is the join hook
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Presence_Member) Reset() {
-	*x = Presence_Member{}
-	mi := &file_wire_log_proto_msgTypes[138]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Presence_Member) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Presence_Member) ProtoMessage() {}
-
-func (x *Presence_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-func (x *Presence_Member) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
-}
-
-func (x *Presence_Member) GetIdentity() string {
-	if x != nil {
-		return x.Identity
-	}
-	return ""
-}
-
-func (x *Presence_Member) GetCause() uint64 {
-	if x != nil {
-		return x.Cause
-	}
-	return 0
-}
-
-func (x *Presence_Member) GetJoining() bool {
-	if x != nil {
-		return x.Joining
-	}
-	return false
 }
 
 type Suspects_Run struct {
@@ -12596,7 +12945,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12608,7 +12957,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12648,9 +12997,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xe7\x1d\n" +
-	"\aCommand\x12\x14\n" +
-	"\x05group\x18\x01 \x01(\rR\x05group\x12?\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xd1\x1d\n" +
+	"\aCommand\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
 	"\x0fregister_worker\x18\x03 \x01(\v2\x1d.baton.wire.v1.RegisterWorkerH\x00R\x0eregisterWorker\x12?\n" +
 	"\ffence_worker\x18\x04 \x01(\v2\x1a.baton.wire.v1.FenceWorkerH\x00R\vfenceWorker\x12I\n" +
@@ -12881,34 +13229,53 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
 	"firstEpoch\x12\x19\n" +
 	"\buntil_us\x18\x03 \x01(\x04R\auntilUs\x12'\n" +
-	"\x04push\x18\x04 \x01(\v2\x13.baton.wire.v1.PushR\x04push\"\xc4\x06\n" +
+	"\x04push\x18\x04 \x01(\v2\x13.baton.wire.v1.PushR\x04push\"\xdb\x05\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
-	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x16\n" +
-	"\x06client\x18\x04 \x01(\fR\x06client\x12\x10\n" +
-	"\x03seq\x18\x05 \x01(\x04R\x03seq\x12\x12\n" +
-	"\x04prev\x18\x06 \x01(\x04R\x04prev\x12\x10\n" +
-	"\x03ack\x18\a \x01(\x04R\x03ack\x12/\n" +
-	"\achanges\x18\b \x03(\v2\x15.baton.wire.v1.ChangeR\achanges\x12\x16\n" +
-	"\x06pushes\x18\t \x03(\fR\x06pushes\x12*\n" +
+	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x125\n" +
+	"\x06client\x18\x04 \x01(\v2\x1b.baton.wire.v1.ClientOriginH\x00R\x06client\x12/\n" +
+	"\x04node\x18\x05 \x01(\v2\x19.baton.wire.v1.NodeOriginH\x00R\x04node\x122\n" +
+	"\x05timer\x18\x06 \x01(\v2\x1a.baton.wire.v1.TimerOriginH\x00R\x05timer\x125\n" +
+	"\bdelivery\x18\a \x01(\v2\x17.baton.wire.v1.DeliveryH\x00R\bdelivery\x12/\n" +
+	"\x04hook\x18\v \x01(\v2\x19.baton.wire.v1.HookOriginH\x00R\x04hook\x12\x12\n" +
+	"\x04seen\x18\r \x01(\x04R\x04seen\x12\x18\n" +
+	"\afollows\x18\x0e \x01(\bR\afollows\x12\x16\n" +
+	"\x06digest\x18\f \x01(\x04R\x06digest\x12*\n" +
 	"\x05reply\x18\n" +
-	" \x01(\v2\x14.baton.wire.v1.ReplyR\x05reply\x12\x19\n" +
-	"\bpush_ack\x18\v \x01(\x04R\apushAck\x12\x16\n" +
-	"\x06digest\x18\f \x01(\x04R\x06digest\x120\n" +
-	"\x06record\x18\r \x01(\v2\x18.baton.wire.v1.KeyedCallR\x06record\x12\x14\n" +
-	"\x05renew\x18\x0e \x01(\bR\x05renew\x123\n" +
-	"\x06alarms\x18\x82\x01 \x03(\v2\x1a.baton.wire.v1.AlarmChangeR\x06alarms\x12'\n" +
-	"\x03ran\x18\x83\x01 \x01(\v2\x14.baton.wire.v1.AlarmR\x03ran\x12-\n" +
-	"\x06caller\x18\x84\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x06caller\x12-\n" +
-	"\x05sends\x18\x85\x01 \x03(\v2\x16.baton.wire.v1.MessageR\x05sends\x124\n" +
-	"\bdelivery\x18\x86\x01 \x01(\v2\x17.baton.wire.v1.DeliveryR\bdelivery\x12\x19\n" +
-	"\afollows\x18\x87\x01 \x01(\bR\afollows\x122\n" +
-	"\x06report\x18\x88\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\x06report\x12\x13\n" +
-	"\x04base\x18\x89\x01 \x01(\x04R\x04base\x12\x13\n" +
-	"\x04seen\x18\x8a\x01 \x01(\x04R\x04seen\x12\x19\n" +
-	"\aupgrade\x18\xc8\x01 \x01(\bR\aupgrade\x12\x19\n" +
-	"\arefused\x18\xbc\x05 \x01(\bR\arefused\"\x84\x03\n" +
+	" \x01(\v2\x14.baton.wire.v1.ReplyR\x05reply\x12/\n" +
+	"\achanges\x18\b \x03(\v2\x15.baton.wire.v1.ChangeR\achanges\x12\x16\n" +
+	"\x06pushes\x18\t \x03(\fR\x06pushes\x122\n" +
+	"\x06timers\x18\x0f \x03(\v2\x1a.baton.wire.v1.TimerChangeR\x06timers\x12,\n" +
+	"\x05sends\x18\x10 \x03(\v2\x16.baton.wire.v1.MessageR\x05sends\x125\n" +
+	"\amembers\x18\x11 \x03(\v2\x1b.baton.wire.v1.MemberChangeR\amembers\x12\x14\n" +
+	"\x05close\x18\x12 \x01(\bR\x05closeB\b\n" +
+	"\x06origin\"}\n" +
+	"\fClientOrigin\x12\x1a\n" +
+	"\binstance\x18\x01 \x01(\fR\binstance\x12\x10\n" +
+	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x12\n" +
+	"\x04prev\x18\x03 \x01(\x04R\x04prev\x12\x10\n" +
+	"\x03ack\x18\x04 \x01(\x04R\x03ack\x12\x19\n" +
+	"\bpush_ack\x18\x05 \x01(\x04R\apushAck\"\xf3\x01\n" +
+	"\n" +
+	"NodeOrigin\x12,\n" +
+	"\x06caller\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x06caller\x12\x10\n" +
+	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
+	"\x03ack\x18\x03 \x01(\x04R\x03ack\x120\n" +
+	"\x06record\x18\x04 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x06record\x12\x14\n" +
+	"\x05renew\x18\x05 \x01(\bR\x05renew\x121\n" +
+	"\x06report\x18\x06 \x01(\v2\x19.baton.wire.v1.AttemptRefR\x06report\x12\x18\n" +
+	"\arefused\x18\a \x01(\bR\arefused\"G\n" +
+	"\vTimerOrigin\x12&\n" +
+	"\x02id\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x02id\x12\x10\n" +
+	"\x03set\x18\x02 \x01(\x04R\x03set\"l\n" +
+	"\bDelivery\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12-\n" +
+	"\afailure\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\afailure\x12!\n" +
+	"\ffailure_text\x18\x03 \x01(\tR\vfailureText\"&\n" +
+	"\n" +
+	"HookOrigin\x12\x18\n" +
+	"\aupgrade\x18\x01 \x01(\bR\aupgrade\"\x84\x03\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x1d\n" +
@@ -12926,27 +13293,45 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0fslot_generation\x18\xd8\x04 \x01(\x04R\x0eslotGeneration\x12 \n" +
 	"\vslot_record\x18\xd9\x04 \x01(\x04R\n" +
 	"slotRecord\x12\x15\n" +
-	"\x05cause\x18\x8a\x05 \x01(\x04R\x05cause\"\xaa\x01\n" +
-	"\bPresence\x128\n" +
-	"\amembers\x18\x01 \x03(\v2\x1e.baton.wire.v1.Presence.MemberR\amembers\x1ad\n" +
+	"\x05cause\x18\x8a\x05 \x01(\x04R\x05cause\"v\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\x04R\x05cause\x12\x18\n" +
-	"\ajoining\x18\x04 \x01(\bR\ajoining\"l\n" +
-	"\bDelivery\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\x12-\n" +
-	"\afailure\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\afailure\x12!\n" +
-	"\ffailure_text\x18\x03 \x01(\tR\vfailureText\"M\n" +
+	"\ajoining\x18\x04 \x01(\bR\ajoining\x12\x10\n" +
+	"\x03set\x18\x05 \x01(\x04R\x03set\"U\n" +
+	"\fMemberChange\x12-\n" +
+	"\x06member\x18\x01 \x01(\v2\x15.baton.wire.v1.MemberR\x06member\x12\x16\n" +
+	"\x06delete\x18\x02 \x01(\bR\x06delete\"]\n" +
+	"\aTimerID\x12,\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x18.baton.wire.v1.TimerKindR\x04kind\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\xd5\x01\n" +
+	"\x05Timer\x12&\n" +
+	"\x02id\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x02id\x12\x15\n" +
+	"\x06due_us\x18\x02 \x01(\x04R\x05dueUs\x12\x18\n" +
+	"\apayload\x18\x03 \x01(\fR\apayload\x12\x10\n" +
+	"\x03set\x18\x04 \x01(\x04R\x03set\x12/\n" +
+	"\x05state\x18\x05 \x01(\v2\x19.baton.wire.v1.TimerStateR\x05state\x120\n" +
+	"\aattempt\x18\x06 \x01(\v2\x16.baton.wire.v1.AttemptR\aattempt\"\x9f\x02\n" +
+	"\vTimerChange\x12&\n" +
+	"\x02id\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x02id\x12\x19\n" +
+	"\bafter_us\x18\x02 \x01(\x04R\aafterUs\x12\x18\n" +
+	"\apayload\x18\x03 \x01(\fR\apayload\x12\x16\n" +
+	"\x06cancel\x18\x04 \x01(\bR\x06cancel\x12\x15\n" +
+	"\x06due_us\x18\x05 \x01(\x04R\x05dueUs\x12!\n" +
+	"\fkeep_payload\x18\x06 \x01(\bR\vkeepPayload\x12/\n" +
+	"\x05state\x18\a \x01(\v2\x19.baton.wire.v1.TimerStateR\x05state\x120\n" +
+	"\aattempt\x18\b \x01(\v2\x16.baton.wire.v1.AttemptR\aattempt\"M\n" +
 	"\aAttempt\x12,\n" +
 	"\x06runner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x06runner\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"8\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"N\n" +
 	"\n" +
-	"AttemptRef\x12\x14\n" +
-	"\x05alarm\x18\x01 \x01(\tR\x05alarm\x12\x14\n" +
+	"AttemptRef\x12*\n" +
+	"\x04task\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x04task\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\"\x97\x03\n" +
 	"\n" +
-	"AlarmState\x12\x1a\n" +
+	"TimerState\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12.\n" +
 	"\afailure\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\afailure\x12\x19\n" +
 	"\bevery_us\x18\x03 \x01(\x04R\aeveryUs\x12!\n" +
@@ -12966,9 +13351,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\awall_us\x18\x03 \x01(\x03R\x06wallUs\x12\x14\n" +
 	"\x05later\x18\x04 \x01(\x04R\x05later\x12\x0e\n" +
 	"\x02to\x18\x05 \x01(\tR\x02to\x12\x16\n" +
-	"\x06method\x18\x06 \x01(\tR\x06method\"\xaf\x01\n" +
-	"\x0eResolveFailure\x12\x14\n" +
-	"\x05alarm\x18\x01 \x01(\tR\x05alarm\x12\x14\n" +
+	"\x06method\x18\x06 \x01(\tR\x06method\"\xc7\x01\n" +
+	"\x0eResolveFailure\x12,\n" +
+	"\x05timer\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x05timer\x12\x14\n" +
 	"\x05cause\x18\x02 \x01(\x04R\x05cause\x126\n" +
 	"\x04step\x18\x03 \x01(\x0e2\".baton.wire.v1.ResolveFailure.StepR\x04step\"9\n" +
 	"\x04Step\x12\x10\n" +
@@ -12985,25 +13370,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"checkpoint\x12-\n" +
 	"\x12checkpoint_outputs\x18\x05 \x01(\x04R\x11checkpointOutputs\x12,\n" +
 	"\x06result\x18\x06 \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12\x19\n" +
-	"\bretry_us\x18\a \x01(\x04R\aretryUs\"\x84\x02\n" +
-	"\vAlarmChange\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
-	"\bafter_us\x18\x02 \x01(\x04R\aafterUs\x12\x18\n" +
-	"\apayload\x18\x03 \x01(\fR\apayload\x12\x16\n" +
-	"\x06cancel\x18\x04 \x01(\bR\x06cancel\x12\x15\n" +
-	"\x06due_us\x18\x05 \x01(\x04R\x05dueUs\x12!\n" +
-	"\fkeep_payload\x18\x06 \x01(\bR\vkeepPayload\x12\x14\n" +
-	"\x05state\x18\a \x01(\fR\x05state\x120\n" +
-	"\aattempt\x18\b \x01(\v2\x16.baton.wire.v1.AttemptR\aattempt\x12\x12\n" +
-	"\x04kept\x18\t \x01(\bR\x04kept\"\xba\x01\n" +
-	"\x05Alarm\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\x12\x15\n" +
-	"\x06due_us\x18\x02 \x01(\x04R\x05dueUs\x12\x18\n" +
-	"\apayload\x18\x03 \x01(\fR\apayload\x12\x10\n" +
-	"\x03set\x18\x04 \x01(\x04R\x03set\x12\x14\n" +
-	"\x05state\x18\x05 \x01(\fR\x05state\x120\n" +
-	"\aattempt\x18\x06 \x01(\v2\x16.baton.wire.v1.AttemptR\aattempt\x12\x12\n" +
-	"\x04kept\x18\a \x01(\bR\x04kept\"\xb4\x01\n" +
+	"\bretry_us\x18\a \x01(\x04R\aretryUs\"\xb4\x01\n" +
 	"\x06Cancel\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -13412,7 +13779,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
 	"\bpause_us\x18\t \x01(\x04R\apauseUs\x12#\n" +
 	"\rprocess_ended\x18\n" +
-	" \x01(\bR\fprocessEnded\"\xab\b\n" +
+	" \x01(\bR\fprocessEnded\"\xf8\b\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -13439,7 +13806,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\ahistory\x18\x11 \x03(\v2\x1a.baton.wire.v1.OwnerChangeR\ahistory\x12\x1c\n" +
 	"\tmigration\x18\x12 \x01(\x04R\tmigration\x12\x14\n" +
 	"\x05bytes\x18\x13 \x01(\x04R\x05bytes\x12-\n" +
-	"\x06alarms\x18\x82\x01 \x03(\v2\x14.baton.wire.v1.AlarmR\x06alarms\x12\x1b\n" +
+	"\x06timers\x18\x82\x01 \x03(\v2\x14.baton.wire.v1.TimerR\x06timers\x120\n" +
+	"\amembers\x18\x83\x01 \x03(\v2\x15.baton.wire.v1.MemberR\amembers\x12\x19\n" +
+	"\aclosing\x18\x84\x01 \x01(\bR\aclosing\x12\x1b\n" +
 	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\x12\x19\n" +
 	"\aaddress\x18\x8d\x01 \x01(\fR\aaddress\x12\x1b\n" +
 	"\bsuspects\x18\x96\x01 \x01(\fR\bsuspects\x12(\n" +
@@ -13745,7 +14114,12 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x18WORKER_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13WORKER_STATE_ACTIVE\x10\x01\x12\x19\n" +
 	"\x15WORKER_STATE_DRAINING\x10\x02\x12\x17\n" +
-	"\x13WORKER_STATE_FENCED\x10\x03*\xc5\x01\n" +
+	"\x13WORKER_STATE_FENCED\x10\x03*i\n" +
+	"\tTimerKind\x12\x14\n" +
+	"\x10TIMER_KIND_ALARM\x10\x00\x12\x18\n" +
+	"\x14TIMER_KIND_APP_ALARM\x10\x01\x12\x13\n" +
+	"\x0fTIMER_KIND_TASK\x10\x02\x12\x17\n" +
+	"\x13TIMER_KIND_RETURNED\x10\x03*\xc5\x01\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aREASON_PLANNED_MAINTENANCE\x10\x01\x12\x19\n" +
@@ -13839,423 +14213,442 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x11CELL_STATE_ACTIVE\x10\x02\x12\x16\n" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
-var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 140)
+var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 145)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
-	(Reason)(0),               // 1: baton.wire.v1.Reason
-	(JumpDecision)(0),         // 2: baton.wire.v1.JumpDecision
-	(JobKind)(0),              // 3: baton.wire.v1.JobKind
-	(JobState)(0),             // 4: baton.wire.v1.JobState
-	(Placement)(0),            // 5: baton.wire.v1.Placement
-	(KeyKind)(0),              // 6: baton.wire.v1.KeyKind
-	(KeyOpKind)(0),            // 7: baton.wire.v1.KeyOpKind
-	(TokenRole)(0),            // 8: baton.wire.v1.TokenRole
-	(Phase)(0),                // 9: baton.wire.v1.Phase
-	(CellState)(0),            // 10: baton.wire.v1.CellState
-	(ResolveFailure_Step)(0),  // 11: baton.wire.v1.ResolveFailure.Step
-	(*Entry)(nil),             // 12: baton.wire.v1.Entry
-	(*Command)(nil),           // 13: baton.wire.v1.Command
-	(*Result)(nil),            // 14: baton.wire.v1.Result
-	(*Location)(nil),          // 15: baton.wire.v1.Location
-	(*Owner)(nil),             // 16: baton.wire.v1.Owner
-	(*Endpoint)(nil),          // 17: baton.wire.v1.Endpoint
-	(*InitCluster)(nil),       // 18: baton.wire.v1.InitCluster
-	(*SetLease)(nil),          // 19: baton.wire.v1.SetLease
-	(*RegisterWorker)(nil),    // 20: baton.wire.v1.RegisterWorker
-	(*Place)(nil),             // 21: baton.wire.v1.Place
-	(*FenceWorker)(nil),       // 22: baton.wire.v1.FenceWorker
-	(*SetWorkerState)(nil),    // 23: baton.wire.v1.SetWorkerState
-	(*RemoveWorker)(nil),      // 24: baton.wire.v1.RemoveWorker
-	(*OpenSession)(nil),       // 25: baton.wire.v1.OpenSession
-	(*Attach)(nil),            // 26: baton.wire.v1.Attach
-	(*Detach)(nil),            // 27: baton.wire.v1.Detach
-	(*Claim)(nil),             // 28: baton.wire.v1.Claim
-	(*Change)(nil),            // 29: baton.wire.v1.Change
-	(*Reply)(nil),             // 30: baton.wire.v1.Reply
-	(*KeyedCall)(nil),         // 31: baton.wire.v1.KeyedCall
-	(*IdempotencyRecord)(nil), // 32: baton.wire.v1.IdempotencyRecord
-	(*PastPush)(nil),          // 33: baton.wire.v1.PastPush
-	(*Write)(nil),             // 34: baton.wire.v1.Write
-	(*Message)(nil),           // 35: baton.wire.v1.Message
-	(*Presence)(nil),          // 36: baton.wire.v1.Presence
-	(*Delivery)(nil),          // 37: baton.wire.v1.Delivery
-	(*Attempt)(nil),           // 38: baton.wire.v1.Attempt
-	(*AttemptRef)(nil),        // 39: baton.wire.v1.AttemptRef
-	(*AlarmState)(nil),        // 40: baton.wire.v1.AlarmState
-	(*KeptFailure)(nil),       // 41: baton.wire.v1.KeptFailure
-	(*ResolveFailure)(nil),    // 42: baton.wire.v1.ResolveFailure
-	(*TaskReport)(nil),        // 43: baton.wire.v1.TaskReport
-	(*AlarmChange)(nil),       // 44: baton.wire.v1.AlarmChange
-	(*Alarm)(nil),             // 45: baton.wire.v1.Alarm
-	(*Cancel)(nil),            // 46: baton.wire.v1.Cancel
-	(*Ack)(nil),               // 47: baton.wire.v1.Ack
-	(*CloseSession)(nil),      // 48: baton.wire.v1.CloseSession
-	(*BindClose)(nil),         // 49: baton.wire.v1.BindClose
-	(*Assign)(nil),            // 50: baton.wire.v1.Assign
-	(*Expire)(nil),            // 51: baton.wire.v1.Expire
-	(*BeginMigration)(nil),    // 52: baton.wire.v1.BeginMigration
-	(*Label)(nil),             // 53: baton.wire.v1.Label
-	(*CommitPivot)(nil),       // 54: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),    // 55: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),      // 56: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),          // 57: baton.wire.v1.MoveIdle
-	(*ReadMarker)(nil),        // 58: baton.wire.v1.ReadMarker
-	(*Locate)(nil),            // 59: baton.wire.v1.Locate
-	(*Tick)(nil),              // 60: baton.wire.v1.Tick
-	(*SyncTime)(nil),          // 61: baton.wire.v1.SyncTime
-	(*Pace)(nil),              // 62: baton.wire.v1.Pace
-	(*PlannedMove)(nil),       // 63: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),          // 64: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),         // 65: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),            // 66: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),        // 67: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),     // 68: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),      // 69: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),   // 70: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),          // 71: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),             // 72: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),          // 73: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),         // 74: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),            // 75: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),        // 76: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),        // 77: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),         // 78: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),       // 79: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),         // 80: baton.wire.v1.SetLimits
-	(*Quota)(nil),             // 81: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 82: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 83: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 84: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 85: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 86: baton.wire.v1.CreateAPIToken
-	(*RevokeAPIToken)(nil),    // 87: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 88: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 89: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 90: baton.wire.v1.NoteRun
-	(*Suspects)(nil),          // 91: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),        // 92: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 93: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 94: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 95: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 96: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 97: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 98: baton.wire.v1.JoinTokenUse
-	(*Voter)(nil),             // 99: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),     // 100: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 101: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 102: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 103: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 104: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 105: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 106: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 107: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 108: baton.wire.v1.Migration
-	(*Job)(nil),               // 109: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 110: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 111: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 112: baton.wire.v1.Revocation
-	(*SnapshotRecord)(nil),    // 113: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),       // 114: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),        // 115: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),         // 116: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 117: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 118: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 119: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 120: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 121: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 122: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 123: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 124: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 125: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 126: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 127: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 128: baton.wire.v1.Parcel
-	(*CellVersion)(nil),       // 129: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 130: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 131: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 132: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 133: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 134: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 135: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 136: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 137: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 138: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 139: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 140: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 141: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 142: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 143: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 144: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 145: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 146: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 147: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 148: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 149: baton.wire.v1.PurgeSessions
-	(*Presence_Member)(nil),   // 150: baton.wire.v1.Presence.Member
-	(*Suspects_Run)(nil),      // 151: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 152: baton.wire.v1.Code
-	(Permission)(0),           // 153: baton.wire.v1.Permission
+	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
+	(Reason)(0),               // 2: baton.wire.v1.Reason
+	(JumpDecision)(0),         // 3: baton.wire.v1.JumpDecision
+	(JobKind)(0),              // 4: baton.wire.v1.JobKind
+	(JobState)(0),             // 5: baton.wire.v1.JobState
+	(Placement)(0),            // 6: baton.wire.v1.Placement
+	(KeyKind)(0),              // 7: baton.wire.v1.KeyKind
+	(KeyOpKind)(0),            // 8: baton.wire.v1.KeyOpKind
+	(TokenRole)(0),            // 9: baton.wire.v1.TokenRole
+	(Phase)(0),                // 10: baton.wire.v1.Phase
+	(CellState)(0),            // 11: baton.wire.v1.CellState
+	(ResolveFailure_Step)(0),  // 12: baton.wire.v1.ResolveFailure.Step
+	(*Entry)(nil),             // 13: baton.wire.v1.Entry
+	(*Command)(nil),           // 14: baton.wire.v1.Command
+	(*Result)(nil),            // 15: baton.wire.v1.Result
+	(*Location)(nil),          // 16: baton.wire.v1.Location
+	(*Owner)(nil),             // 17: baton.wire.v1.Owner
+	(*Endpoint)(nil),          // 18: baton.wire.v1.Endpoint
+	(*InitCluster)(nil),       // 19: baton.wire.v1.InitCluster
+	(*SetLease)(nil),          // 20: baton.wire.v1.SetLease
+	(*RegisterWorker)(nil),    // 21: baton.wire.v1.RegisterWorker
+	(*Place)(nil),             // 22: baton.wire.v1.Place
+	(*FenceWorker)(nil),       // 23: baton.wire.v1.FenceWorker
+	(*SetWorkerState)(nil),    // 24: baton.wire.v1.SetWorkerState
+	(*RemoveWorker)(nil),      // 25: baton.wire.v1.RemoveWorker
+	(*OpenSession)(nil),       // 26: baton.wire.v1.OpenSession
+	(*Attach)(nil),            // 27: baton.wire.v1.Attach
+	(*Detach)(nil),            // 28: baton.wire.v1.Detach
+	(*Claim)(nil),             // 29: baton.wire.v1.Claim
+	(*Change)(nil),            // 30: baton.wire.v1.Change
+	(*Reply)(nil),             // 31: baton.wire.v1.Reply
+	(*KeyedCall)(nil),         // 32: baton.wire.v1.KeyedCall
+	(*IdempotencyRecord)(nil), // 33: baton.wire.v1.IdempotencyRecord
+	(*PastPush)(nil),          // 34: baton.wire.v1.PastPush
+	(*Write)(nil),             // 35: baton.wire.v1.Write
+	(*ClientOrigin)(nil),      // 36: baton.wire.v1.ClientOrigin
+	(*NodeOrigin)(nil),        // 37: baton.wire.v1.NodeOrigin
+	(*TimerOrigin)(nil),       // 38: baton.wire.v1.TimerOrigin
+	(*Delivery)(nil),          // 39: baton.wire.v1.Delivery
+	(*HookOrigin)(nil),        // 40: baton.wire.v1.HookOrigin
+	(*Message)(nil),           // 41: baton.wire.v1.Message
+	(*Member)(nil),            // 42: baton.wire.v1.Member
+	(*MemberChange)(nil),      // 43: baton.wire.v1.MemberChange
+	(*TimerID)(nil),           // 44: baton.wire.v1.TimerID
+	(*Timer)(nil),             // 45: baton.wire.v1.Timer
+	(*TimerChange)(nil),       // 46: baton.wire.v1.TimerChange
+	(*Attempt)(nil),           // 47: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),        // 48: baton.wire.v1.AttemptRef
+	(*TimerState)(nil),        // 49: baton.wire.v1.TimerState
+	(*KeptFailure)(nil),       // 50: baton.wire.v1.KeptFailure
+	(*ResolveFailure)(nil),    // 51: baton.wire.v1.ResolveFailure
+	(*TaskReport)(nil),        // 52: baton.wire.v1.TaskReport
+	(*Cancel)(nil),            // 53: baton.wire.v1.Cancel
+	(*Ack)(nil),               // 54: baton.wire.v1.Ack
+	(*CloseSession)(nil),      // 55: baton.wire.v1.CloseSession
+	(*BindClose)(nil),         // 56: baton.wire.v1.BindClose
+	(*Assign)(nil),            // 57: baton.wire.v1.Assign
+	(*Expire)(nil),            // 58: baton.wire.v1.Expire
+	(*BeginMigration)(nil),    // 59: baton.wire.v1.BeginMigration
+	(*Label)(nil),             // 60: baton.wire.v1.Label
+	(*CommitPivot)(nil),       // 61: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),    // 62: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),      // 63: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),          // 64: baton.wire.v1.MoveIdle
+	(*ReadMarker)(nil),        // 65: baton.wire.v1.ReadMarker
+	(*Locate)(nil),            // 66: baton.wire.v1.Locate
+	(*Tick)(nil),              // 67: baton.wire.v1.Tick
+	(*SyncTime)(nil),          // 68: baton.wire.v1.SyncTime
+	(*Pace)(nil),              // 69: baton.wire.v1.Pace
+	(*PlannedMove)(nil),       // 70: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),          // 71: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),         // 72: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),            // 73: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),        // 74: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),     // 75: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),      // 76: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),   // 77: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),          // 78: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),             // 79: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),          // 80: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),         // 81: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),            // 82: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),        // 83: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),        // 84: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),         // 85: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),       // 86: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),         // 87: baton.wire.v1.SetLimits
+	(*Quota)(nil),             // 88: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 89: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 90: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 91: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 92: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 93: baton.wire.v1.CreateAPIToken
+	(*RevokeAPIToken)(nil),    // 94: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 95: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 96: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 97: baton.wire.v1.NoteRun
+	(*Suspects)(nil),          // 98: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 99: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 100: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 101: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 102: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 103: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 104: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 105: baton.wire.v1.JoinTokenUse
+	(*Voter)(nil),             // 106: baton.wire.v1.Voter
+	(*KeyGeneration)(nil),     // 107: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 108: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 109: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 110: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 111: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 112: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 113: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 114: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 115: baton.wire.v1.Migration
+	(*Job)(nil),               // 116: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 117: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 118: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 119: baton.wire.v1.Revocation
+	(*SnapshotRecord)(nil),    // 120: baton.wire.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),       // 121: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),        // 122: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),         // 123: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 124: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 125: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 126: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 127: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 128: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 129: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 130: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 131: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 132: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 133: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 134: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 135: baton.wire.v1.Parcel
+	(*CellVersion)(nil),       // 136: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 137: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 138: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 139: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 140: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 141: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 142: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 143: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 144: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 145: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 146: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 147: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 148: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 149: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 150: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 151: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 152: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 153: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 154: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 155: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 156: baton.wire.v1.PurgeSessions
+	(*Suspects_Run)(nil),      // 157: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 158: baton.wire.v1.Code
+	(Permission)(0),           // 159: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
-	13,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
-	18,  // 1: baton.wire.v1.Command.init_cluster:type_name -> baton.wire.v1.InitCluster
-	20,  // 2: baton.wire.v1.Command.register_worker:type_name -> baton.wire.v1.RegisterWorker
-	22,  // 3: baton.wire.v1.Command.fence_worker:type_name -> baton.wire.v1.FenceWorker
-	23,  // 4: baton.wire.v1.Command.set_worker_state:type_name -> baton.wire.v1.SetWorkerState
-	25,  // 5: baton.wire.v1.Command.open:type_name -> baton.wire.v1.OpenSession
-	26,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
-	27,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
-	28,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
-	34,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	46,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	47,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	48,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	50,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	51,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	52,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	54,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	55,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	56,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	58,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	59,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	60,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	64,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	65,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	66,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	67,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
-	19,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
-	24,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	68,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	69,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	70,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	71,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	80,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	83,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	92,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	90,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	84,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	88,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	89,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	57,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	61,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	86,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	87,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	115, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	131, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	132, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	133, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	134, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	135, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	136, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	137, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	138, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	139, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	140, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	141, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	142, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	143, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	144, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	145, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	146, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	148, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	149, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	49,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	152, // 63: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	30,  // 64: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	107, // 65: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	108, // 66: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	15,  // 67: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	109, // 68: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	74,  // 69: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	127, // 70: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	16,  // 71: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	17,  // 72: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	152, // 73: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	130, // 74: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	17,  // 75: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	21,  // 76: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
+	19,  // 1: baton.wire.v1.Command.init_cluster:type_name -> baton.wire.v1.InitCluster
+	21,  // 2: baton.wire.v1.Command.register_worker:type_name -> baton.wire.v1.RegisterWorker
+	23,  // 3: baton.wire.v1.Command.fence_worker:type_name -> baton.wire.v1.FenceWorker
+	24,  // 4: baton.wire.v1.Command.set_worker_state:type_name -> baton.wire.v1.SetWorkerState
+	26,  // 5: baton.wire.v1.Command.open:type_name -> baton.wire.v1.OpenSession
+	27,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
+	28,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
+	29,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
+	35,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
+	53,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	54,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	55,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	57,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	58,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	59,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	61,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	62,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	63,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	65,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	66,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	67,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	71,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	72,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	73,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	74,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	20,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
+	25,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
+	75,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	76,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	77,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	78,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	87,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	90,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	99,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	97,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	91,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	95,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	96,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	64,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	68,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	93,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	94,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	122, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	138, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	139, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	140, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	141, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	142, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	143, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	144, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	145, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	146, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	147, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	148, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	149, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	150, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	151, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	152, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	153, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	155, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	156, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	56,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	158, // 63: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	31,  // 64: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	114, // 65: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	115, // 66: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	16,  // 67: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	116, // 68: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	81,  // 69: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	134, // 70: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	17,  // 71: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	18,  // 72: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	158, // 73: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	137, // 74: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	18,  // 75: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	22,  // 76: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 77: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	16,  // 78: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	16,  // 79: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	16,  // 80: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	16,  // 81: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	152, // 82: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	31,  // 83: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
-	30,  // 84: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
-	105, // 85: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
-	16,  // 86: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	29,  // 87: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	30,  // 88: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	31,  // 89: baton.wire.v1.Write.record:type_name -> baton.wire.v1.KeyedCall
-	44,  // 90: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
-	45,  // 91: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
-	16,  // 92: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
-	35,  // 93: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	37,  // 94: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	39,  // 95: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
-	152, // 96: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	150, // 97: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
-	152, // 98: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	16,  // 99: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	30,  // 100: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
-	41,  // 101: baton.wire.v1.AlarmState.kept:type_name -> baton.wire.v1.KeptFailure
-	30,  // 102: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
-	30,  // 103: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	11,  // 104: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	39,  // 105: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	30,  // 106: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	38,  // 107: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
-	38,  // 108: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
-	16,  // 109: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	16,  // 110: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	16,  // 111: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	31,  // 112: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	16,  // 113: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	16,  // 114: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	16,  // 115: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	1,   // 116: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	53,  // 117: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	16,  // 118: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	63,  // 119: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	16,  // 120: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	16,  // 121: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	2,   // 122: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	3,   // 123: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	63,  // 124: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	16,  // 125: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	62,  // 126: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 127: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	4,   // 128: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	62,  // 129: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	4,   // 130: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	152, // 131: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	72,  // 132: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	7,   // 133: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	152, // 134: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	73,  // 135: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	73,  // 136: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	77,  // 137: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	79,  // 138: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	74,  // 139: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	81,  // 140: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	81,  // 141: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	82,  // 142: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	8,   // 143: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	153, // 144: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	85,  // 145: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	16,  // 146: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	151, // 147: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	100, // 148: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	99,  // 149: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	97,  // 150: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	96,  // 151: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	81,  // 152: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	81,  // 153: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	82,  // 154: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	94,  // 155: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	85,  // 156: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
-	95,  // 157: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	98,  // 158: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	17,  // 159: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 160: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	21,  // 161: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	30,  // 162: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	103, // 163: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	16,  // 164: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	16,  // 165: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	102, // 166: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	29,  // 167: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	104, // 168: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	105, // 169: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	106, // 170: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	45,  // 171: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	16,  // 172: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	16,  // 173: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	9,   // 174: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 175: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	53,  // 176: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	3,   // 177: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	4,   // 178: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	62,  // 179: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	5,   // 180: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	152, // 181: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	110, // 182: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	63,  // 183: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	16,  // 184: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	152, // 185: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	93,  // 186: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	101, // 187: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	107, // 188: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	108, // 189: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	111, // 190: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	114, // 191: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	109, // 192: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	112, // 193: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	35,  // 194: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
-	32,  // 195: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
-	33,  // 196: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
-	78,  // 197: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	75,  // 198: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	76,  // 199: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	123, // 200: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
-	120, // 201: baton.wire.v1.SnapshotRecord.roster_record:type_name -> baton.wire.v1.CellRecord
-	125, // 202: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
-	128, // 203: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
-	35,  // 204: baton.wire.v1.SnapshotRecord.outgoing_message:type_name -> baton.wire.v1.Message
-	10,  // 205: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	118, // 206: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	116, // 207: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	117, // 208: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	117, // 209: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	119, // 210: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	116, // 211: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	125, // 212: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	101, // 213: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	121, // 214: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	100, // 215: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	85,  // 216: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	81,  // 217: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	81,  // 218: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	82,  // 219: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	112, // 220: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	120, // 221: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	141, // 222: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	124, // 223: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	126, // 224: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	127, // 225: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	152, // 226: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	107, // 227: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
-	35,  // 228: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	35,  // 229: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	112, // 230: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	16,  // 231: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	105, // 232: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
-	10,  // 233: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	120, // 234: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	122, // 235: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	117, // 236: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	117, // 237: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	117, // 238: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	129, // 239: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	128, // 240: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	32,  // 241: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
-	111, // 242: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
-	112, // 243: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	117, // 244: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	117, // 245: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	117, // 246: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	35,  // 247: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	127, // 248: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	120, // 249: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	125, // 250: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	147, // 251: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	120, // 252: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	253, // [253:253] is the sub-list for method output_type
-	253, // [253:253] is the sub-list for method input_type
-	253, // [253:253] is the sub-list for extension type_name
-	253, // [253:253] is the sub-list for extension extendee
-	0,   // [0:253] is the sub-list for field type_name
+	17,  // 78: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	17,  // 79: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	17,  // 80: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	17,  // 81: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	158, // 82: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	32,  // 83: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
+	31,  // 84: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
+	112, // 85: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
+	17,  // 86: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	36,  // 87: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	37,  // 88: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	38,  // 89: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	39,  // 90: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	40,  // 91: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	31,  // 92: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	30,  // 93: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	46,  // 94: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	41,  // 95: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	43,  // 96: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	17,  // 97: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	32,  // 98: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	48,  // 99: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	44,  // 100: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	158, // 101: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	158, // 102: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	42,  // 103: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 104: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	44,  // 105: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	49,  // 106: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	47,  // 107: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	44,  // 108: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	49,  // 109: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	47,  // 110: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	17,  // 111: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	44,  // 112: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	31,  // 113: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	50,  // 114: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	31,  // 115: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	31,  // 116: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	44,  // 117: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 118: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	48,  // 119: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 120: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	17,  // 121: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	17,  // 122: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	17,  // 123: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	32,  // 124: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	17,  // 125: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	17,  // 126: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	17,  // 127: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 128: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	60,  // 129: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	17,  // 130: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	70,  // 131: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	17,  // 132: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	17,  // 133: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 134: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 135: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	70,  // 136: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	17,  // 137: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	69,  // 138: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 139: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 140: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	69,  // 141: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 142: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	158, // 143: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	79,  // 144: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 145: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	158, // 146: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	80,  // 147: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	80,  // 148: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	84,  // 149: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	86,  // 150: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	81,  // 151: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	88,  // 152: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	88,  // 153: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	89,  // 154: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 155: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	159, // 156: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	92,  // 157: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	17,  // 158: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	157, // 159: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	107, // 160: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	106, // 161: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	104, // 162: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	103, // 163: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	88,  // 164: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	88,  // 165: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	89,  // 166: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	101, // 167: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	92,  // 168: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
+	102, // 169: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	105, // 170: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	18,  // 171: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 172: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	22,  // 173: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	31,  // 174: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	110, // 175: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	17,  // 176: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	17,  // 177: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	109, // 178: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	30,  // 179: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	111, // 180: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	112, // 181: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	113, // 182: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	45,  // 183: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	42,  // 184: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 185: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	17,  // 186: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 187: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 188: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	60,  // 189: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 190: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 191: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	69,  // 192: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 193: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	158, // 194: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	117, // 195: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	70,  // 196: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	17,  // 197: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	158, // 198: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	100, // 199: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	108, // 200: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	114, // 201: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	115, // 202: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	118, // 203: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	121, // 204: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	116, // 205: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	119, // 206: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	41,  // 207: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
+	33,  // 208: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
+	34,  // 209: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
+	85,  // 210: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	82,  // 211: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	83,  // 212: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	130, // 213: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
+	127, // 214: baton.wire.v1.SnapshotRecord.roster_record:type_name -> baton.wire.v1.CellRecord
+	132, // 215: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
+	135, // 216: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
+	41,  // 217: baton.wire.v1.SnapshotRecord.outgoing_message:type_name -> baton.wire.v1.Message
+	11,  // 218: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	125, // 219: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	123, // 220: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	124, // 221: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	124, // 222: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	126, // 223: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	123, // 224: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	132, // 225: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	108, // 226: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	128, // 227: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	107, // 228: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	92,  // 229: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	88,  // 230: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	88,  // 231: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	89,  // 232: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	119, // 233: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	127, // 234: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	148, // 235: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	131, // 236: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	133, // 237: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	134, // 238: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	158, // 239: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	114, // 240: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
+	41,  // 241: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	41,  // 242: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	119, // 243: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	17,  // 244: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	112, // 245: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
+	11,  // 246: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	127, // 247: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	129, // 248: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	124, // 249: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	124, // 250: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	124, // 251: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	136, // 252: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	135, // 253: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	33,  // 254: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
+	118, // 255: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
+	119, // 256: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	124, // 257: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	124, // 258: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	124, // 259: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	41,  // 260: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	134, // 261: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	127, // 262: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	132, // 263: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	154, // 264: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	127, // 265: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	266, // [266:266] is the sub-list for method output_type
+	266, // [266:266] is the sub-list for method input_type
+	266, // [266:266] is the sub-list for extension type_name
+	266, // [266:266] is the sub-list for extension extendee
+	0,   // [0:266] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -14329,7 +14722,14 @@ func file_wire_log_proto_init() {
 		(*Command_PurgeSessions)(nil),
 		(*Command_BindClose)(nil),
 	}
-	file_wire_log_proto_msgTypes[101].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[22].OneofWrappers = []any{
+		(*Write_Client)(nil),
+		(*Write_Node)(nil),
+		(*Write_Timer)(nil),
+		(*Write_Delivery)(nil),
+		(*Write_Hook)(nil),
+	}
+	file_wire_log_proto_msgTypes[107].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
 		(*SnapshotRecord_Worker)(nil),
 		(*SnapshotRecord_Session)(nil),
@@ -14356,8 +14756,8 @@ func file_wire_log_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
-			NumEnums:      12,
-			NumMessages:   140,
+			NumEnums:      13,
+			NumMessages:   145,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

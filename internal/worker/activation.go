@@ -26,7 +26,8 @@ type activation struct {
 	next          uint64            // seq of the next push
 	offered       uint64            // the value of next when pushes were last sent to all listeners
 	sent          *wire.ServerFrame // the frame of the last push, shared by all its recipients
-	alarms        []*wire.Alarm     // in no order; copied on change, because queries share it
+	alarms        []*wire.Timer     // in no order; copied on change, because queries share it
+	members       []*wire.Member    // sorted by id; likewise
 	closing       bool              // a handler has closed the session; see close.go
 	presence      presence
 	records       recentRecords
@@ -86,7 +87,8 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 		state:   new(btree.Map[string, []byte]),
 		windows: make(map[string]*window, len(row.GetClients())),
 		outbox:  row.GetOutbox(),
-		alarms:  row.GetAlarms(),
+		alarms:  row.GetTimers(),
+		members: row.GetMembers(),
 		next:    row.GetPushNext(),
 		numbers: make(map[string]uint64, len(row.GetAttachments())),
 		first:   position,
@@ -99,10 +101,10 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 		a.state.Load(c.GetKey(), c.GetValue())
 		a.bytes += len(c.GetKey()) + len(c.GetValue()) + wire.EntryOverheadBytes
 	}
-	for _, al := range row.GetAlarms() {
-		a.bytes += alarmBytes(al)
+	for _, al := range row.GetTimers() {
+		a.bytes += store.TimerBytes(al)
 	}
-	a.closing, a.presence.changed = findAlarm(a.alarms, closeAlarm) != nil, true
+	a.closing, a.presence.changed = row.GetClosing(), true
 	for _, c := range row.GetClients() {
 		win := &window{
 			last: c.GetLast(), ack: c.GetAck(), pushAck: c.GetPushAck(), replies: make(map[uint64]*wire.Reply, len(c.GetReplies())),
@@ -131,19 +133,23 @@ func (a *activation) applyCommand(cmd *wire.Command, res *wire.Result) {
 	for _, c := range w.GetChanges() {
 		a.applyChange(c)
 	}
-	if w.GetRan() != nil || len(w.GetAlarms()) > 0 {
+	if w.GetTimer() != nil || len(w.GetTimers()) > 0 {
 		a.applyAlarmChanges(w, res)
 	}
+	a.applyMemberChanges(w.GetMembers(), res.GetPosition())
+	a.closing = a.closing || w.GetClose()
 	a.records.add(w, res.GetPosition())
-	client := w.GetClient()
-	if w.GetCaller() != nil {
-		client = []byte(store.NodeWindowName(w.GetCaller()))
-		if a.windows[string(client)] == nil {
-			a.windows[string(client)] = &window{replies: map[uint64]*wire.Reply{}}
+	if from := w.GetNode(); from != nil {
+		client := store.NodeWindowName(from.GetCaller())
+		if a.windows[client] == nil {
+			a.windows[client] = &window{replies: map[uint64]*wire.Reply{}}
 		}
+		a.cacheReply([]byte(client), from.GetSeq(), from.GetAck(), w.GetReply())
 	}
-	a.cacheReply(client, w.GetSeq(), w.GetAck(), w.GetReply())
-	a.ackPushes(w.GetClient(), w.GetPushAck())
+	if from := w.GetClient(); from != nil {
+		a.cacheReply(from.GetInstance(), from.GetSeq(), from.GetAck(), w.GetReply())
+		a.ackPushes(from.GetInstance(), from.GetPushAck())
+	}
 	for _, p := range w.GetPushes() {
 		a.outbox = append(a.outbox, &wire.Push{Seq: a.next, Payload: p})
 		a.next++

@@ -30,9 +30,6 @@ const (
 	alarmRetryMax = time.Minute
 	// AlarmPeriodMin is the shortest period of a recurring alarm.
 	AlarmPeriodMin = 10 * time.Millisecond
-	// reservedPrefix begins the names of the alarms in which the worker keeps tasks, a room's
-	// members, and a pending close.
-	reservedPrefix = "baton."
 )
 
 // SetAlarm makes the alarm handler run after some time, with name and payload: once, or repeatedly if
@@ -41,24 +38,28 @@ const (
 func (tx *Tx) SetAlarm(name string, after, every time.Duration, payload []byte) error {
 	switch {
 	case !isAlarmName(name):
-		return wire.Errorf(wire.Code_BAD_KEY, "the name of an alarm has 1 to %d bytes of UTF-8, and does not begin with %q", wire.KeyBytesMax, reservedPrefix)
+		return wire.Errorf(wire.Code_BAD_KEY, "the name of an alarm has 1 to %d bytes of UTF-8, and does not begin with %q", wire.KeyBytesMax, wire.ReservedPrefix)
 	case !tx.w.app.Hooks().Alarm:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "no handler runs alarms: register one with Mux.OnAlarm")
 	}
-	return tx.setAlarm(name, after, every, payload)
+	return tx.setAlarm(&wire.TimerID{Name: name}, after, every, payload)
 }
 
-// SetAppAlarm is SetAlarm for an app. The alarm's handler gets the name with wire.AppPrefix.
+// SetAppAlarm is SetAlarm for an app.
 func (tx *Tx) SetAppAlarm(name string, after, every time.Duration, payload []byte) error {
-	return tx.setAlarm(wire.AppPrefix+name, after, every, payload)
+	return tx.setAlarm(appAlarm(name), after, every, payload)
 }
 
 // CancelAppAlarm removes an alarm of SetAppAlarm, if the session has it.
 func (tx *Tx) CancelAppAlarm(name string) {
-	_ = tx.changeAlarm(&wire.AlarmChange{Name: wire.AppPrefix + name, Cancel: true})
+	_ = tx.changeAlarm(&wire.TimerChange{Id: appAlarm(name), Cancel: true})
 }
 
-func (tx *Tx) setAlarm(name string, after, every time.Duration, payload []byte) error {
+func appAlarm(name string) *wire.TimerID {
+	return &wire.TimerID{Kind: wire.TimerKind_TIMER_KIND_APP_ALARM, Name: name}
+}
+
+func (tx *Tx) setAlarm(id *wire.TimerID, after, every time.Duration, payload []byte) error {
 	switch {
 	case len(payload) > wire.ValueBytesMax:
 		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "%s", refusalMessage(wire.Code_VALUE_TOO_LARGE))
@@ -67,18 +68,18 @@ func (tx *Tx) setAlarm(name string, after, every time.Duration, payload []byte) 
 	case every != 0 && every < AlarmPeriodMin:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the period of an alarm is at least %v, not %v", AlarmPeriodMin, every)
 	}
-	return tx.changeAlarm(&wire.AlarmChange{
-		Name: name, AfterUs: microseconds(after), Payload: bytes.Clone(payload), State: encodeAlarmState(&wire.AlarmState{EveryUs: microseconds(every), Cause: newCause()}),
+	return tx.changeAlarm(&wire.TimerChange{
+		Id: id, AfterUs: microseconds(after), Payload: bytes.Clone(payload), State: &wire.TimerState{EveryUs: microseconds(every), Cause: newCause()},
 	})
 }
 
 func isAlarmName(name string) bool {
-	return name != "" && len(name) <= wire.KeyBytesMax && utf8.ValidString(name) && !strings.HasPrefix(name, reservedPrefix)
+	return name != "" && len(name) <= wire.KeyBytesMax && utf8.ValidString(name) && !strings.HasPrefix(name, wire.ReservedPrefix)
 }
 
 func microseconds(d time.Duration) uint64 { return uint64(max(d, 0).Microseconds()) }
 
-func (tx *Tx) changeAlarm(c *wire.AlarmChange) error {
+func (tx *Tx) changeAlarm(c *wire.TimerChange) error {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	if tx.ended {
@@ -91,55 +92,49 @@ func (tx *Tx) changeAlarm(c *wire.AlarmChange) error {
 // CancelAlarm removes the session's alarm of that name, if there is one.
 func (tx *Tx) CancelAlarm(name string) {
 	if isAlarmName(name) {
-		_ = tx.changeAlarm(&wire.AlarmChange{Name: name, Cancel: true})
+		_ = tx.changeAlarm(&wire.TimerChange{Id: &wire.TimerID{Name: name}, Cancel: true})
 	}
 }
 
 // findAlarm returns an alarm with the uncommitted changes of this request and its batch, or nil.
-func (tx *Tx) findAlarm(name string) *wire.Alarm {
+func (tx *Tx) findAlarm(id *wire.TimerID) *wire.Timer {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	if tx.ended {
 		return nil
 	}
-	for _, changes := range [...][]*wire.AlarmChange{tx.alarms, tx.over.alarms} {
+	for _, changes := range [...][]*wire.TimerChange{tx.alarms, tx.over.alarms} {
 		for _, c := range slices.Backward(changes) {
 			switch {
-			case c.GetName() != name:
+			case !c.GetId().Equal(id):
 			case c.GetCancel():
 				return nil
 			default:
-				return &wire.Alarm{Name: name, DueUs: c.GetDueUs(), Payload: c.GetPayload(), State: c.GetState(), Attempt: c.GetAttempt(), Kept: c.GetKept()}
+				return &wire.Timer{Id: id, DueUs: c.GetDueUs(), Payload: c.GetPayload(), State: c.GetState(), Attempt: c.GetAttempt()}
 			}
 		}
 	}
-	return findAlarm(tx.over.act.alarms, name)
+	return findAlarm(tx.over.act.alarms, id)
 }
 
-func findAlarm(alarms []*wire.Alarm, name string) *wire.Alarm {
-	if i := slices.IndexFunc(alarms, func(a *wire.Alarm) bool { return a.GetName() == name }); i >= 0 {
-		return alarms[i]
+func findAlarm(timers []*wire.Timer, id *wire.TimerID) *wire.Timer {
+	if i := slices.IndexFunc(timers, func(t *wire.Timer) bool { return t.GetId().Equal(id) }); i >= 0 {
+		return timers[i]
 	}
 	return nil
 }
 
-// encodeAlarmState cannot fail: the only text in a state has passed through truncateText.
-func encodeAlarmState(state *wire.AlarmState) []byte {
-	b, _ := proto.Marshal(state)
-	return b
-}
-
-// decodeAlarmState cannot fail: only encodeAlarmState writes states.
-func decodeAlarmState(a *wire.Alarm) *wire.AlarmState {
-	state := &wire.AlarmState{}
-	_ = proto.Unmarshal(a.GetState(), state)
+// cloneState returns a copy of a timer's state that the caller may change.
+func cloneState(t *wire.Timer) *wire.TimerState {
+	state := &wire.TimerState{}
+	proto.Merge(state, t.GetState())
 	return state
 }
 
 // alarmTimer schedules the handler of a session's next alarm.
 type alarmTimer struct {
 	timer env.Timer
-	// tried holds, by name, the alarms whose handlers have run but whose outcome
+	// tried holds, by label, the alarms whose handlers have run but whose outcome
 	// is not committed.
 	tried map[string]alarmAttempt
 }
@@ -184,8 +179,8 @@ func (s *session) takeAlarmOrSetTimer() *batch {
 	t := s.alarmTimer.lastAttempt(a)
 	t.retryAt = s.w.cfg.Clock.Now() + max(t.pause, alarmRetry)
 	s.alarmTimer.recordAttempt(a, t)
-	state := decodeAlarmState(a)
-	r := &request{origin: FromAlarm, method: a.GetName(), seq: state.GetCause(), payload: a.GetPayload(), outcome: t.outcome}
+	state := cloneState(a)
+	r := &request{origin: FromAlarm, method: a.GetId().GetName(), seq: state.GetCause(), payload: a.GetPayload(), outcome: t.outcome}
 	r.again, r.old = a.GetDueUs() < s.act.since, s.act.guard.precedesTime(a.GetDueUs(), s.act.since)
 	return &batch{s: s, act: s.act, reqs: []*request{r}, source: &alarmRun{alarm: a, state: state}}
 }
@@ -193,7 +188,7 @@ func (s *session) takeAlarmOrSetTimer() *batch {
 // soonestAlarm returns the alarm that may run first, and the time until then.
 // An alarm whose changes were refused does not delay other alarms, which may
 // free space. s.mu is held.
-func (s *session) soonestAlarm() (first *wire.Alarm, left time.Duration) {
+func (s *session) soonestAlarm() (first *wire.Timer, left time.Duration) {
 	if len(s.act.alarms) == 0 {
 		return nil, 0
 	}
@@ -218,69 +213,52 @@ func (s *session) soonestAlarm() (first *wire.Alarm, left time.Duration) {
 
 // canRunAlarm reports whether this node's application has the handler of an alarm or task. Otherwise
 // the alarm waits for a node that has it.
-func (w *Worker) canRunAlarm(a *wire.Alarm) bool {
-	if belongsToApp(a.GetName()) {
+func (w *Worker) canRunAlarm(a *wire.Timer) bool {
+	switch id := a.GetId(); {
+	case id.BelongsToApp():
 		return w.app.Hooks().Apps
+	case id.IsTask():
+		return w.cfg.Tasks != nil && w.cfg.Tasks.Policy("", id.GetName()) != nil
 	}
-	if name, _, ok := parseTaskAlarm(a.GetName()); ok {
-		return w.cfg.Tasks != nil && w.cfg.Tasks.Policy("", name) != nil
-	}
-	return w.app.Hooks().Alarm && !strings.HasPrefix(a.GetName(), reservedPrefix)
+	return w.app.Hooks().Alarm && a.GetId().GetKind() == wire.TimerKind_TIMER_KIND_ALARM
 }
 
 // lastAttempt returns the record of an alarm's last run, or the zero value if
 // the alarm has been set again since.
-func (r *alarmTimer) lastAttempt(a *wire.Alarm) alarmAttempt {
-	if t := r.tried[a.GetName()]; t.set == a.GetSet() {
+func (r *alarmTimer) lastAttempt(a *wire.Timer) alarmAttempt {
+	if t := r.tried[a.GetId().Label()]; t.set == a.GetSet() {
 		return t
 	}
 	return alarmAttempt{}
 }
 
-func (r *alarmTimer) recordAttempt(a *wire.Alarm, t alarmAttempt) {
+func (r *alarmTimer) recordAttempt(a *wire.Timer, t alarmAttempt) {
 	if r.tried == nil {
 		r.tried = map[string]alarmAttempt{}
 	}
 	t.set = a.GetSet()
-	r.tried[a.GetName()] = t
+	r.tried[a.GetId().Label()] = t
 }
 
-func alarmBytes(a *wire.Alarm) int {
-	return store.AlarmBytes(a.GetName(), a.GetPayload(), a.GetState())
-}
-
-// applyAlarmChanges applies the alarm changes of a committed Write, as the store does.
+// applyAlarmChanges applies the timer changes of a committed Write, as the store does.
 func (a *activation) applyAlarmChanges(w *wire.Write, res *wire.Result) {
 	before := a.alarms
 	a.alarms = slices.Clone(before)
-	if w.GetRan() != nil {
-		a.dropAlarm(w.GetRan().GetName())
+	if ran := w.GetTimer(); ran != nil {
+		a.dropAlarm(ran.GetId())
 	}
-	for _, c := range w.GetAlarms() {
-		if a.dropAlarm(c.GetName()); c.GetCancel() {
-			continue
+	for _, c := range w.GetTimers() {
+		a.dropAlarm(c.GetId())
+		if t := store.TimerAfter(c, findAlarm(before, c.GetId()), res.GetTimeUs(), res.GetPosition()); t != nil {
+			a.bytes += store.TimerBytes(t)
+			a.alarms = append(a.alarms, t)
 		}
-		set := &wire.Alarm{
-			Name: c.GetName(), DueUs: store.AlarmDueUS(c, res.GetTimeUs()), Payload: c.GetPayload(), Set: res.GetPosition(), State: c.GetState(), Attempt: c.GetAttempt(), Kept: c.GetKept(),
-		}
-		if c.GetKeepPayload() {
-			set.Payload = findAlarm(before, c.GetName()).GetPayload()
-		}
-		a.bytes += alarmBytes(set)
-		a.alarms = append(a.alarms, set)
-		a.closing = a.closing || c.GetName() == closeAlarm
 	}
 }
 
-func (a *activation) dropAlarm(name string) {
-	if i := slices.IndexFunc(a.alarms, func(x *wire.Alarm) bool { return x.GetName() == name }); i >= 0 {
-		a.bytes -= alarmBytes(a.alarms[i])
+func (a *activation) dropAlarm(id *wire.TimerID) {
+	if i := slices.IndexFunc(a.alarms, func(t *wire.Timer) bool { return t.GetId().Equal(id) }); i >= 0 {
+		a.bytes -= store.TimerBytes(a.alarms[i])
 		a.alarms = slices.Delete(a.alarms, i, i+1)
 	}
-}
-
-// belongsToApp reports whether an app has set the alarm, or has started its task.
-func belongsToApp(alarm string) bool {
-	name, _, _ := parseTaskAlarm(alarm)
-	return wire.IsAppTask(name) || strings.HasPrefix(alarm, wire.AppPrefix)
 }

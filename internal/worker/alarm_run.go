@@ -9,6 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
 )
 
 const (
@@ -16,40 +17,40 @@ const (
 	AlarmAttempts = 6
 	// alarmBackoff is the delay after an alarm's first failure.
 	alarmBackoff = time.Second
-	// failureBytesMax bounds the stored text of a failure, so that it fits store.AlarmStateFreeBytes.
+	// failureBytesMax bounds the stored text of a failure, so that it fits store.TimerStateFreeBytes.
 	failureBytesMax = 256
 )
 
 // alarmRun is one run of an alarm, or one step of a task. It implements batchSource.
 type alarmRun struct {
-	alarm *wire.Alarm
-	state *wire.AlarmState
+	alarm *wire.Timer
+	state *wire.TimerState
 	// committed, if set, is called when the run's Write has taken effect.
 	committed func(res *wire.Result)
 }
 
 func (run *alarmRun) runHandlers(b *batch) {
 	var w *wire.Write
-	if _, _, isTask := parseTaskAlarm(run.alarm.GetName()); isTask && run.state.GetResult() == nil {
+	if run.alarm.GetId().IsTask() && run.state.GetResult() == nil {
 		w = run.advanceTask(b)
 	} else {
 		w = run.runHandler(b)
 	}
 	if w != nil {
-		w.Reply, w.Ran = nil, &wire.Alarm{Name: run.alarm.GetName(), Set: run.alarm.GetSet()}
+		w.Reply, w.Origin = nil, &wire.Write_Timer{Timer: &wire.TimerOrigin{Id: run.alarm.GetId(), Set: run.alarm.GetSet()}}
 		b.addWrite(w)
 	}
 }
 
 // runHandler runs the alarm's handler, the task's result handler, or the failure hook of either.
 func (run *alarmRun) runHandler(b *batch) *wire.Write {
-	r, name := b.reqs[0], run.alarm.GetName()
+	r, id := b.reqs[0], run.alarm.GetId()
 	client := r.aimAtAlarm(run.alarm, run.state, run.state.GetFailure())
-	if r.origin == FromAlarmFailure && !b.s.w.hasFailureHook(name) {
+	if r.origin == FromAlarmFailure && !b.s.w.hasFailureHook(id) {
 		r.outcome = ErrorReply(ErrNoFailureHook)
 	}
 	over := newOverlay(b.act, 1)
-	over.alarms = []*wire.AlarmChange{{Name: name, Cancel: true}} // a result handler may start its task again
+	over.alarms = []*wire.TimerChange{{Id: id, Cancel: true}} // a result handler may start its task again
 	over.releaseAlarm(run.alarm, run.state)
 	w := b.invokeHandler(r, over, client, b.act.opener)
 	if w == nil {
@@ -57,40 +58,40 @@ func (run *alarmRun) runHandler(b *batch) *wire.Write {
 	}
 	// The next run comes first, so that the handler can cancel or replace it.
 	if next := run.scheduleNext(b.s, r, w.GetReply()); next != nil {
-		w.Alarms = slices.Insert(w.Alarms, 0, next)
+		w.Timers = slices.Insert(w.Timers, 0, next)
 	}
 	return w
 }
 
 // aimAtAlarm makes r run the handler of an alarm or of a task's result or, if failure is not nil, the failure
 // hook. It returns the Client of the run's Fence.
-func (r *request) aimAtAlarm(a *wire.Alarm, state *wire.AlarmState, failure *wire.Reply) (client string) {
-	r.origin, r.method, r.payload, r.traceparent = FromAlarm, a.GetName(), a.GetPayload(), state.GetTraceparent()
-	switch task, key, isTask := parseTaskAlarm(a.GetName()); {
+func (r *request) aimAtAlarm(a *wire.Timer, state *wire.TimerState, failure *wire.Reply) (client string) {
+	id, result := a.GetId(), state.GetResult()
+	r.origin, r.method, r.payload, r.traceparent, r.event = FromAlarm, id.GetName(), a.GetPayload(), state.GetTraceparent(), &event{timer: id}
+	switch {
 	case failure != nil:
-		r.origin, r.event = FromAlarmFailure, &event{err: replyError(failure), result: state.GetResult()}
-		return "failure of " + a.GetName()
-	case isTask:
-		result := state.GetResult()
-		r.origin, r.method, r.payload, r.event = FromTaskResult, task, result.GetPayload(), &event{peer: key, err: replyError(result)}
+		r.origin, r.method, r.event.err, r.event.result = FromAlarmFailure, id.Label(), replyError(failure), result
+		return "failure of " + id.Label()
+	case id.IsTask():
+		r.origin, r.payload, r.event.peer, r.event.err = FromTaskResult, result.GetPayload(), id.GetKey(), replyError(result)
 	}
-	return "alarm " + a.GetName()
+	return "alarm " + id.Label()
 }
 
 // releaseAlarm lets a handler use the bytes of the alarm that its Write removes. So a result fits
 // if it fits instead of its stored copy.
-func (o *overlay) releaseAlarm(a *wire.Alarm, state *wire.AlarmState) {
+func (o *overlay) releaseAlarm(a *wire.Timer, state *wire.TimerState) {
 	if state.GetEveryUs() == 0 {
-		o.bytes -= alarmBytes(a)
+		o.bytes -= store.TimerBytes(a)
 	}
 }
 
 // scheduleNext returns the change that sets the alarm again: for a retry, for the failure hook, for
 // its next period, or to keep its failure. It returns nil if the alarm is finished.
-func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wire.AlarmChange {
-	w, state, name := s.w, run.state, run.alarm.GetName()
+func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wire.TimerChange {
+	w, state, id := s.w, run.state, run.alarm.GetId()
 	log := func(outcome Outcome, text string) {
-		w.cfg.Logger.Log(w.ctx, outcome.logLevel(), text, "session", s.id, "alarm", name, "attempt", state.GetFailures(), "code", reply.GetCode().Label(), "err", reply.GetMessage())
+		w.cfg.Logger.Log(w.ctx, outcome.logLevel(), text, "session", s.id, "alarm", id.Label(), "attempt", state.GetFailures(), "code", reply.GetCode().Label(), "err", reply.GetMessage())
 		run.committed = func(*wire.Result) { w.counters.add(outcome) }
 	}
 	state.ScheduledUs = cmp.Or(state.GetScheduledUs(), run.alarm.GetDueUs())
@@ -100,9 +101,9 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 		if !isMissingHook(reply) {
 			log(HookFailed, "the failure hook of an alarm failed")
 		}
-		w.keepFailure(s.id, name, state)
+		w.keepFailure(s.id, id.Label(), state)
 		if every == 0 {
-			return setAlarmAgain(name, state, keptUS)
+			return setAlarmAgain(id, state, keptUS)
 		}
 	case r.origin == FromAlarmFailure:
 	case reply.GetCode() == wire.Code_OK:
@@ -111,26 +112,26 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 		state.Failures++
 		log(AlarmRetried, "an alarm failed and will be retried")
 		after := microseconds(Backoff(alarmBackoff, state.GetFailures(), s.id))
-		return setAlarmAgain(name, state, min(after, cmp.Or(every, after)))
+		return setAlarmAgain(id, state, min(after, cmp.Or(every, after)))
 	default:
 		state.Failures++
 		log(AlarmFailed, "an alarm failed and will not be retried")
 		state.Failure = &wire.Reply{Code: reply.GetCode(), Message: wire.Clip(reply.GetMessage(), failureBytesMax)}
-		return setAlarmAgain(name, state, 0)
+		return setAlarmAgain(id, state, 0)
 	}
 	if every == 0 {
 		return nil
 	}
 	// Keep the phase, and skip the periods that have passed.
 	late := w.cfg.LogTime() - min(w.cfg.LogTime(), state.GetScheduledUs())
-	next := setAlarmAgain(name, &wire.AlarmState{EveryUs: every, Cause: newCause(), Kept: state.GetKept()}, 0)
+	next := setAlarmAgain(id, &wire.TimerState{EveryUs: every, Cause: newCause(), Kept: state.GetKept()}, 0)
 	next.DueUs = state.GetScheduledUs() + (late/every+1)*every
 	return next
 }
 
 // setAlarmAgain returns the change that gives an alarm another state and time, and keeps its payload.
-func setAlarmAgain(name string, state *wire.AlarmState, afterUS uint64) *wire.AlarmChange {
-	return &wire.AlarmChange{Name: name, KeepPayload: true, AfterUs: afterUS, State: encodeAlarmState(state), Kept: state.GetKept() != nil}
+func setAlarmAgain(id *wire.TimerID, state *wire.TimerState, afterUS uint64) *wire.TimerChange {
+	return &wire.TimerChange{Id: id, KeepPayload: true, AfterUs: afterUS, State: state}
 }
 
 // backoffMax bounds the delay between the attempts of an alarm or a task.
@@ -169,7 +170,7 @@ func (run *alarmRun) handleResults(b *batch, res []*wire.Result, err error) {
 	}
 	switch code := res[0].GetCode(); code {
 	case wire.Code_OK:
-		delete(s.alarmTimer.tried, run.alarm.GetName())
+		delete(s.alarmTimer.tried, run.alarm.GetId().Label())
 		if !s.stale {
 			s.sendAllPushes()
 		}
@@ -192,7 +193,7 @@ func (run *alarmRun) handleRefusal(s *session, code wire.Code, why string) {
 		// The log had no room, or the activation was stale. The retry that was scheduled with this run suffices.
 	case code == wire.Code_BUDGET_EXCEEDED, code == wire.Code_QUOTA_EXCEEDED, t.outcome != nil:
 		if t.pause == 0 {
-			s.w.cfg.Logger.Error("the writes of an alarm handler were refused; it runs again until there is room", "session", s.id, "alarm", run.alarm.GetName(), "why", why)
+			s.w.cfg.Logger.Error("the writes of an alarm handler were refused; it runs again until there is room", "session", s.id, "alarm", run.alarm.GetId().Label(), "why", why)
 		}
 		t.pause = min(max(2*t.pause, alarmRetry), alarmRetryMax)
 		s.alarmTimer.recordAttempt(run.alarm, t)

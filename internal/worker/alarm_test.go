@@ -162,8 +162,8 @@ func TestAlarms(t *testing.T) {
 		if ran := w.handled(); len(ran) != AlarmAttempts+1 || !slices.Contains(ran[:3], "b") {
 			t.Errorf("handlers ran: %v", ran)
 		}
-		if left := w.row("s").GetAlarms(); len(left) != 1 || !left[0].GetKept() {
-			t.Errorf("alarms are left: %v", w.row("s").GetAlarms())
+		if left := w.row("s").GetTimers(); len(left) != 1 || !left[0].KeepsFailure() {
+			t.Errorf("alarms are left: %v", w.row("s").GetTimers())
 		}
 	}))
 	for _, applied := range []bool{false, true} {
@@ -207,7 +207,7 @@ func TestAlarms(t *testing.T) {
 		mv.moved(ch)
 		w.run(3 * time.Second)
 		w.want("a", "b")
-		if got := w.row("s"); got.GetOwner().GetWorker() != "w2" || len(got.GetAlarms()) != 0 {
+		if got := w.row("s"); got.GetOwner().GetWorker() != "w2" || len(got.GetTimers()) != 0 {
 			t.Errorf("%v", got)
 		}
 	}))

@@ -79,6 +79,8 @@ type Call struct {
 	Origin  Origin
 	Method  string // or the name of the alarm or task
 	Payload []byte // a copy, which the application may change
+	// Timer is the alarm or task whose handler or failure hook runs.
+	Timer *wire.TimerID
 	// Peer is the other session of a message, or the key of a task.
 	Peer string
 	// Member has joined or left.
@@ -151,10 +153,8 @@ func (g guard) mayCrashNode(r *request) bool {
 	case FromClient, FromNode, FromMessage:
 		m := g.Method(r.method)
 		return m.Kind != 0 && !m.Remote && !m.Builtin && !m.Quick || r.method == wire.ResolveMethod
-	case FromTaskResult:
-		return !wire.IsAppTask(r.method)
-	case FromAlarm, FromAlarmFailure:
-		return !belongsToApp(r.method)
+	case FromAlarm, FromAlarmFailure, FromTaskResult:
+		return !r.event.timer.BelongsToApp()
 	}
 	return true
 }
@@ -181,9 +181,9 @@ func (g guard) invokeHandler(tx *Tx, r *request, payload []byte) (_ []byte, err 
 	}
 	call := Call{Origin: r.origin, Method: r.method, Payload: payload}
 	if e := r.event; e != nil {
-		call.Peer, call.Member, call.Err = e.peer, e.member, e.err
-		if name, key, ok := parseTaskAlarm(r.method); ok && r.origin == FromAlarmFailure {
-			call.Task = &EndedTask{TaskID{name, key}, bytes.Clone(e.result.GetPayload()), replyError(e.result)}
+		call.Timer, call.Peer, call.Member, call.Err = e.timer, e.peer, e.member, e.err
+		if e.timer.IsTask() && r.origin == FromAlarmFailure {
+			call.Task = &EndedTask{TaskID{e.timer.GetName(), e.timer.GetKey()}, bytes.Clone(e.result.GetPayload()), replyError(e.result)}
 		}
 	}
 	if r.origin == FromUpgrade {

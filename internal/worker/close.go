@@ -1,26 +1,23 @@
 package worker
 
-import (
-	"slices"
-
-	"github.com/baton-cluster/baton/internal/wire"
-)
+import "github.com/baton-cluster/baton/internal/wire"
 
 // A handler closes its session in two commits, so that its reply and its last pushes reach the
-// clients first. The handler's Write sets closeAlarm. The session's owner, or its next owner, then
+// clients first. The handler's Write marks the session as closing. The session's owner, or its next owner, then
 // runs no other handler, and proposes Close.
 
-const closeAlarm = wire.CloseAlarm
-
 // Close ends the session after this handler's commit.
-func (tx *Tx) Close() error { return tx.changeAlarm(&wire.AlarmChange{Name: closeAlarm}) }
-
-// isClosing reports whether an earlier request of the batch has closed the session.
-func (o *overlay) isClosing() bool {
-	return slices.ContainsFunc(o.alarms, func(c *wire.AlarmChange) bool { return c.GetName() == closeAlarm })
+func (tx *Tx) Close() error {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.ended {
+		return errEnded
+	}
+	tx.closes = true
+	return nil
 }
 
-// closeAfterHandlerOp returns the operation that deletes a session that has closeAlarm.
+// closeAfterHandlerOp returns the operation that deletes a session that is closing.
 func closeAfterHandlerOp() op {
 	return op{
 		retry: true,

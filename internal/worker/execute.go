@@ -139,7 +139,7 @@ func (b *batch) runHandlers() {
 			}
 			return
 		}
-		w.Client, w.Seq, w.Prev, w.Ack, w.PushAck = r.client, r.seq, r.prev, r.ack, r.pushAck
+		w.Origin = &wire.Write_Client{Client: &wire.ClientOrigin{Instance: r.client, Seq: r.seq, Prev: r.prev, Ack: r.ack, PushAck: r.pushAck}}
 		b.addWrite(w)
 	}
 }

@@ -121,14 +121,14 @@ func (x *externalCall) adjustFence(f *Fence, act *activation) {
 	}
 }
 
-// completeWrite makes the call's Write restart the session's TTL, and record its reply.
-func (x *externalCall) completeWrite(w *wire.Write) {
+// completeOrigin makes the call's Write restart the session's TTL, and record its reply.
+func (x *externalCall) completeOrigin(from *wire.NodeOrigin, reply *wire.Reply) {
 	if x == nil {
 		return
 	}
-	w.Renew = x.admitted
-	if x.isNew && !w.GetRefused() && isFinalOutcome(w.GetReply().GetCode()) {
-		w.Record = x.keyed
+	from.Renew = x.admitted
+	if x.isNew && !from.GetRefused() && isFinalOutcome(reply.GetCode()) {
+		from.Record = x.keyed
 	}
 }
 

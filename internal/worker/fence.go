@@ -18,9 +18,9 @@ import (
 //	a client's request           its random instance  the client's number
 //	a node's call                its random instance  the node's first number for the call
 //	a call with a key            a hash of the key    1, or activation.opening for a ticket
-//	an alarm, task or result     kind and name        wire.AlarmState.Cause
+//	an alarm, task or result     kind and name        wire.TimerState.Cause
 //	a message or an expiry       kind and peer        wire.Message.Cause
-//	a join or a leave            the member           wire.Presence_Member.Cause
+//	a join or a leave            the member           wire.Member.Cause
 //	an upgrade                   activation.opening   the new state version
 type Fence struct {
 	Session string

@@ -44,13 +44,13 @@ func (t *recentRecords) startAfter(res *wire.Result) {
 
 // add notes the record of a Write that was committed at position, if it has one.
 func (t *recentRecords) add(w *wire.Write, position uint64) {
-	if w.GetRecord() == nil {
+	if w.GetNode().GetRecord() == nil {
 		return
 	}
 	if len(t.list) == recentRecordsMax {
 		t.dropUpTo(t.list[0].index)
 	}
-	t.list = append(t.list, recentRecord{position >> store.PositionBits, w.GetRecord(), w.GetReply()})
+	t.list = append(t.list, recentRecord{position >> store.PositionBits, w.GetNode().GetRecord(), w.GetReply()})
 }
 
 // dropUpTo drops the records up to a log index, and raises base accordingly.
@@ -65,8 +65,8 @@ func (t *recentRecords) dropUpTo(index uint64) {
 // lookUpKey is store.Store.LookUpKey for the state that the batch's next handler would see.
 func (b *batch) lookUpKey(k *wire.KeyedCall) (reply *wire.Reply, code wire.Code) {
 	for _, cmd := range b.cmds {
-		if w := cmd.GetWrite(); k.HasSameKey(w.GetRecord()) {
-			return replyIfSameCall(k, w.GetRecord(), w.GetReply())
+		if w := cmd.GetWrite(); k.HasSameKey(w.GetNode().GetRecord()) {
+			return replyIfSameCall(k, w.GetNode().GetRecord(), w.GetReply())
 		}
 	}
 	w, recent := b.s.w, &b.act.records

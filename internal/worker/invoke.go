@@ -6,6 +6,8 @@ import (
 	"errors"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -30,7 +32,7 @@ func (b *batch) invokeHandler(r *request, over *overlay, client, identity string
 	if reply == nil && b.refusal != nil && !r.bypassesApplication() {
 		reply = &wire.Reply{Seq: r.seq, Code: b.refusal.Code, Message: b.refusal.Message}
 	}
-	if reply == nil && over.isClosing() {
+	if reply == nil && over.closing {
 		reply = &wire.Reply{Seq: r.seq, Code: wire.Code_SESSION_CLOSED, Message: "an earlier call has closed the session"}
 	}
 	if reply == nil {
@@ -39,9 +41,10 @@ func (b *batch) invokeHandler(r *request, over *overlay, client, identity string
 	if span.endHandler(b, reply); reply == nil {
 		return nil
 	}
+	r.report = tx.report
 	w := &wire.Write{
-		Session: b.s.id, Epoch: b.act.epoch, Owner: b.act.owner, Changes: tx.changes(), Pushes: tx.pushes, Alarms: tx.alarms, Reply: reply,
-		Sends: tx.sends, Report: tx.report,
+		Session: b.s.id, Epoch: b.act.epoch, Owner: b.act.owner, Changes: tx.changes(), Pushes: tx.pushes, Timers: tx.alarms, Reply: reply,
+		Sends: tx.sends, Close: tx.closes,
 	}
 	b.recordLabel(tx, w)
 	return w
@@ -53,7 +56,7 @@ func (b *batch) addWrite(w *wire.Write) {
 		w.Seen = b.act.change
 	}
 	w.Digest = wire.Digest(w)
-	b.bytes += effectBytes(w.GetChanges(), w.GetPushes(), w.GetAlarms(), w.GetSends()) + len(w.GetReply().GetPayload())
+	b.bytes += effectBytes(w.GetChanges(), w.GetPushes(), w.GetTimers(), w.GetSends()) + len(w.GetReply().GetPayload())
 	b.cmds = append(b.cmds, &wire.Command{Kind: &wire.Command_Write{Write: w}})
 }
 
@@ -68,7 +71,7 @@ const (
 func (b *batch) isFull() bool { return b.bytes >= batchBytesMax }
 
 // effectBytes returns an upper bound for the encoded size of a handler's effects.
-func effectBytes(changes []*wire.Change, pushes [][]byte, alarms []*wire.AlarmChange, sends []*wire.Message) int {
+func effectBytes(changes []*wire.Change, pushes [][]byte, alarms []*wire.TimerChange, sends []*wire.Message) int {
 	n := wire.EntryOverheadBytes * (len(changes) + len(pushes) + len(alarms) + len(sends))
 	for _, c := range changes {
 		n += len(c.GetKey()) + len(c.GetValue())
@@ -77,7 +80,7 @@ func effectBytes(changes []*wire.Change, pushes [][]byte, alarms []*wire.AlarmCh
 		n += len(p)
 	}
 	for _, a := range alarms {
-		n += len(a.GetName()) + len(a.GetPayload()) + len(a.GetState())
+		n += proto.Size(a)
 	}
 	for _, m := range sends {
 		n += len(m.GetTo()) + len(m.GetMethod()) + len(m.GetPayload())

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -20,14 +19,13 @@ import (
 //	work                         is kept in
 //	an alarm or a task's result  its own alarm, which is then not due
 //	a recurring alarm            its own alarm, which continues. Further failures are only counted
-//	a returned message           an alarm whose name begins with returnedPrefix
+//	a returned message           a timer of its own kind
 //
 // An operator retries or discards a kept failure with a node's call of wire.ResolveMethod.
 
 const (
 	// keptUS is the delay of an alarm that only keeps a failure.
-	keptUS         = uint64(wire.AlarmDelayMax / time.Microsecond)
-	returnedPrefix = reservedPrefix + "returned/"
+	keptUS = uint64(wire.AlarmDelayMax / time.Microsecond)
 	// KeptMessagesMax and keptMessageBytesMax bound the returned messages that a session keeps, so that they leave
 	// room for the application's own alarms and keys. The last message may exceed the bytes.
 	KeptMessagesMax     = 64
@@ -41,35 +39,29 @@ func isMissingHook(reply *wire.Reply) bool { return proto.Equal(reply, ErrorRepl
 
 // hasFailureHook reports whether the application may have a hook for the failure of an alarm. Only an app
 // knows whether it has one.
-func (w *Worker) hasFailureHook(alarm string) bool {
-	return belongsToApp(alarm) || w.app.Hooks().AlarmFailure
+func (w *Worker) hasFailureHook(id *wire.TimerID) bool {
+	return id.BelongsToApp() || w.app.Hooks().AlarmFailure
 }
 
-// Kept is a kept failure, with the name of the alarm that holds it.
+// Kept is a kept failure, with the timer that holds it.
 type Kept struct {
-	Alarm string
+	Timer *wire.TimerID
 	*wire.KeptFailure
 }
 
 // ListKept returns the failures that a session keeps, the oldest first.
 func ListKept(row *wire.SessionRow) (list []Kept) {
-	for _, a := range row.GetAlarms() {
-		if a.GetKept() {
-			list = append(list, Kept{a.GetName(), decodeAlarmState(a).GetKept()})
+	for _, a := range row.GetTimers() {
+		if a.KeepsFailure() {
+			list = append(list, Kept{a.GetId(), a.GetState().GetKept()})
 		}
 	}
 	slices.SortStableFunc(list, func(a, b Kept) int { return cmp.Compare(a.GetWallUs(), b.GetWallUs()) })
 	return list
 }
 
-// Task returns the task whose result is kept, if any.
-func (k Kept) Task() (id TaskID, ok bool) {
-	id.Name, id.Key, ok = parseTaskAlarm(k.Alarm)
-	return id, ok
-}
-
 // keepFailure turns the failure in an alarm's state into a kept failure.
-func (w *Worker) keepFailure(session, alarm string, state *wire.AlarmState) {
+func (w *Worker) keepFailure(session, alarm string, state *wire.TimerState) {
 	if state.Kept != nil {
 		state.Kept.Later++
 	} else {
@@ -80,18 +72,18 @@ func (w *Worker) keepFailure(session, alarm string, state *wire.AlarmState) {
 }
 
 // keepMessage returns the change that keeps a returned message, or nil if the session keeps too many.
-func (o *overlay) keepMessage(m *wire.Message, now time.Time) *wire.AlarmChange {
+func (o *overlay) keepMessage(m *wire.Message, now time.Time) *wire.TimerChange {
 	count, size := 0, 0
-	add := func(name string, payload []byte) {
-		if strings.HasPrefix(name, returnedPrefix) {
+	add := func(id *wire.TimerID, payload []byte) {
+		if id.GetKind() == wire.TimerKind_TIMER_KIND_RETURNED {
 			count, size = count+1, size+len(payload)
 		}
 	}
 	for _, a := range o.act.alarms {
-		add(a.GetName(), a.GetPayload())
+		add(a.GetId(), a.GetPayload())
 	}
 	for _, c := range o.alarms {
-		add(c.GetName(), c.GetPayload())
+		add(c.GetId(), c.GetPayload())
 	}
 	if count >= KeptMessagesMax || size >= keptMessageBytesMax {
 		return nil
@@ -99,8 +91,9 @@ func (o *overlay) keepMessage(m *wire.Message, now time.Time) *wire.AlarmChange 
 	kept := &wire.KeptFailure{
 		Cause: m.GetCause(), Error: &wire.Reply{Code: m.GetFailure(), Message: m.GetFailureText()}, WallUs: now.UnixMicro(), To: m.GetTo(), Method: m.GetMethod(),
 	}
-	c := &wire.AlarmChange{
-		Name: fmt.Sprintf("%s%016x", returnedPrefix, m.GetCause()), AfterUs: keptUS, Payload: m.GetPayload(), State: encodeAlarmState(&wire.AlarmState{Kept: kept}), Kept: true,
+	c := &wire.TimerChange{
+		Id:      &wire.TimerID{Kind: wire.TimerKind_TIMER_KIND_RETURNED, Name: fmt.Sprintf("%016x", m.GetCause())},
+		AfterUs: keptUS, Payload: m.GetPayload(), State: &wire.TimerState{Kept: kept},
 	}
 	o.alarms = append(o.alarms, c)
 	return c
@@ -113,15 +106,15 @@ func (g guard) resolveFailure(tx *Tx, payload []byte) ([]byte, error) {
 	if err := proto.Unmarshal(payload, req); err != nil {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "invalid request to resolve a failure")
 	}
-	a := tx.findAlarm(req.GetAlarm())
-	state := decodeAlarmState(a)
+	a := tx.findAlarm(req.GetTimer())
+	state := cloneState(a)
 	kept := state.GetKept()
 	if kept == nil || kept.GetCause() != req.GetCause() {
 		return nil, nil
 	}
-	change := &wire.AlarmChange{Name: a.GetName(), Cancel: true}
+	change := &wire.TimerChange{Id: a.GetId(), Cancel: true}
 	if state.Kept = nil; state.GetEveryUs() != 0 {
-		change = setAlarmAgain(a.GetName(), state, 0)
+		change = setAlarmAgain(a.GetId(), state, 0)
 		change.DueUs = a.GetDueUs()
 	}
 	tx.over.releaseAlarm(a, state)
@@ -133,7 +126,7 @@ func (g guard) resolveFailure(tx *Tx, payload []byte) ([]byte, error) {
 }
 
 // runKeptFailure runs the handler or the hook of a kept failure. A returned message has only a hook.
-func (g guard) runKeptFailure(tx *Tx, a *wire.Alarm, state *wire.AlarmState, kept *wire.KeptFailure, hook bool) error {
+func (g guard) runKeptFailure(tx *Tx, a *wire.Timer, state *wire.TimerState, kept *wire.KeptFailure, hook bool) error {
 	r, exists := &request{}, true
 	switch {
 	case kept.GetTo() != "":
@@ -142,11 +135,11 @@ func (g guard) runKeptFailure(tx *Tx, a *wire.Alarm, state *wire.AlarmState, kep
 		}, false)
 		tx.fence.Client, exists = r.messageClient(), r.outcome == nil
 	case hook:
-		tx.fence.Client, exists = r.aimAtAlarm(a, state, kept.GetError()), tx.w.hasFailureHook(a.GetName())
+		tx.fence.Client, exists = r.aimAtAlarm(a, state, kept.GetError()), tx.w.hasFailureHook(a.GetId())
 	default:
 		tx.fence.Client = r.aimAtAlarm(a, state, nil)
-		if !belongsToApp(a.GetName()) && !tx.w.canRunAlarm(a) {
-			return wire.Errorf(wire.Code_UNKNOWN_METHOD, "the session's owner has no handler for %q: deploy a build that has it", a.GetName())
+		if !a.GetId().BelongsToApp() && !tx.w.canRunAlarm(a) {
+			return wire.Errorf(wire.Code_UNKNOWN_METHOD, "the session's owner has no handler for %q: deploy a build that has it", a.GetId().Label())
 		}
 	}
 	if !exists {

@@ -149,7 +149,7 @@ func (d *delivery) runHandlers(b *batch) {
 			return
 		}
 		reply := w.GetReply()
-		w.Delivery = &wire.Delivery{Id: r.seq, Failure: reply.GetCode(), FailureText: wire.Clip(reply.GetMessage(), failureBytesMax)}
+		from := &wire.Delivery{Id: r.seq, Failure: reply.GetCode(), FailureText: wire.Clip(reply.GetMessage(), failureBytesMax)}
 		if r.origin == FromUndeliverable && reply.GetCode() != wire.Code_OK && (r.seq != d.unkept || !isMissingHook(reply)) {
 			keep := over.keepMessage(d.messages[i], s.w.cfg.Wall())
 			if keep == nil {
@@ -158,9 +158,9 @@ func (d *delivery) runHandlers(b *batch) {
 				s.mu.Unlock()
 				return
 			}
-			w.Alarms, w.Delivery = []*wire.AlarmChange{keep}, &wire.Delivery{Id: r.seq}
+			w.Timers, from = []*wire.TimerChange{keep}, &wire.Delivery{Id: r.seq}
 		}
-		d.replies, w.Reply = append(d.replies, reply), nil
+		d.replies, w.Reply, w.Origin = append(d.replies, reply), nil, &wire.Write_Delivery{Delivery: from}
 		if b.addWrite(w); b.isFull() {
 			return
 		}

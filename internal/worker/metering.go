@@ -1,7 +1,6 @@
 package worker
 
 import (
-	"strings"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/observe/meter"
@@ -18,7 +17,7 @@ func (r *request) meterName() (meter.Kind, string) {
 	case FromMessage:
 		return meter.Message, r.method
 	case FromAlarm:
-		return meter.Alarm, strings.TrimPrefix(r.method, wire.AppPrefix)
+		return meter.Alarm, r.method
 	case FromTaskResult:
 		return meter.TaskResult, r.method
 	case FromAlarmFailure:

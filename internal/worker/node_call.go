@@ -159,8 +159,9 @@ func (b *batch) runNodeCalls() {
 			b.refuseCallsFrom(i)
 			return
 		}
-		w.Caller, w.Seq, w.Ack, w.Refused = l.caller, r.seq, r.ack, r.refusal != nil
-		r.external.completeWrite(w)
+		from := &wire.NodeOrigin{Caller: l.caller, Seq: r.seq, Ack: r.ack, Report: r.report, Refused: r.refusal != nil}
+		r.external.completeOrigin(from, w.GetReply())
+		w.Origin = &wire.Write_Node{Node: from}
 		b.addWrite(w)
 		if replyBytes += replySize(w.GetReply()); replyBytes > listReplyBytes || b.isFull() {
 			return

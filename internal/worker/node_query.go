@@ -69,7 +69,7 @@ func (q nodeQuery) loadInactiveRow(ctx context.Context) (*activation, error) {
 // bind binds the query to the current version of an activation's state.
 func (q nodeQuery) bind(act *activation) *read {
 	return &read{act: act, req: q.req, lastPush: wire.PushCursor{Life: act.life, Seq: act.next - 1}, view: View{
-		state: act.stateSnapshot(), alarms: act.alarms, members: act.attachedMembers(), label: act.label, w: q.w, caller: &q.req.caller,
+		state: act.stateSnapshot(), alarms: act.alarms, members: act.attachedMembers(), recorded: act.members, label: act.label, w: q.w, caller: &q.req.caller,
 		fence: Fence{Session: q.sum.ID, Epoch: act.epoch, Client: q.client, Seq: q.req.seq, Identity: act.opener},
 	}}
 }

@@ -6,22 +6,16 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
 
-// If the application has a join or a leave hook, a session records its members in the payload of
-// presenceAlarm. The owner compares that record with the attached clients, and commits each hook
-// together with the record's change. So joins and leaves alternate for each member, whatever crashes.
-// An earlier commit marks the hook as pending in the record, so that all runs of the hook have one cause.
-// The alarm never runs, but it is always due: a session with members is activated by every new owner,
-// and does not expire before their leave hooks have run.
+// If the application has a join or a leave hook, a session records its members. The owner compares them with the
+// attached clients, and commits each hook together with the member's change. So joins and leaves alternate for each
+// member, whatever crashes. An earlier commit marks the hook as pending, so that all runs of the hook have one cause.
+// A session with members is activated by every new owner, and does not expire before their leave hooks have run.
 
 const (
-	presenceAlarm = wire.MembersAlarm
-	presenceDueUS = 1
 	// ReturnGrace is how long a member has to attach to a session's new owner before it counts as
 	// having left.
 	ReturnGrace = 15 * time.Second
@@ -49,12 +43,7 @@ type presence struct {
 	retryAt time.Duration // by the worker's clock
 }
 
-// memberEntry is a wire.Presence_Member.
-type memberEntry struct {
-	Member
-	cause   uint64
-	joining bool
-}
+func memberOf(m *wire.Member) Member { return Member{ID: m.GetId(), Identity: m.GetIdentity()} }
 
 type missingMembers struct {
 	members []Member
@@ -89,53 +78,62 @@ func (a *activation) listAttachedMembers() []Member {
 // Members returns the session's members, sorted by ID: the recorded members if the application has
 // a join or leave hook, and otherwise the attached members.
 func (v *View) Members() []Member {
-	switch tx := v.tx; {
-	case v.w.app.Hooks().tracksMembers() && tx != nil:
-		return decodeMembers(tx.findAlarm(presenceAlarm))
-	case v.w.app.Hooks().tracksMembers():
-		return decodeMembers(findAlarm(v.alarms, presenceAlarm))
+	tracks, tx := v.w.app.Hooks().tracksMembers(), v.tx
+	switch {
+	case tx == nil && tracks:
+		return joinedMembers(v.recorded)
 	case tx == nil:
 		return slices.Clone(v.members)
-	default:
-		tx.mu.Lock()
-		defer tx.mu.Unlock()
-		if tx.ended {
-			return nil
-		}
-		return tx.over.act.listAttachedMembers() // not cached: a query may fill the cache meanwhile
 	}
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	switch {
+	case tx.ended:
+		return nil
+	case !tracks:
+		return tx.over.act.listAttachedMembers() // not cached: a query may fill the cache meanwhile
+	case tx.over.member != nil:
+		return joinedMembers(withMemberChange(slices.Clone(tx.over.act.members), tx.over.member, 0))
+	}
+	return joinedMembers(tx.over.act.members)
 }
 
 func (h Hooks) tracksMembers() bool { return h.Join || h.Leave }
 
-// decodeMembers returns the members whose join hook has run, and whose leave hook has not.
-func decodeMembers(a *wire.Alarm) (members []Member) {
-	for _, e := range decodeMemberEntries(a) {
-		if !e.joining {
-			members = append(members, e.Member)
+// joinedMembers returns the members whose join hook has run, and whose leave hook has not.
+func joinedMembers(recorded []*wire.Member) (members []Member) {
+	for _, m := range recorded {
+		if !m.GetJoining() {
+			members = append(members, memberOf(m))
 		}
 	}
 	return members
 }
 
-// decodeMemberEntries cannot fail: only recordMembers writes the payload.
-func decodeMemberEntries(a *wire.Alarm) (entries []memberEntry) {
-	record := &wire.Presence{}
-	_ = proto.Unmarshal(a.GetPayload(), record)
-	for _, m := range record.GetMembers() {
-		entries = append(entries, memberEntry{Member{ID: m.GetId(), Identity: m.GetIdentity()}, m.GetCause(), m.GetJoining()})
-	}
-	return entries
+func findMember(members []*wire.Member, id string) (int, bool) {
+	return slices.BinarySearchFunc(members, id, func(m *wire.Member, id string) int { return cmp.Compare(m.GetId(), id) })
 }
 
-// recordMembers returns the change that replaces the session's record of its members.
-func recordMembers(entries []memberEntry) *wire.AlarmChange {
-	record := &wire.Presence{}
-	for _, e := range entries {
-		record.Members = append(record.Members, &wire.Presence_Member{Id: e.ID, Identity: e.Identity, Cause: e.cause, Joining: e.joining})
+// withMemberChange applies the change of a Write at a position to members, in place.
+func withMemberChange(members []*wire.Member, c *wire.MemberChange, position uint64) []*wire.Member {
+	i, found := findMember(members, c.GetMember().GetId())
+	if found {
+		members = slices.Delete(members, i, i+1)
 	}
-	payload, _ := proto.Marshal(record) // identities are valid UTF-8
-	return &wire.AlarmChange{Name: presenceAlarm, DueUs: presenceDueUS, Payload: payload, Cancel: len(entries) == 0}
+	if m := store.MemberAfter(c, position); m != nil {
+		members = slices.Insert(members, i, m)
+	}
+	return members
+}
+
+// applyMemberChanges applies the member changes of a committed Write.
+func (a *activation) applyMemberChanges(changes []*wire.MemberChange, position uint64) {
+	if len(changes) > 0 {
+		a.members = slices.Clone(a.members)
+	}
+	for _, c := range changes {
+		a.members = withMemberChange(a.members, c, position)
+	}
 }
 
 // takePresenceBatch returns a batch that runs the next pending hook or marks hooks as pending, or nil. s.mu is held.
@@ -144,8 +142,7 @@ func (s *session) takePresenceBatch() *batch {
 		return nil
 	}
 	p, hooks, now := &s.act.presence, s.w.app.Hooks(), s.w.cfg.Clock.Now()
-	record := findAlarm(s.act.alarms, presenceAlarm)
-	entries := decodeMemberEntries(record)
+	entries := s.act.members
 	if p.changed = false; !hooks.tracksMembers() && len(entries) == 0 {
 		return nil
 	}
@@ -156,7 +153,7 @@ func (s *session) takePresenceBatch() *batch {
 	if p.missing == nil {
 		p.missing = &missingMembers{until: now + ReturnGrace}
 		for _, e := range entries {
-			p.missing.members = append(p.missing.members, e.Member)
+			p.missing.members = append(p.missing.members, memberOf(e))
 		}
 		if len(entries) > 0 {
 			s.comparePresenceAfter(ReturnGrace)
@@ -164,32 +161,35 @@ func (s *session) takePresenceBatch() *batch {
 	}
 	p.missing.members = slices.DeleteFunc(p.missing.members, func(m Member) bool { return now >= p.missing.until || slices.Contains(attached, m) })
 	for _, joining := range [...]bool{false, true} {
-		for i, e := range entries {
+		for _, e := range entries {
 			// Nothing waits while its member is attached, because the member's calls must follow the join.
-			if mayWait := !joining && !slices.Contains(attached, e.Member); e.cause != 0 && e.joining == joining && (!mayWait || now >= p.retryAt) {
-				return s.newHookBatch(entries, i, mayWait, record.GetSet())
+			if mayWait := !joining && !slices.Contains(attached, memberOf(e)); e.Cause != 0 && e.Joining == joining && (!mayWait || now >= p.retryAt) {
+				return s.newHookBatch(e, mayWait)
 			}
 		}
 	}
-	if entries, changed := p.markPendingHooks(entries, attached, now); changed {
-		return s.newPresenceBatch(&request{origin: FromJoin, method: "members", outcome: &wire.Reply{}, event: &event{}}, &presenceChange{record: recordMembers(entries)})
+	if changes := p.markPendingHooks(entries, attached, now); len(changes) > 0 {
+		return s.newPresenceBatch(&request{origin: FromJoin, method: "members", outcome: &wire.Reply{}, event: &event{}}, &presenceChange{changes: changes})
 	}
 	return nil
 }
 
-// markPendingHooks gives a cause to each leave and join that the record lacks, and reports whether there was any.
-func (p *presence) markPendingHooks(entries []memberEntry, attached []Member, now time.Duration) (_ []memberEntry, changed bool) {
-	for i, e := range entries {
-		if e.cause == 0 && !slices.Contains(attached, e.Member) && !slices.Contains(p.missing.members, e.Member) && now >= p.retryAt {
-			entries[i].cause, changed = newCause(), true
+// markPendingHooks returns the changes that give a cause to each leave and join that the recorded members lack.
+func (p *presence) markPendingHooks(recorded []*wire.Member, attached []Member, now time.Duration) (changes []*wire.MemberChange) {
+	mark := func(m Member, joining bool) {
+		changes = append(changes, &wire.MemberChange{Member: &wire.Member{Id: m.ID, Identity: m.Identity, Cause: newCause(), Joining: joining}})
+	}
+	for _, e := range recorded {
+		if m := memberOf(e); e.Cause == 0 && !slices.Contains(attached, m) && !slices.Contains(p.missing.members, m) && now >= p.retryAt {
+			mark(m, false)
 		}
 	}
 	for _, m := range attached {
-		if i, found := slices.BinarySearchFunc(entries, m, func(e memberEntry, m Member) int { return compareMembers(e.Member, m) }); !found {
-			entries, changed = slices.Insert(entries, i, memberEntry{m, newCause(), true}), true
+		if _, found := findMember(recorded, m.ID); !found {
+			mark(m, true)
 		}
 	}
-	return entries, changed
+	return changes
 }
 
 // comparePresenceAfter has the session compare its members with the record again after d.
@@ -206,26 +206,27 @@ func (s *session) comparePresenceAfter(d time.Duration) {
 
 // presenceChange is one change of the record, with its hook if it has one. It implements batchSource.
 type presenceChange struct {
-	record  *wire.AlarmChange // after the change
-	mayWait bool              // the hook may wait until the log has room for its writes
+	changes []*wire.MemberChange
+	mayWait bool // the hook may wait until the log has room for its writes
 	reply   *wire.Reply
 }
 
-// newHookBatch returns the batch of the pending hook of entries[i]. recorded is the position of the record's last change.
-func (s *session) newHookBatch(entries []memberEntry, i int, mayWait bool, recorded uint64) *batch {
-	e, hooks := entries[i], s.w.app.Hooks()
-	r := &request{origin: FromJoin, method: "OnJoin", cause: e.cause, event: &event{member: e.Member}}
-	r.again, r.old = recorded < s.act.first, s.act.guard.precedesIndex(recorded>>store.PositionBits)
-	if entries[i] = (memberEntry{Member: e.Member}); !e.joining {
-		r.origin, r.method, entries = FromLeave, "OnLeave", slices.Delete(entries, i, i+1)
+// newHookBatch returns the batch of the pending hook of a member.
+func (s *session) newHookBatch(e *wire.Member, mayWait bool) *batch {
+	hooks := s.w.app.Hooks()
+	r := &request{origin: FromJoin, method: "OnJoin", cause: e.Cause, event: &event{member: memberOf(e)}}
+	r.again, r.old = e.Set < s.act.first, s.act.guard.precedesIndex(e.Set>>store.PositionBits)
+	if !e.Joining {
+		r.origin, r.method = FromLeave, "OnLeave"
 	}
 	switch p := &s.act.presence; {
-	case e.joining && !hooks.Join, !e.joining && !hooks.Leave:
+	case e.Joining && !hooks.Join, !e.Joining && !hooks.Leave:
 		r.outcome = &wire.Reply{}
-	case p.refused == e.cause:
+	case p.refused == e.Cause:
 		r.outcome = p.refusal
 	}
-	return s.newPresenceBatch(r, &presenceChange{record: recordMembers(entries), mayWait: mayWait})
+	change := &wire.MemberChange{Member: &wire.Member{Id: e.Id, Identity: e.Identity}, Delete: !e.Joining}
+	return s.newPresenceBatch(r, &presenceChange{changes: []*wire.MemberChange{change}, mayWait: mayWait})
 }
 
 func (s *session) newPresenceBatch(r *request, c *presenceChange) *batch {
@@ -235,12 +236,12 @@ func (s *session) newPresenceBatch(r *request, c *presenceChange) *batch {
 
 func (c *presenceChange) runHandlers(b *batch) {
 	r, over := b.reqs[0], newOverlay(b.act, 1)
-	over.alarms = []*wire.AlarmChange{c.record}
+	over.member = c.changes[0]
 	w := b.invokeHandler(r, over, "member "+r.event.member.ID, r.event.member.Identity)
 	if w == nil {
 		return
 	}
-	c.reply, w.Reply, w.Base, w.Alarms = w.GetReply(), nil, r.seq, append(w.Alarms, c.record)
+	c.reply, w.Reply, w.Origin, w.Members = w.GetReply(), nil, &wire.Write_Hook{Hook: &wire.HookOrigin{}}, c.changes
 	b.addWrite(w)
 }
 

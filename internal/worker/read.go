@@ -74,7 +74,7 @@ func (s *session) isBehindWrite(q *queue, r *request) bool {
 func (s *session) newRead(att *attachment, r *request) *read {
 	rd := &read{s: s, act: s.act, att: att, req: r, refusal: s.upgrade.refusal(s)}
 	rd.view = View{
-		state: s.act.stateSnapshot(), alarms: s.act.alarms, members: s.act.attachedMembers(), label: s.act.label, w: s.w, caller: &r.caller,
+		state: s.act.stateSnapshot(), alarms: s.act.alarms, members: s.act.attachedMembers(), recorded: s.act.members, label: s.act.label, w: s.w, caller: &r.caller,
 		fence: Fence{Session: s.id, Epoch: s.act.epoch, Client: att.name[:len(att.client)], Seq: r.seq, Identity: att.grant.GetIdentity()},
 	}
 	rd.resp.Seq, rd.resp.Attempt, rd.resp.Epoch = r.seq, r.attempt, s.act.epoch

@@ -106,7 +106,7 @@ func TestAlarmWhoseOwnersAreLost(t *testing.T) {
 			}
 			w.run(12 * time.Second)
 			w.want(slices.Repeat([]string{"ends"}, runs)...)
-			if left := w.row("s").GetAlarms(); len(left) != 1 || left[0].GetKept() != (runs == 3) {
+			if left := w.row("s").GetTimers(); len(left) != 1 || left[0].KeepsFailure() != (runs == 3) {
 				t.Errorf("the alarms are %v", left)
 			}
 		}))

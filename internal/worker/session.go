@@ -154,13 +154,15 @@ type request struct {
 	refusal *wire.Reply // see refuse
 	// permanent is set if the handler failed in a way that a retry would not change.
 	permanent   bool
-	traceparent string      // of the caller's span; see trace.go
-	notRun      error       // why the last attempt could not run the handler; see postpone.go
-	att         *attachment // of a client's request, once it is in a batch
+	report      *wire.AttemptRef // the attempt whose output the last run has applied
+	traceparent string           // of the caller's span; see trace.go
+	notRun      error            // why the last attempt could not run the handler; see postpone.go
+	att         *attachment      // of a client's request, once it is in a batch
 }
 
 // event holds the fields of a Call that only messages, tasks and hooks have.
 type event struct {
+	timer  *wire.TimerID
 	peer   string
 	member Member
 	err    error
@@ -288,7 +290,7 @@ func (s *session) isIdle() bool {
 	if s.act == nil {
 		return true
 	}
-	if s.inbox.pending || s.act.presence.changed {
+	if s.inbox.pending || s.act.presence.changed || s.act.closing {
 		return false
 	}
 	for client := range s.act.numbers {

@@ -27,7 +27,6 @@ import (
 // store/task.go for the rules that the log enforces.
 
 const (
-	taskPrefix = reservedPrefix + "task/"
 	// TaskKeyBytesMax bounds the key of a task.
 	TaskKeyBytesMax = 256
 	// reportGrace is how long after its timeout an attempt may still report its end.
@@ -61,7 +60,7 @@ type TaskAttempt struct {
 	Traceparent        string // of the handler that started the task, or empty
 	Identity           string // of the client that opened the session
 	Epoch              uint64 // in which the attempt began
-	Cause              uint64 // see wire.AlarmState
+	Cause              uint64 // see wire.TimerState
 	Number             uint32 // from 1
 	Ref                *wire.AttemptRef
 	Runner             *wire.Owner
@@ -72,7 +71,7 @@ type TaskAttempt struct {
 
 // Fence returns the attempt's fence. All attempts of a task have the same idempotency key.
 func (a *TaskAttempt) Fence() Fence {
-	return Fence{Session: a.Session, Epoch: a.Epoch, Client: "task " + a.Ref.GetAlarm(), Seq: a.Cause, Identity: a.Identity}
+	return Fence{Session: a.Session, Epoch: a.Epoch, Client: "task " + a.Ref.GetTask().Label(), Seq: a.Cause, Identity: a.Identity}
 }
 
 // TaskProgress is the committed state of a task whose result handler has not run yet.
@@ -80,15 +79,6 @@ type TaskProgress struct {
 	Attempts   uint32
 	Checkpoint []byte
 	Outputs    uint64 // the number of outputs before Checkpoint
-}
-
-func taskAlarm(name, key string) string { return taskPrefix + name + "/" + key }
-
-func parseTaskAlarm(alarm string) (name, key string, ok bool) {
-	if alarm, ok = strings.CutPrefix(alarm, taskPrefix); !ok {
-		return "", "", false
-	}
-	return strings.Cut(alarm, "/")
 }
 
 // StartTask starts a task when this handler's Write commits. name contains no slash. It fails with
@@ -101,44 +91,38 @@ func (tx *Tx) StartTask(name, key string, input []byte) error {
 		return wire.Errorf(wire.Code_BAD_KEY, "the key of a task has at most %d bytes of UTF-8", TaskKeyBytesMax)
 	case len(input) > wire.ValueBytesMax:
 		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "%s", refusalMessage(wire.Code_VALUE_TOO_LARGE))
-	case tx.findAlarm(taskAlarm(name, key)).GetKept():
+	case tx.findAlarm(wire.TaskTimer(name, key)).KeepsFailure():
 		return wire.Errorf(wire.Code_TASK_RUNNING, "the result handler of the task %q with the key %q has failed, and the result is kept: run baton session retry, or cancel the task", name, key)
-	case tx.findAlarm(taskAlarm(name, key)) != nil:
+	case tx.findAlarm(wire.TaskTimer(name, key)) != nil:
 		return wire.Errorf(wire.Code_TASK_RUNNING, "the session already has the task %q with the key %q: wait for its result, or cancel it", name, key)
 	}
-	state := encodeAlarmState(&wire.AlarmState{Cause: newCause(), Traceparent: tx.traceparent()})
-	return tx.changeAlarm(&wire.AlarmChange{Name: taskAlarm(name, key), Payload: bytes.Clone(input), State: state})
+	state := &wire.TimerState{Cause: newCause(), Traceparent: tx.traceparent()}
+	return tx.changeAlarm(&wire.TimerChange{Id: wire.TaskTimer(name, key), Payload: bytes.Clone(input), State: state})
 }
 
 // CancelTask removes a task, and reports whether the session had it. Its result handler does not run.
 func (tx *Tx) CancelTask(name, key string) bool {
-	alarm := taskAlarm(name, key)
-	return tx.findAlarm(alarm) != nil && tx.changeAlarm(&wire.AlarmChange{Name: alarm, Cancel: true}) == nil
+	alarm := wire.TaskTimer(name, key)
+	return tx.findAlarm(alarm) != nil && tx.changeAlarm(&wire.TimerChange{Id: alarm, Cancel: true}) == nil
 }
 
 // Task returns the progress of a task, and whether the session has it.
 func (v *View) Task(name, key string) (TaskProgress, bool) {
-	a := findAlarm(v.alarms, taskAlarm(name, key))
+	a := findAlarm(v.alarms, wire.TaskTimer(name, key))
 	if v.tx != nil {
-		a = v.tx.findAlarm(taskAlarm(name, key))
+		a = v.tx.findAlarm(wire.TaskTimer(name, key))
 	}
-	state := decodeAlarmState(a)
-	return TaskProgress{Attempts: state.GetAttempts(), Checkpoint: state.GetCheckpoint(), Outputs: state.GetCheckpointOutputs()}, a != nil
+	state := a.GetState()
+	return TaskProgress{Attempts: state.GetAttempts(), Checkpoint: bytes.Clone(state.GetCheckpoint()), Outputs: state.GetCheckpointOutputs()}, a != nil
 }
 
 // TaskID identifies a task within its session.
 type TaskID struct{ Name, Key string }
 
-// DecodeAlarm returns the state of an alarm in a session's row, and the task that it holds, if any.
-func DecodeAlarm(a *wire.Alarm) (state *wire.AlarmState, task TaskID, isTask bool) {
-	task.Name, task.Key, isTask = parseTaskAlarm(a.GetName())
-	return decodeAlarmState(a), task, isTask
-}
-
 // Tasks returns the session's tasks, in no order.
 func (v *View) Tasks() (ids []TaskID) {
-	add := func(alarm string) {
-		if name, key, ok := parseTaskAlarm(alarm); ok && !slices.Contains(ids, TaskID{name, key}) {
+	add := func(id *wire.TimerID) {
+		if name, key := id.GetName(), id.GetKey(); id.IsTask() && !slices.Contains(ids, TaskID{name, key}) {
 			if _, exists := v.Task(name, key); exists {
 				ids = append(ids, TaskID{name, key})
 			}
@@ -148,18 +132,18 @@ func (v *View) Tasks() (ids []TaskID) {
 	if v.tx != nil {
 		alarms = v.tx.over.act.alarms
 		for _, c := range slices.Concat(v.tx.over.alarms, v.tx.alarms) {
-			add(c.GetName())
+			add(c.GetId())
 		}
 	}
 	for _, a := range alarms {
-		add(a.GetName())
+		add(a.GetId())
 	}
 	return ids
 }
 
 // hasLostRunner reports whether a is a task whose runner's incarnation has ended, according to the
 // local state machine.
-func (w *Worker) hasLostRunner(a *wire.Alarm) (lost bool) {
+func (w *Worker) hasLostRunner(a *wire.Timer) (lost bool) {
 	if runner := a.GetAttempt().GetRunner(); runner != nil {
 		w.cfg.View(func(st *store.Store) {
 			lost = st.Index() >= a.GetSet()>>store.PositionBits && !st.Cells().IsValidCaller(runner)
@@ -172,13 +156,13 @@ func (w *Worker) hasLostRunner(a *wire.Alarm) (lost bool) {
 // attempt was lost. It returns nil if this node has no room or no app for the attempt: the alarm runs again.
 func (run *alarmRun) advanceTask(b *batch) *wire.Write {
 	w, state := b.s.w, run.state
-	name, key, _ := parseTaskAlarm(run.alarm.GetName())
+	name, key := run.alarm.GetId().GetName(), run.alarm.GetId().GetKey()
 	policy, lost := w.cfg.Tasks.Policy(b.s.id, name), run.alarm.GetAttempt() != nil
 	if policy == nil {
 		return nil
 	}
-	next := &wire.AlarmChange{Name: run.alarm.GetName(), KeepPayload: true}
-	write := &wire.Write{Session: b.s.id, Epoch: b.act.epoch, Owner: b.act.owner, Alarms: []*wire.AlarmChange{next}}
+	next := &wire.TimerChange{Id: run.alarm.GetId(), KeepPayload: true}
+	write := &wire.Write{Session: b.s.id, Epoch: b.act.epoch, Owner: b.act.owner, Timers: []*wire.TimerChange{next}}
 	countLoss := func(*wire.Result) {
 		if lost {
 			w.counters.add(TaskLost)
@@ -191,14 +175,14 @@ func (run *alarmRun) advanceTask(b *batch) *wire.Write {
 	}
 	if failure != nil {
 		state.Result, state.Checkpoint, state.CheckpointOutputs = failure, nil, 0
-		next.State, run.committed = encodeAlarmState(state), countLoss
+		next.State, run.committed = state, countLoss
 		return write
 	}
 	if !w.cfg.Tasks.HasRoom() {
 		return nil
 	}
 	state.Attempts++
-	next.State, next.AfterUs = encodeAlarmState(state), microseconds(policy.Timeout+reportGrace)
+	next.State, next.AfterUs = state, microseconds(policy.Timeout+reportGrace)
 	next.Attempt = &wire.Attempt{Runner: b.act.owner, Token: wire.UniquePosition(w.router.ownCell(), run.alarm.GetSet())}
 	if state.GetAttempts() > 1 {
 		write.Pushes = [][]byte{topic.EncodeOutput(name, topic.Output{Key: key, Attempt: int(state.GetAttempts()), Index: state.GetCheckpointOutputs(), Discard: true})}
@@ -207,7 +191,7 @@ func (run *alarmRun) advanceTask(b *batch) *wire.Write {
 		countLoss(res)
 		w.cfg.Tasks.Start(TaskAttempt{
 			Session: b.s.id, Name: name, Key: key, Policy: *policy, Traceparent: state.GetTraceparent(), Identity: b.act.opener, Epoch: b.act.epoch, Cause: state.GetCause(), Number: state.GetAttempts(),
-			Ref: &wire.AttemptRef{Alarm: next.GetName(), Token: next.GetAttempt().GetToken()}, Runner: b.act.owner, Index: res.GetPosition() >> store.PositionBits,
+			Ref: &wire.AttemptRef{Task: next.GetId(), Token: next.GetAttempt().GetToken()}, Runner: b.act.owner, Index: res.GetPosition() >> store.PositionBits,
 			Input: run.alarm.GetPayload(), Checkpoint: state.GetCheckpoint(), Outputs: state.GetCheckpointOutputs(),
 		})
 	}
@@ -227,11 +211,11 @@ func (tx *Tx) applyTaskReport(payload []byte) error {
 			return err
 		}
 	}
-	a := tx.findAlarm(report.GetAttempt().GetAlarm())
+	a := tx.findAlarm(report.GetAttempt().GetTask())
 	if a == nil {
 		return nil
 	}
-	state, next := decodeAlarmState(a), &wire.AlarmChange{Name: a.GetName(), KeepPayload: true}
+	state, next := cloneState(a), &wire.TimerChange{Id: a.GetId(), KeepPayload: true}
 	switch {
 	case report.GetRetryUs() != 0:
 		next.AfterUs = report.GetRetryUs()
@@ -243,6 +227,6 @@ func (tx *Tx) applyTaskReport(payload []byte) error {
 	default:
 		return nil
 	}
-	next.State = encodeAlarmState(state)
+	next.State = state
 	return tx.changeAlarm(next)
 }

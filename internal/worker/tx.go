@@ -25,7 +25,9 @@ type overlay struct {
 	act   *activation
 	label uint64 // of the state without the writes in own; see label.go
 	// alarms holds the alarm changes of the batch's finished requests.
-	alarms []*wire.AlarmChange
+	alarms  []*wire.TimerChange
+	member  *wire.MemberChange // of a join or leave hook
+	closing bool               // a finished request has closed the session
 }
 
 type buffered struct {
@@ -132,10 +134,11 @@ type Tx struct {
 	pushes [][]byte
 	pushed int            // bytes of pushes
 	delta  []*wire.Change // the request's writes, sorted by key; set by keepWrites
-	alarms []*wire.AlarmChange
+	alarms []*wire.TimerChange
 	sends  []*wire.Message
 	sent   int // bytes of sends
 	report *wire.AttemptRef
+	closes bool
 
 	batch    *batch
 	internal bool   // the caller may call internal methods
@@ -336,13 +339,14 @@ func (tx *Tx) keepWrites() {
 	clear(tx.over.own)
 	tx.over.next = tx.over.bytes
 	tx.over.alarms = append(tx.over.alarms, tx.alarms...)
+	tx.over.closing = tx.over.closing || tx.closes
 }
 
 // discardWrites drops the writes of a failed handler.
 func (tx *Tx) discardWrites() {
 	clear(tx.over.own)
 	tx.over.bytes = tx.over.next
-	tx.pushes, tx.delta, tx.alarms, tx.sends = nil, nil, nil, nil
+	tx.pushes, tx.delta, tx.alarms, tx.sends, tx.closes = nil, nil, nil, nil, false
 }
 
 func (tx *Tx) changes() []*wire.Change { return tx.delta }
@@ -352,8 +356,9 @@ type View struct {
 	state    *btree.Map[string, []byte]
 	tx       *Tx // set instead of state if the client sent the query as a call
 	fence    Fence
-	alarms   []*wire.Alarm
-	members  []Member
+	alarms   []*wire.Timer
+	members  []Member // the attached members
+	recorded []*wire.Member
 	label    uint64
 	internal bool
 	// For Context.

@@ -75,7 +75,7 @@ func (u *upgrade) runHandlers(b *batch) {
 		u.recordFailure(b, err)
 		return
 	}
-	w.Reply, w.Base, w.Upgrade = nil, b.act.change, true
+	w.Reply, w.Origin = nil, &wire.Write_Hook{Hook: &wire.HookOrigin{Upgrade: true}}
 	b.addWrite(w)
 }
 
@@ -87,6 +87,7 @@ func (u *upgrade) handleResults(b *batch, res []*wire.Result, err error) {
 	case err != nil:
 		u.recordFailure(b, err)
 	case !b.applyResult(b.cmds[0], res[0]):
+	case res[0].GetCode() == wire.Code_SEQ_MISMATCH: // the next Claim shows whether another copy took effect
 	case res[0].GetCode() != wire.Code_OK:
 		u.recordFailure(b, wire.Errorf(res[0].GetCode(), "%s", refusalMessage(res[0].GetCode())))
 	default:

@@ -64,12 +64,12 @@ func (u *wakeups) poll(every time.Duration) {
 			continue
 		}
 		var due, lost, mail []string
-		self, from, until := w.selfAsOwner(), uint64(presenceDueUS+1), w.cfg.LogTime()+uint64(alarmAhead.Microseconds())
+		self, from, until := w.selfAsOwner(), uint64(store.DueAlwaysUS+1), w.cfg.LogTime()+uint64(alarmAhead.Microseconds())
 		w.cfg.View(func(st *store.Store) {
 			if sweep {
 				from, mail = 0, st.SessionsWithMessages(self)
 			}
-			due, lost = st.DueAlarms(self, from, until), st.LostTasks(self)
+			due, lost = st.DueSessions(self, from, until), st.LostTasks(self)
 		})
 		u.activateSessions(due)
 		for _, id := range lost {
@@ -169,7 +169,7 @@ func (s *session) deactivateIfIdle() {
 		q.att.link.Bye(wire.Code_NOT_ATTACHED, why)
 		s.removeClient(name)
 	}
-	working := len(s.calls) > 0 || s.inbox.pending || s.w.cfg.Clock.Now() < s.activeUntil
+	working := len(s.calls) > 0 || len(s.act.members) > 0 || s.act.closing || s.inbox.pending || s.w.cfg.Clock.Now() < s.activeUntil
 	if listeners := len(s.queues); listeners == 0 && !working && !s.hasAlarmDueSoon() {
 		s.deactivate(wire.Code_NOT_ATTACHED, why)
 		return
@@ -190,7 +190,7 @@ func (s *session) hasAlarmDueSoon() bool {
 	behind := false
 	s.w.cfg.View(func(st *store.Store) {
 		sum, ok := st.Session(s.id)
-		behind = ok && sum.Change < s.act.change && sum.Alarm != 0 && sum.Alarm <= soon
+		behind = ok && sum.Change < s.act.change && sum.DueUS != 0 && sum.DueUS <= soon
 	})
 	return behind
 }

@@ -268,6 +268,13 @@ func (b *book) apply(s *store.Store, p prop, time uint8) []*wire.Result {
 	if p.b.kind != kNone {
 		cmds = append(cmds, b.command(p.b))
 	}
+	// A Write names the state that it finds, so the search shows that the other rules suffice.
+	sum, _ := s.Session(session)
+	for i, c := range cmds {
+		if w := c.GetWrite(); w != nil {
+			w.Seen, w.Follows = sum.Change, i > 0
+		}
+	}
 	res, _ := s.Apply(s.Index()+1, &wire.Entry{TimeUs: uint64(time)*tickUS + 1, Commands: cmds})
 	return res
 }
@@ -340,7 +347,7 @@ func content(s *store.Store) string {
 			for _, p := range r.GetOutbox() {
 				fmt.Fprint(&k, " p", p.GetSeq(), p.GetPayload())
 			}
-			for _, a := range r.GetAlarms() {
+			for _, a := range r.GetTimers() {
 				fmt.Fprint(&k, " l", a.GetSet())
 			}
 		case *wire.SnapshotRecord_Migration:
@@ -397,7 +404,7 @@ func (b *book) row(r *wire.SessionRow) uint16 {
 			v.value = c.GetValue()[0]
 		}
 	}
-	for _, a := range r.GetAlarms() {
+	for _, a := range r.GetTimers() {
 		v.alarm = posOf(a.GetSet())
 	}
 	for _, p := range r.GetOutbox() {
@@ -494,13 +501,15 @@ func (b *book) command(c cmd) *wire.Command {
 // answers it.
 func (b *book) write(c cmd) *wire.Write {
 	w := &wire.Write{
-		Session: session, Epoch: uint64(c.epoch), Owner: owner(c.node, c.inc), Client: clientOf(c.client),
-		Seq: uint64(c.seq), Prev: uint64(c.prev), Ack: uint64(c.seq), PushAck: uint64(c.pushAck),
+		Session: session, Epoch: uint64(c.epoch), Owner: owner(c.node, c.inc),
+		Origin: &wire.Write_Client{Client: &wire.ClientOrigin{
+			Instance: clientOf(c.client), Seq: uint64(c.seq), Prev: uint64(c.prev), Ack: uint64(c.seq), PushAck: uint64(c.pushAck),
+		}},
 		Changes: []*wire.Change{{Key: "v", Value: []byte{c.value}}}, Pushes: [][]byte{{c.value}},
 		Reply: &wire.Reply{Seq: uint64(c.seq), Payload: []byte{c.value}},
 	}
 	if b.alarms {
-		w.Alarms = []*wire.AlarmChange{{Name: "alarm"}}
+		w.Timers = []*wire.TimerChange{{Id: alarmID}}
 	}
 	if c.fails {
 		w.Changes, w.Pushes, w.Reply = nil, nil, &wire.Reply{Seq: uint64(c.seq), Code: wire.Code_HANDLER_ERROR}
@@ -511,10 +520,13 @@ func (b *book) write(c cmd) *wire.Write {
 
 const rangKey = "rang"
 
+var alarmID = &wire.TimerID{Name: "alarm"}
+
 // ring is the outcome of an alarm's handler, which counts and pushes.
 func (b *book) ring(c cmd) *wire.Write {
 	w := &wire.Write{
-		Session: session, Epoch: uint64(c.epoch), Owner: owner(c.node, c.inc), Ran: &wire.Alarm{Name: "alarm", Set: b.position(c.change)},
+		Session: session, Epoch: uint64(c.epoch), Owner: owner(c.node, c.inc),
+		Origin:  &wire.Write_Timer{Timer: &wire.TimerOrigin{Id: alarmID, Set: b.position(c.change)}},
 		Changes: []*wire.Change{{Key: rangKey, Value: []byte{c.value}}}, Pushes: [][]byte{{'r', c.value}},
 	}
 	w.Digest = wire.Digest(w)

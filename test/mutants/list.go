@@ -135,7 +135,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "expiry-while-attached", Fault: "a session expires though a client is attached", Package: "store",
-		Edits: []Edit{{"store/session.go", "case r.hasClientOrAlarm() || r.expiresUS > s.timeUS:", "case r.expiresUS > s.timeUS:"}},
+		Edits: []Edit{{"store/session.go", "case r.isInUse() || r.expiresUS > s.timeUS:", "case r.expiresUS > s.timeUS:"}},
 	},
 	{
 		Name: "delayed-attach", Fault: "a delayed Attach undoes a later Detach", Package: "store",
@@ -302,7 +302,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "one-window", Fault: "seqs are counted by session, not by client instance", Package: "test/explore",
-		Edits: []Edit{{"store/node_calls.go", "		w := r.window(client)\n", "		w := &r.windows[0]\n"}},
+		Edits: []Edit{{"store/write.go", "\tw := r.window(client)\n\tif resolveDuplicate(w, from", "\tw := &r.windows[0]\n\tif resolveDuplicate(w, from"}},
 	},
 	{
 		Name: "any-place", Fault: "a worker is succeeded at once by a start on another machine", Package: "test/explore",

@@ -6,19 +6,11 @@ func init() { All = append(All, alarms...) }
 var alarms = []Mutant{
 	{
 		Name: "alarm-twice", Fault: "the outcome of an alarm's handler is applied again", Package: "store",
-		Edits: []Edit{{"store/write.go", "!ok || r.alarms[i].set != c.GetRan().GetSet()", "ok && r.alarms[i].set != c.GetRan().GetSet()"}},
+		Edits: []Edit{{"store/timer.go", "t == nil || t.GetSet() != c.GetTimer().GetSet()", "t != nil && t.GetSet() != c.GetTimer().GetSet()"}},
 	},
 	{
 		Name: "alarm-of-old-owner", Fault: "an alarm's handler takes effect though its node has lost the session", Package: "store",
-		Edits: []Edit{{"store/write.go", `	r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
-	if r == nil {
-		return
-	}
-	i, ok := r.findAlarm`, `	r := s.row(c.GetSession())
-	if r == nil {
-		return
-	}
-	i, ok := r.findAlarm`}},
+		Edits: []Edit{{"store/write.go", "\tif r == nil {\n\t\treturn\n\t}\n\tswitch c.GetOrigin()", "\tif c.GetTimer() != nil {\n\t\tr, res.Code = s.row(c.GetSession()), wire.Code_OK\n\t}\n\tif r == nil {\n\t\treturn\n\t}\n\tswitch c.GetOrigin()"}},
 	},
 	{
 		Name: "alarm-lost-at-move", Fault: "the next owner does not know the alarms", Package: "internal/worker", Tests: "TestAlarms",
@@ -46,7 +38,7 @@ var alarms = []Mutant{
 	},
 	{
 		Name: "alarm-not-due", Fault: "the log takes the outcome of an alarm that is not due", Package: "store", Tests: "TestAlarmIsNotAppliedEarly",
-		Edits: []Edit{{"store/write.go", "if !s.isDue(&r.alarms[i]) {", "if false {"}},
+		Edits: []Edit{{"store/timer.go", "case !s.isDue(t):", "case false:"}},
 	},
 	{
 		Name: "log-time-of-former-term", Fault: "a node keeps the higher log time of a former leader", Package: "cluster/group", Tests: "TestLogClock",
@@ -62,6 +54,6 @@ var alarms = []Mutant{
 	},
 	{
 		Name: "alarm-expires", Fault: "a session expires before its alarm", Package: "store",
-		Edits: []Edit{{"store/row.go", "return r.hasAttachedClient() || len(r.alarms) > 0 }", "return r.hasAttachedClient() }"}},
+		Edits: []Edit{{"store/row.go", " || len(r.timers) > 0", ""}},
 	},
 }

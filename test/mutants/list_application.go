@@ -30,19 +30,19 @@ var application = []Mutant{
 	},
 	{
 		Name: "refused-changes-seen", Fault: "a Write takes effect though its handler saw the changes of a refused Write", Package: "test/application", Tests: "TestRefusedCallLeavesNoTraceInASharedCommit",
-		Edits: []Edit{{"store/write.go", "c.GetFollows() && r.change != s.position-1", "false"}},
+		Edits: []Edit{{"store/write.go", "return r.change == s.position-1", "return true"}},
 	},
 	{
 		Name: "delayed-refused-write", Fault: "a delayed copy of a refused Write overwrites later changes", Package: "store", Tests: "TestWriteOfEarlierStateIsRefused",
-		Edits: []Edit{{"store/write.go", " || c.GetSeen() != 0 && c.GetSeen() != r.change", ""}},
+		Edits: []Edit{{"store/write.go", "return r.change == c.GetSeen()", "return true"}},
 	},
 	{
 		Name: "report-of-former-attempt", Fault: "the log takes the output of a cancelled attempt", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "slow",
-		Edits: []Edit{{"store/task.go", " && r.alarms[i].token == ref.GetToken()", ""}},
+		Edits: []Edit{{"store/task.go", " && attempt.GetToken() == ref.GetToken()", ""}},
 	},
 	{
 		Name: "task-of-lost-runner", Fault: "a task whose node was lost waits for its timeout", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "kill",
-		Edits: []Edit{{"store/task.go", " || a.token != 0 && !s.isValidCaller(a.runner)", ""}},
+		Edits: []Edit{{"store/task.go", " || t.GetAttempt() != nil && !s.isValidCaller(ownerOf(t.GetAttempt().GetRunner()))", ""}},
 	},
 	{
 		Name: "output-not-discarded", Fault: "clients keep the output after the checkpoint of a lost attempt", Package: "test/application", Tests: "TestTaskResumesFromItsCheckpoint",
@@ -62,6 +62,6 @@ var application = []Mutant{
 	},
 	{
 		Name: "leave-at-failover", Fault: "members leave when the session gets another owner", Package: "test/application", Tests: "TestMemberThatIsLostWithTheOwnerLeaves",
-		Edits: []Edit{{"internal/worker/presence.go", " && !slices.Contains(p.missing.members, e.Member)", ""}},
+		Edits: []Edit{{"internal/worker/presence.go", " && !slices.Contains(p.missing.members, m)", ""}},
 	},
 }

@@ -18,7 +18,7 @@ var causes = []Mutant{
 	},
 	{
 		Name: "key-of-join", Fault: "a join hook has another key at the next owner", Package: "test/application", Tests: "TestKeysOutlastCrashes",
-		Edits: []Edit{{"internal/worker/presence.go", `method: "OnJoin", cause: e.cause,`, `method: "OnJoin",`}},
+		Edits: []Edit{{"internal/worker/presence.go", "method: \"OnJoin\", cause: e.Cause,", "method: \"OnJoin\","}},
 	},
 	{
 		Name: "key-of-new-message", Fault: "new messages have the same keys in two restores of one backup", Package: "test/application", Tests: "TestKeysDifferBetweenCauses",

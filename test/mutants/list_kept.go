@@ -6,11 +6,11 @@ func init() { All = append(All, keptFailures...) }
 var keptFailures = []Mutant{
 	{
 		Name: "failed-result-dropped", Fault: "a result or alarm that no hook takes is dropped", Package: "test/application", Tests: "TestBadDeployLosesNothing",
-		Edits: []Edit{{"internal/worker/alarm_run.go", "return setAlarmAgain(name, state, keptUS)", "return nil"}},
+		Edits: []Edit{{"internal/worker/alarm_run.go", "return setAlarmAgain(id, state, keptUS)", "return nil"}},
 	},
 	{
 		Name: "result-counts-twice", Fault: "a result must fit beside its stored copy", Package: "test/application", Tests: "TestResultFitsInsteadOfItsCopy",
-		Edits: []Edit{{"internal/worker/alarm_run.go", "o.bytes -= alarmBytes(a)", "_ = a"}},
+		Edits: []Edit{{"internal/worker/alarm_run.go", "o.bytes -= store.TimerBytes(a)", "_ = store.TimerBytes(a)"}},
 	},
 	{
 		Name: "failure-needs-room", Fault: "a full session cannot record a failure", Package: "test/application", Tests: "TestResultFitsInsteadOfItsCopy",

@@ -4,7 +4,7 @@ func init() { All = append(All, late...) }
 
 var (
 	noRounds        = Edit{"cluster/group/forward.go", "if round < from.round {", "if false {"}
-	noConditionEdit = Edit{"internal/worker/invoke.go", "if w.Follows = len(b.cmds) > 0; !w.Follows {", "if w.Follows = len(b.cmds) > 0; !w.Follows && w.Client == nil {"}
+	noConditionEdit = Edit{"store/write.go", "return r.change == c.GetSeen()", "return r.change == c.GetSeen() || c.GetClient() != nil"}
 )
 
 // late takes out the rules that keep a late copy of a refused request from taking effect.
@@ -20,7 +20,7 @@ var late = []Mutant{
 	},
 	{
 		Name: "pipelined-write-unconditional", Fault: "a client's second Write in a batch has no condition", Package: "internal/worker", Tests: "TestLateCopyOfARefusedWrite",
-		Edits: []Edit{{"internal/worker/invoke.go", "w.Digest = wire.Digest(w)", "w.Digest, w.Follows = wire.Digest(w), w.Follows && w.Client == nil"}},
+		Edits: []Edit{{"store/write.go", "return r.change == s.position-1", "return r.change == s.position-1 || c.GetClient() != nil"}},
 	},
 	{
 		Name: "late-batch-enters-log", Fault: "the leader accepts a batch that its sender has repeated since", Package: "cluster/group", Tests: "TestLateCopiesStayOutOfTheLog", Storm: "late-copies",

@@ -10,11 +10,11 @@ var records = []Mutant{
 	},
 	{
 		Name: "key-not-recorded", Fault: "a call's idempotency key gets no record", Package: "internal/worker", Tests: "TestRepeatedKeyDoesNotRunAgain", Nemesis: "app-kill,kill,drain",
-		Edits: []Edit{{"internal/worker/external.go", "\t\tw.Record = x.keyed\n", ""}},
+		Edits: []Edit{{"internal/worker/external.go", "\t\tfrom.Record = x.keyed\n", ""}},
 	},
 	{
 		Name: "key-not-checked-by-log", Fault: "the log applies a Write whose key has a record", Package: "store", Tests: "TestKeyTakesEffectOnce",
-		Edits: []Edit{{"store/write.go", " || s.records.resolveKey(r.firstEpoch, c.GetRecord(), s.quotas[0], res)", ""}},
+		Edits: []Edit{{"store/node_calls.go", "\tcase s.records.resolveKey(r.firstEpoch, from.GetRecord(), s.quotas[0], res):\n", ""}},
 	},
 	{
 		Name: "digest-not-compared", Fault: "a key that is used with another input gets the first reply", Package: "store", Tests: "TestKeyTakesEffectOnce",

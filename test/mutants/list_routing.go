@@ -12,6 +12,6 @@ var routingRules = []Mutant{
 	},
 	{
 		Name: "route-alarm-changes-key", Fault: "an alarm gets another idempotency key in another cell", Package: "store", Tests: "TestImportConvertsTheTimeInAnAlarmsState",
-		Edits: []Edit{{"store/parcel.go", "\t\t} else {\n\t\t\tshifted = append", "\t\t} else if field != 5 {\n\t\t\tshifted = append"}},
+		Edits: []Edit{{"store/parcel.go", "t.State.ScheduledUs = shift.apply(t.State.ScheduledUs)", "t.State.ScheduledUs, t.State.Cause = shift.apply(t.State.ScheduledUs), 0"}},
 	},
 }

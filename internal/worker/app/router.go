@@ -43,17 +43,15 @@ func (r Router) Invoke(tx *worker.Tx, call worker.Call) ([]byte, error) {
 			return nil, err
 		}
 	case worker.FromAlarm:
-		req.Kind = kindAlarm
-		req.Name, toApp = strings.CutPrefix(call.Method, wire.AppPrefix)
+		req.Kind, toApp = kindAlarm, call.Timer.BelongsToApp()
 	case worker.FromTaskResult:
-		req.Kind, req.Key, req.Error = kindTaskResult, call.Peer, failureOf(call.Err)
-		_, req.Name, toApp = strings.Cut(call.Method, ":")
+		req.Kind, req.Key, req.Error, toApp = kindTaskResult, call.Peer, failureOf(call.Err), call.Timer.BelongsToApp()
+		_, req.Name, _ = strings.Cut(call.Method, ":")
 	case worker.FromAlarmFailure:
-		req.Kind, req.Error = kindFailure, failureOf(call.Err)
-		req.Name, toApp = strings.CutPrefix(call.Method, wire.AppPrefix)
+		req.Kind, req.Name, req.Error, toApp = kindFailure, call.Timer.GetName(), failureOf(call.Err), call.Timer.BelongsToApp()
 		if t := call.Task; t != nil {
 			req.Key, req.Task = t.Key, &endedTask{Result: t.Result, Error: failureOf(t.Err)}
-			_, req.Name, toApp = strings.Cut(t.Name, ":")
+			_, req.Name, _ = strings.Cut(t.Name, ":")
 		}
 	}
 	if !toApp {

@@ -23,11 +23,11 @@ const (
 // RetryFailure runs the handler of a kept failure and, if the handler fails again,
 // the failure hook. After an error the failure is still kept, unless the call's outcome is unknown.
 func (c *Caller) RetryFailure(ctx context.Context, session string, kept worker.Kept) (Resolution, error) {
-	req := &wire.ResolveFailure{Alarm: kept.Alarm, Cause: kept.GetCause(), Step: wire.ResolveFailure_STEP_HOOK}
+	req := &wire.ResolveFailure{Timer: kept.Timer, Cause: kept.GetCause(), Step: wire.ResolveFailure_STEP_HOOK}
 	if kept.GetTo() != "" { // a returned message has only a hook
 		return c.resolveFailure(ctx, session, req, PassedToHook)
 	}
-	how, err := c.resolveFailure(ctx, session, &wire.ResolveFailure{Alarm: kept.Alarm, Cause: kept.GetCause()}, Applied)
+	how, err := c.resolveFailure(ctx, session, &wire.ResolveFailure{Timer: kept.Timer, Cause: kept.GetCause()}, Applied)
 	if isFailureOfHandler(err) {
 		if how, hookErr := c.resolveFailure(ctx, session, req, PassedToHook); hookErr == nil {
 			return how, nil
@@ -49,7 +49,7 @@ func isFailureOfHandler(err error) bool {
 
 // DiscardFailure deletes a kept failure. No handler runs.
 func (c *Caller) DiscardFailure(ctx context.Context, session string, kept worker.Kept) (Resolution, error) {
-	return c.resolveFailure(ctx, session, &wire.ResolveFailure{Alarm: kept.Alarm, Cause: kept.GetCause(), Step: wire.ResolveFailure_STEP_DISCARD}, Discarded)
+	return c.resolveFailure(ctx, session, &wire.ResolveFailure{Timer: kept.Timer, Cause: kept.GetCause(), Step: wire.ResolveFailure_STEP_DISCARD}, Discarded)
 }
 
 // resolveFailure returns done if the request has taken effect.

@@ -148,6 +148,10 @@ func load(records [][]byte) *store.Store {
 }
 
 func applyEntry(s *store.Store, elapsedUS uint64, cmd *wire.Command) *wire.Result {
+	if w := cmd.GetWrite(); w != nil && w.Seen == 0 { // so the search shows that the rules of its origin suffice
+		cmd = proto.CloneOf(cmd)
+		cmd.GetWrite().Seen = s.Row(w.Session).GetChange()
+	}
 	results, _ := s.Apply(s.Index()+1, &wire.Entry{TimeUs: s.TimeUS() + elapsedUS, Commands: []*wire.Command{cmd}})
 	return results[0]
 }

@@ -233,13 +233,13 @@ func (p *proposer) proposeForSession() {
 	if sc.client && len(r.Attachments) == 0 {
 		p.local(attach, 0, &wire.Attach{Session: moving, Epoch: r.Epoch, Owner: r.Owner, Client: client, Number: r.AttachHigh + 1, Fresh: true})
 	} else if sc.request {
-		p.local(request, 0, writeTo(r, &wire.Write{Client: client, Seq: 1, Reply: &wire.Reply{Seq: 1}}))
+		p.local(request, 0, writeTo(r, &wire.Write{Origin: &wire.Write_Client{Client: &wire.ClientOrigin{Instance: client, Seq: 1}}, Reply: &wire.Reply{Seq: 1}}))
 	}
 	if sc.call {
-		p.local(call, 0, writeTo(r, &wire.Write{Caller: caller, Seq: 1, Reply: &wire.Reply{Seq: 1}}))
+		p.local(call, 0, writeTo(r, &wire.Write{Origin: &wire.Write_Node{Node: &wire.NodeOrigin{Caller: caller, Seq: 1}}, Reply: &wire.Reply{Seq: 1}}))
 	}
-	for _, a := range r.Alarms {
-		p.local(runAlarm, 0, writeTo(r, &wire.Write{Ran: a}))
+	for _, a := range r.Timers {
+		p.local(runAlarm, 0, writeTo(r, &wire.Write{Origin: &wire.Write_Timer{Timer: &wire.TimerOrigin{Id: a.Id, Set: a.Set}}}))
 	}
 }
 
@@ -247,11 +247,11 @@ func (p *proposer) proposeForMessages() {
 	cells, sc := p.s.Cells(), p.scope
 	if r := p.s.Row(sc.sender); r != nil {
 		for n := range sc.messages {
-			p.local(sendMessage, n+1, writeTo(r, &wire.Write{Base: r.Change, Sends: []*wire.Message{{To: sc.receiver, Method: "m", Payload: []byte{n + 1}}}}))
+			p.local(sendMessage, n+1, writeTo(r, &wire.Write{Sends: []*wire.Message{{To: sc.receiver, Method: "m", Payload: []byte{n + 1}}}}))
 		}
 	}
 	for _, m := range p.s.Inbox(sc.receiver, 0, 1) {
-		p.local(handleMessage, m.Payload[0], writeTo(p.s.Row(sc.receiver), &wire.Write{Delivery: &wire.Delivery{Id: m.Id}}))
+		p.local(handleMessage, m.Payload[0], writeTo(p.s.Row(sc.receiver), &wire.Write{Origin: &wire.Write_Delivery{Delivery: &wire.Delivery{Id: m.Id}}}))
 	}
 	waits := false
 	cells.OutgoingInboxes("", func(uint32) bool { return false }, func(string) bool { waits = true; return false })
@@ -301,8 +301,12 @@ func registrationOf(old *wire.Owner) *wire.RegisterWorker {
 	}
 }
 
+// writeTo addresses a Write to the owner of r. Without an origin it is a hook's.
 func writeTo(r *wire.SessionRow, w *wire.Write) *wire.Write {
 	w.Session, w.Epoch, w.Owner = r.Id, r.Epoch, r.Owner
+	if w.Origin == nil {
+		w.Origin, w.Seen = &wire.Write_Hook{Hook: &wire.HookOrigin{}}, r.Change
+	}
 	return w
 }
 

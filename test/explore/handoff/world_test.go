@@ -62,7 +62,7 @@ func (w world) Init() state {
 	}
 	r := do(first, w.scope.openOf(moving, tokenNonce, owner)).Row
 	if w.scope.alarm {
-		do(first, writeTo(r, &wire.Write{Base: r.Change, Alarms: []*wire.AlarmChange{{Name: "alarm", AfterUs: timerUS}}}))
+		do(first, writeTo(r, &wire.Write{Timers: []*wire.TimerChange{{Id: &wire.TimerID{Name: "alarm"}, AfterUs: timerUS}}}))
 	}
 	return state{cells: [2]*cell{w.cellOf(first), w.cellOf(other)}, nonce: tokenNonce, opened: tokenNonce, epoch: r.Epoch}
 }
@@ -197,9 +197,9 @@ func (w world) Check(s *state) string {
 		case r == nil:
 		case r.OpenNonce[0] != s.nonce:
 			return "a session that has ended is back"
-		case w.scope.alarm && len(r.Alarms) == 0 && !s.applied[runAlarm]:
+		case w.scope.alarm && len(r.Timers) == 0 && !s.applied[runAlarm]:
 			return "the alarm is lost"
-		case len(r.Alarms) > 0 && r.Alarms[0].DueUs > c.timeUS+timerUS, w.scope.ttl && r.ExpiresUs > c.timeUS+timerUS:
+		case len(r.Timers) > 0 && r.Timers[0].DueUs > c.timeUS+timerUS, w.scope.ttl && r.ExpiresUs > c.timeUS+timerUS:
 			return "more time is left than there ever was"
 		}
 	}

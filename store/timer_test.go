@@ -9,21 +9,18 @@ import (
 )
 
 // ranCmd is the outcome of the handler of the alarm of that name, as it is set now.
-func (h *harness) ranCmd(id, name string, changes ...*wire.Change) *wire.Command {
+func (h *harness) ranCmd(session, name string, changes ...*wire.Change) *wire.Command {
 	h.t.Helper()
-	r := h.row(id)
-	w := &wire.Write{Session: id, Epoch: r.Epoch, Owner: r.Owner, Changes: changes, Ran: &wire.Alarm{Name: name}}
-	for _, a := range r.Alarms {
-		if a.Name == name {
-			w.Ran.Set = a.Set
-		}
-	}
+	r := h.row(session)
+	id := &wire.TimerID{Name: name}
+	ran := &wire.Timer{Id: id, Set: h.s.row(session).timer(id).GetSet()}
+	w := &wire.Write{Session: session, Epoch: r.Epoch, Owner: r.Owner, Changes: changes, Origin: fromTimer(ran)}
 	return &wire.Command{Kind: &wire.Command_Write{Write: w}}
 }
 
 func (h *harness) setAlarm(seq uint64, name string, after uint64) *wire.Command {
 	return with(h.writeCmd("s", "c", seq, seq-1), func(c *wire.Command) {
-		c.GetWrite().Alarms = []*wire.AlarmChange{{Name: name, AfterUs: after, Payload: []byte("p")}}
+		c.GetWrite().Timers = []*wire.TimerChange{{Id: &wire.TimerID{Name: name}, AfterUs: after, Payload: []byte("p")}}
 	})
 }
 
@@ -73,26 +70,41 @@ func TestAlarmKeepsSession(t *testing.T) {
 	h.ok(h.expireCmd("s"))
 }
 
-// DueAlarms returns only the given owner's sessions, in the order in which their alarms
+// DueSessions returns only the given owner's sessions, in the order in which their alarms
 // are due.
-func TestDueAlarms(t *testing.T) {
+func TestDueSessions(t *testing.T) {
 	h := newHarness(t)
 	for i, after := range []uint64{30, 10, 20} {
 		id := fmt.Sprint("s", i)
 		h.open(id, "w1")
 		h.ok(h.attachCmd(id, "c", 1))
 		h.ok(with(h.writeCmd(id, "c", 1, 0), func(c *wire.Command) {
-			c.GetWrite().Alarms = []*wire.AlarmChange{{Name: "later", AfterUs: ttl}, {Name: "a", AfterUs: after * second}}
+			c.GetWrite().Timers = []*wire.TimerChange{{Id: &wire.TimerID{Name: "later"}, AfterUs: ttl}, {Id: &wire.TimerID{Name: "a"}, AfterUs: after * second}}
 		}))
 	}
 	due := func(worker string, after uint64) []string {
-		return h.s.DueAlarms(h.owner(worker), 0, h.time+after*second)
+		return h.s.DueSessions(h.owner(worker), 0, h.time+after*second)
 	}
 	if got := due("w1", 25); !slices.Equal(got, []string{"s1", "s2"}) {
 		t.Errorf("due at w1: %v", got)
 	}
 	if got := due("w2", 60); len(got) != 0 {
 		t.Errorf("due at w2: %v", got)
+	}
+}
+
+// Timers of different kinds do not replace each other, whatever their names.
+func TestKindSeparatesTimers(t *testing.T) {
+	h := newHarness(t).attached()
+	h.ok(with(h.writeCmd("s", "c", 1, 0), func(c *wire.Command) {
+		for kind := range wire.TimerKind_name {
+			c.GetWrite().Timers = append(c.GetWrite().Timers, &wire.TimerChange{Id: &wire.TimerID{Kind: wire.TimerKind(kind), Name: "baton.close"}})
+		}
+	}))
+	h.tick(second)
+	h.ok(h.ranCmd("s", "baton.close"))
+	if r := h.row("s"); len(r.Timers) != len(wire.TimerKind_name)-1 || r.Closing {
+		t.Errorf("timers %v, closing %v", r.Timers, r.Closing)
 	}
 }
 
@@ -105,7 +117,7 @@ func TestFullOutboxDropsOldest(t *testing.T) {
 	h.ok(h.attachCmd("s", "slow", 2))
 	for seq := uint64(1); seq <= wire.OutboxMax+5; seq++ {
 		h.ok(with(h.writeCmd("s", "c", seq, seq-1), func(c *wire.Command) {
-			c.GetWrite().Pushes, c.GetWrite().Ack, c.GetWrite().PushAck = [][]byte{{byte(seq)}}, seq, seq-1
+			c.GetWrite().Pushes, c.GetWrite().GetClient().Ack, c.GetWrite().GetClient().PushAck = [][]byte{{byte(seq)}}, seq, seq-1
 		}))
 	}
 	if out := h.row("s").Outbox; len(out) != wire.OutboxMax || out[0].Seq != 6 {

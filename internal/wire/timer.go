@@ -1,0 +1,46 @@
+package wire
+
+import (
+	"cmp"
+	"strings"
+)
+
+// TaskTimer returns the id of the timer that holds a task.
+func TaskTimer(name, key string) *TimerID {
+	return &TimerID{Kind: TimerKind_TIMER_KIND_TASK, Name: name, Key: key}
+}
+
+// Compare orders ids by kind, name and key, like cmp.Compare.
+func (id *TimerID) Compare(other *TimerID) int {
+	return cmp.Or(cmp.Compare(id.GetKind(), other.GetKind()), strings.Compare(id.GetName(), other.GetName()), strings.Compare(id.GetKey(), other.GetKey()))
+}
+
+// Equal reports whether two ids name the same timer.
+func (id *TimerID) Equal(other *TimerID) bool { return id.Compare(other) == 0 }
+
+// IsTask reports whether the timer holds a task.
+func (id *TimerID) IsTask() bool { return id.GetKind() == TimerKind_TIMER_KIND_TASK }
+
+// BelongsToApp reports whether an app runs the timer's handlers.
+func (id *TimerID) BelongsToApp() bool {
+	return id.GetKind() == TimerKind_TIMER_KIND_APP_ALARM || id.IsTask() && IsAppTask(id.GetName())
+}
+
+// ReservedPrefix begins the labels of all timers but the alarms of nodes. Those must not use it, so that labels are unique.
+const ReservedPrefix = "baton."
+
+// Label returns the name under which operators and the failure hook know the timer. Nothing parses it.
+func (id *TimerID) Label() string {
+	switch id.GetKind() {
+	case TimerKind_TIMER_KIND_APP_ALARM:
+		return AppPrefix + id.GetName()
+	case TimerKind_TIMER_KIND_TASK:
+		return ReservedPrefix + "task/" + id.GetName() + "/" + id.GetKey()
+	case TimerKind_TIMER_KIND_RETURNED:
+		return ReservedPrefix + "returned/" + id.GetName()
+	}
+	return id.GetName()
+}
+
+// KeepsFailure reports whether the timer holds a failure that waits for an operator.
+func (t *Timer) KeepsFailure() bool { return t.GetState().GetKept() != nil }
