@@ -85,7 +85,7 @@ func (c *Cluster) AwaitTasks(session string) {
 	defer late.Stop()
 	for {
 		c.Settle()
-		applied := c.world.log.nextEntry()
+		applied := c.world.log.NextEntry()
 		var timers []*wire.Timer
 		c.world.log.View(func(st *store.Store) { timers = st.Row(session).GetTimers() })
 		if !slices.ContainsFunc(timers, func(t *wire.Timer) bool { return t.GetId().IsTask() && !t.KeepsFailure() }) {
@@ -104,7 +104,7 @@ func (c *Cluster) AwaitTasks(session string) {
 // the session does not exist.
 func (c *Cluster) Owner(session string) string {
 	c.Settle()
-	return c.world.log.location(session).GetOwner().GetWorker()
+	return c.world.location(session).GetOwner().GetWorker()
 }
 
 // Move moves a session to the next node, as a deploy does, and settles. Its clients follow it, and its

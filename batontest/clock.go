@@ -15,6 +15,8 @@ type bubbleClock struct{ began time.Time }
 func (c bubbleClock) Now() time.Duration { return time.Hour + time.Since(c.began) }
 func (bubbleClock) Wall() time.Time      { return time.Now() }
 
+func (c bubbleClock) logTimeUS() uint64 { return uint64(c.Now().Microseconds()) }
+
 func (bubbleClock) AfterFunc(d time.Duration, f func()) env.Timer { return time.AfterFunc(d, f) }
 
 const (

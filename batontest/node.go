@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/net/memnet"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
@@ -43,6 +44,7 @@ type node struct {
 
 	ctx     context.Context // ends when the node stops
 	cancel  context.CancelFunc
+	replica *memlog.Replica
 	worker  *worker.Worker
 	tasks   *task.Runner
 	backend *backend.Caller
@@ -54,33 +56,38 @@ func newNode(w *world, index int, parts muxparts.Parts) (*node, error) {
 	n, name := &node{world: w, index: index}, nodeName(index)
 	var predecessor uint64
 	w.log.View(func(st *store.Store) { predecessor = st.Worker(name).GetIncarnation() })
-	res, err := w.log.commit(&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{
+	res, err := w.commit(&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{
 		Id: name, Name: name, Nonce: []byte(rand.Text()), Predecessor: predecessor, StateVersion: parts.App.Hooks().StateVersion,
 		Endpoint: &wire.Endpoint{Host: memnet.Host, UserPort: n.info().GetUserPort(), MgmtPort: n.info().GetUserPort()},
 	}}})
 	if err != nil {
 		return nil, err
 	}
-	n.incarnation = res.GetEpoch()
+	n.incarnation, n.replica = res.GetEpoch(), w.log.NewReplica(0)
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	log := w.logger.With("node", name)
 	n.tasks = task.NewRunner(task.Config{
-		Tasks: parts.Tasks, View: w.log.View, Clock: w.clock, Log: log,
+		Tasks: parts.Tasks, View: n.replica.View, Clock: w.clock, Log: log,
 		Call: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 			return n.backend.Call(ctx, session, method, payload)
 		},
 	})
 	n.worker = worker.New(worker.Config{
-		ID: name, Self: n.info, ClusterID: w.clusterID, Log: n, View: w.log.View, Peers: peers{w}, App: crashingApp{parts.App, n},
-		Clock: w.clock, Rand: rand.Reader, Seals: seals{}, Logger: log, LogTime: w.log.timeUS, Tasks: n.tasks,
+		ID: name, Self: n.info, ClusterID: w.clusterID, Log: n, View: n.replica.View, Peers: peers{w}, App: crashingApp{parts.App, n},
+		Clock: w.clock, Rand: rand.Reader, Seals: seals{}, Logger: log, LogTime: w.clock.logTimeUS, Tasks: n.tasks,
 		HandlerTimeout: server.HandlerTimeoutDefault, StallAfter: 10 * 365 * 24 * time.Hour, // this log never stalls
-		WaitApplied: func(context.Context, uint64) error { return nil },
+		WaitApplied: n.replica.WaitApplied,
 		SignPass: func(_ string, _ []byte, grant *wire.Grant) []byte {
 			pass, _ := proto.Marshal(grant)
 			return pass
 		},
 	})
 	n.backend = backend.New(n.ctx, backend.Config{ID: name, Worker: n.worker.Backend(), Peers: ownerCalls{w, name}, Clock: w.clock, Rand: rand.Reader, Log: log})
+	n.replica.Subscribe(func(events []store.Event) {
+		if len(events) > 0 && n.ctx.Err() == nil {
+			n.worker.Observe(events)
+		}
+	})
 	n.worker.SetIncarnation(n.incarnation)
 	return n, nil
 }
@@ -138,6 +145,7 @@ func (n *node) Propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
 // crash cuts the node off, and then stops it.
 func (n *node) crash() {
 	n.crashed.Store(true)
+	n.replica.Pause()
 	n.world.network.Disconnect(firstPort + n.index)
 	n.stop()
 }

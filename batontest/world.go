@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/net/memnet"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -25,7 +26,7 @@ type world struct {
 	clock    *nodeClock
 	logger   *slog.Logger
 	network  memnet.Network
-	log      *memLog
+	log      *memlog.Log
 	director *director.Director
 	cancel   context.CancelFunc
 	jobs     sync.WaitGroup
@@ -39,17 +40,22 @@ type world struct {
 func newWorld(newMux func() *server.Mux, output io.Writer) *world {
 	w := &world{id: []byte(rand.Text()[:wire.IDBytes]), newMux: newMux, logger: slog.New(slog.NewTextHandler(output, &slog.HandlerOptions{Level: slog.LevelWarn}))}
 	w.clock = &nodeClock{bubbleClock: bubbleClock{time.Now()}, activity: make(chan struct{}, 1)}
-	w.log = newMemLog(w.clock, w.observe, &w.jobs)
+	w.log = newLog(w.clock)
 	w.director = director.NewDirector(director.DirectorConfig{
-		View: w.log.View, Propose: w.log.Propose, NowUS: w.log.timeUS, Clock: w.clock, Rand: rand.Reader, ClusterID: w.clusterID, Self: "director",
+		View: w.log.View, Propose: w.log.Propose, NowUS: w.clock.logTimeUS, Clock: w.clock, Rand: rand.Reader, ClusterID: w.clusterID, Self: "director",
 		Alive: func(id string) (alive, known bool) { return !w.hasCrashed(id), true },
 		Call:  directorCalls{w}, Fencing: fencing{w}, ExpiryHook: muxparts.Of(newMux()).App.Hooks().Expiry,
 	})
-	_, _ = w.log.commit(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: w.id, FeatureLevel: wire.FeatureLevel}}})
+	w.log.Subscribe(func(events []store.Event) {
+		if len(events) > 0 {
+			w.director.RequestScan()
+		}
+	})
+	_, _ = w.commit(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: w.id, FeatureLevel: wire.FeatureLevel}}})
 	ctx, cancel := context.WithCancel(context.Background())
 	w.cancel = cancel
 	w.jobs.Go(func() { w.director.Run(ctx) })
-	w.jobs.Go(func() { w.clock.pausePollsWhileIdle(ctx, w.log.untilDeadline) })
+	w.jobs.Go(func() { w.clock.pausePollsWhileIdle(ctx, w.untilDeadline) })
 	return w
 }
 
@@ -79,7 +85,7 @@ func (w *world) backend() (*backend.Caller, error) {
 	w.mu.Lock()
 	w.extra, w.started = n, append(w.started, n)
 	w.mu.Unlock()
-	_, err = w.log.commit(&wire.Command{Kind: &wire.Command_SetWorkerState{SetWorkerState: &wire.SetWorkerState{
+	_, err = w.commit(&wire.Command{Kind: &wire.Command_SetWorkerState{SetWorkerState: &wire.SetWorkerState{
 		Id: nodeName(n.index), State: wire.WorkerState_WORKER_STATE_DRAINING,
 	}}})
 	return n.backend, err
@@ -106,16 +112,6 @@ func (w *world) allStarted() []*node {
 	return slices.Clone(w.started)
 }
 
-// observe passes the state machine's events to the running nodes and the director.
-func (w *world) observe(events []store.Event) {
-	for _, n := range w.allStarted() {
-		if n.ctx.Err() == nil {
-			n.worker.Observe(events)
-		}
-	}
-	w.director.RequestScan()
-}
-
 // lingerTime is the virtual time that goroutines of the application get to end after the test.
 const lingerTime = time.Hour
 
@@ -129,4 +125,5 @@ func (w *world) close() {
 		n.wait()
 	}
 	w.jobs.Wait()
+	w.log.Close()
 }

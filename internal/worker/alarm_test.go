@@ -76,7 +76,7 @@ func (a *alarmWorld) run(d time.Duration) {
 	for ; d > 0; d -= step {
 		synctest.Wait()
 		a.log.pass(step)
-		a.log.commit(&wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}})
+		a.log.Commit(&wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}})
 		a.clock.advance(step)
 	}
 	synctest.Wait()
@@ -173,17 +173,17 @@ func TestAlarms(t *testing.T) {
 			c.ok(c.write("alarm", "a 10s"), "")
 			c.hangUp()
 			w.run(5 * time.Second)
-			writes := w.log.hold(isWrite)
+			writes := w.log.Hold(isWrite)
 			w.run(6 * time.Second)
-			p := writes.next(t)
+			p := writes.Next(t)
 			if applied {
-				p.apply()
+				p.Apply()
 			}
-			writes.lift()
+			writes.Lift()
 			w.must(&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "w1", Incarnation: w.workers["w1"].Incarnation(), VoterConfig: 1 << 40}}})
 			w.must(&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: "s", Replaces: w.row("s").GetEpoch(), Owner: w.workers["w2"].selfAsOwner()}}})
 			w.run(time.Second)
-			p.apply().answer() // the former owner's command comes late
+			p.Apply().Answer() // the former owner's command comes late
 			w.run(time.Second)
 			if got := w.state("s", "ran a"); got != "1" {
 				t.Errorf("it took effect %s times", got)
@@ -198,12 +198,12 @@ func TestAlarms(t *testing.T) {
 		c.hangUp()
 		w.run(9500 * time.Millisecond) // active again, for its alarm
 		mv := w.begin("s", "w1", "w2")
-		pivots := w.log.hold(isPivot)
+		pivots := w.log.Hold(isPivot)
 		ch := mv.sendSession()
 		w.run(time.Second)
 		w.want() // frozen
-		pivots.next(t).apply().answer()
-		pivots.lift()
+		pivots.Next(t).Apply().Answer()
+		pivots.Lift()
 		mv.moved(ch)
 		w.run(3 * time.Second)
 		w.want("a", "b")
@@ -237,10 +237,10 @@ func TestAlarms(t *testing.T) {
 		c := w.open("w1", "s", false)
 		c.ok(c.write("alarm", "a 10s"), "")
 		c.ok(c.write("alarm", "b 10100ms"), "")
-		writes := w.log.hold(isWrite)
+		writes := w.log.Hold(isWrite)
 		w.run(10500 * time.Millisecond)
-		writes.next(t).fail(wire.Code_OVERLOADED)
-		writes.lift()
+		writes.Next(t).Fail(wire.Code_OVERLOADED)
+		writes.Lift()
 		w.run(2 * time.Second)
 		w.want("a", "b", "a")
 		if got := w.state("s", "ran a"); got != "1" {

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 )
 
 // fence ends the worker's incarnation in the log.
@@ -97,14 +97,14 @@ func TestRepeatedOpenNeedsTheSecret(t *testing.T) {
 func TestDisplacedClientClosesNothing(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	attach := w.log.hold(isAttach)
+	attach := w.log.Hold(isAttach)
 	other := w.newClient("s", c.secret)
 	other.attach("a", true)
-	p := attach.next(t)
+	p := attach.Next(t)
 	c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Close{Close: &wire.CloseReq{}}})
 	c.taken()
-	attach.lift()
-	p.apply().answer()
+	attach.Lift()
+	p.Apply().Answer()
 	c.bye(wire.Code_DISPLACED)
 	other.attached()
 	other.ok(other.write("incr", "n"), "1")
@@ -131,14 +131,14 @@ func TestDisplacedClientGetsNoReplyOfItsSuccessor(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
 	c.ok(c.write("incr", "n"), "1")
-	attach := w.log.hold(isAttach)
+	attach := w.log.Hold(isAttach)
 	other := w.newClient("s", c.secret)
 	other.attach("a", true)
-	p := attach.next(t)
+	p := attach.Next(t)
 	c.write("incr", "n") // waits behind the Attach
 	c.taken()
-	attach.lift()
-	p.apply().answer()
+	attach.Lift()
+	p.Apply().Answer()
 	c.bye(wire.Code_DISPLACED)
 	other.attached()
 	other.ok(other.write("incr", "n"), "2") // other's seq 1 is not c's
@@ -150,13 +150,13 @@ func TestDisplacedClientGetsNoReplyOfItsSuccessor(t *testing.T) {
 func TestDisplacedInTheLog(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	g := w.log.hold(isWrite)
+	g := w.log.Hold(isWrite)
 	c.write("incr", "n")
-	p := g.next(t)
+	p := g.Next(t)
 	w.must(&wire.Command{Kind: &wire.Command_Attach{Attach: &wire.Attach{
 		Session: "s", Epoch: w.row("s").GetEpoch(), Owner: w.workers["a"].selfAsOwner(), Number: 1 << 30, Client: fresh(16), Fresh: true,
 	}}})
-	p.apply().answer()
+	p.Apply().Answer()
 	c.bye(wire.Code_DISPLACED)
 	w.idle("a", "s")
 	if n := len(w.row("s").GetAttachments()); n != 0 {
@@ -170,28 +170,28 @@ func TestDetachServesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "a")
 		c := w.open("a", "s", false)
-		detach, marker := w.log.hold(isDetach), w.log.hold(isMarker)
+		detach, marker := w.log.Hold(isDetach), w.log.Hold(isMarker)
 		c.query("get", "k")
-		m := marker.next(t)
+		m := marker.Next(t)
 		c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Detach{Detach: &wire.DetachReq{}}})
-		p := detach.next(t)
-		m.apply().answer()
+		p := detach.Next(t)
+		m.Apply().Answer()
 		c.query("get", "k")
 		c.write("incr", "n")
-		w.log.flush()
+		w.log.Flush()
 		c.silent()
-		p.fail(wire.Code_OVERLOADED)
-		var again *proposal
+		p.Fail(wire.Code_OVERLOADED)
+		var again *memlog.Proposal
 		w.clock.waitFor(t, overloadRetry, func() bool {
 			select {
-			case again = <-detach.ch:
+			case again = <-detach.Held():
 				return true
 			default:
 				return false
 			}
 		})
 		c.silent()
-		again.apply().answer()
+		again.Apply().Answer()
 		c.bye(wire.Code_OK)
 		eventually(t, "the session is forgotten", func() bool { return w.workers["a"].Sessions() == 0 })
 		if row := w.row("s"); len(row.GetAttachments()) != 0 || row.GetExpiresUs() == 0 {
@@ -218,9 +218,9 @@ func TestReattachOutlivesTheOldStreamsEnd(t *testing.T) {
 func TestCloseEndsTheSession(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	g := w.log.hold(isWrite)
+	g := w.log.Hold(isWrite)
 	c.write("incr", "n")
-	p := g.next(t)
+	p := g.Next(t)
 	for range 5 {
 		c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Close{Close: &wire.CloseReq{}}})
 	}
@@ -231,7 +231,7 @@ func TestCloseEndsTheSession(t *testing.T) {
 		t.Errorf("%d operations wait", len(s.ops))
 	}
 	s.mu.Unlock()
-	p.apply().answer()
+	p.Apply().Answer()
 	c.ok(1, "1")
 	c.bye(wire.Code_SESSION_CLOSED)
 	if w.row("s") != nil {
@@ -251,16 +251,16 @@ func TestFencedIncarnationDropsAllAndRefuses(t *testing.T) {
 	a.cfg.OnFenced = func() { over <- struct{}{} }
 	c := w.open("a", "s", false)
 	c.ok(c.write("incr", "n"), "1")
-	g := w.log.hold(isWrite)
+	g := w.log.Hold(isWrite)
 	c.write("incr", "n")
-	p := g.next(t)
+	p := g.Next(t)
 	n := a.Incarnation()
 	w.fence("a")
 	c.bye(wire.Code_RETRY)
 	<-over
-	p.apply().answer() // refused by the log; the client has left
-	w.log.flush()
-	g.lift()
+	p.Apply().Answer() // refused by the log; the client has left
+	w.log.Flush()
+	g.Lift()
 	c.attach("a", false)
 	c.bye(wire.Code_UNAVAILABLE)
 	a.SetIncarnation(w.register("a", n).GetEpoch())
@@ -275,14 +275,14 @@ func TestAttachOfAnOverIncarnationActivatesNothing(t *testing.T) {
 	w := newWorld(t, "a")
 	a := w.workers["a"]
 	c := w.open("a", "s", false)
-	g := w.log.hold(isAttach)
+	g := w.log.Hold(isAttach)
 	c.attach("a", false)
-	p := g.next(t).apply()
+	p := g.Next(t).Apply()
 	n := a.Incarnation()
 	w.fence("a")
-	w.log.flush()
+	w.log.Flush()
 	a.SetIncarnation(w.register("a", n).GetEpoch())
-	p.answer()
+	p.Answer()
 	c.bye(wire.Code_RETRY)
 	eventually(t, "nothing is held", func() bool { return a.Sessions() == 0 })
 }
@@ -305,9 +305,7 @@ func TestAssignedElsewhere(t *testing.T) {
 // expire lets a detached session's TTL pass.
 func (w *world) expire(session string) {
 	w.t.Helper()
-	w.log.mu.Lock()
-	w.log.timeUS += uint64(wire.TTLDefault / time.Microsecond)
-	w.log.mu.Unlock()
+	w.log.pass(wire.TTLDefault)
 	w.must(&wire.Command{Kind: &wire.Command_Expire{Expire: &wire.Expire{Session: session, Epoch: w.row(session).GetEpoch()}}})
 }
 
@@ -327,15 +325,15 @@ func TestStallSendsClientsElsewhere(t *testing.T) {
 		w := newWorld(t, "a")
 		a := w.workers["a"]
 		c := w.open("a", "s", false)
-		g := w.log.hold(anything)
+		g := w.log.Hold(memlog.Any)
 		c.write("incr", "n")
-		p := g.next(t)
+		p := g.Next(t)
 		w.clock.waitFor(t, StallAfterDefault/stallChecks, a.Stalled)
 		c.bye(wire.Code_UNAVAILABLE)
 		c.attach("a", false)
 		c.bye(wire.Code_UNAVAILABLE)
-		g.lift()
-		p.apply().answer()
+		g.Lift()
+		p.Apply().Answer()
 		eventually(t, "the stall is over", func() bool { return !a.Stalled() })
 		c.attach("a", false)
 		if last := c.attached().GetLast(); last != 1 {
@@ -352,13 +350,13 @@ func TestStallEndsWhenNothingIsUnderWay(t *testing.T) {
 		w := newWorld(t, "a")
 		a := w.workers["a"]
 		c := w.open("a", "s", false)
-		g := w.log.hold(anything)
+		g := w.log.Hold(memlog.Any)
 		c.write("incr", "n")
-		p := g.next(t)
+		p := g.Next(t)
 		w.clock.waitFor(t, StallAfterDefault/stallChecks, a.Stalled)
 		c.bye(wire.Code_UNAVAILABLE)
-		g.lift()
-		p.fail(wire.Code_OVERLOADED)
+		g.Lift()
+		p.Fail(wire.Code_OVERLOADED)
 		eventually(t, "the stall is over", func() bool { return !a.Stalled() })
 	})
 }
@@ -368,21 +366,21 @@ func TestClaimInsists(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "a")
 		c := w.open("a", "s", false)
-		writes, claims := w.log.hold(isWrite), w.log.hold(isClaim)
+		writes, claims := w.log.Hold(isWrite), w.log.Hold(isClaim)
 		c.write("incr", "n")
-		writes.next(t).apply().apply().answer()
-		claims.next(t).fail(wire.Code_OVERLOADED)
-		var again *proposal
+		writes.Next(t).Apply().Apply().Answer()
+		claims.Next(t).Fail(wire.Code_OVERLOADED)
+		var again *memlog.Proposal
 		w.clock.waitFor(t, overloadRetry, func() bool {
 			select {
-			case again = <-claims.ch:
+			case again = <-claims.Held():
 				return true
 			default:
 				return false
 			}
 		})
 		c.silent()
-		again.apply().answer()
+		again.Apply().Answer()
 		c.ok(1, "1")
 	})
 }
@@ -392,11 +390,9 @@ func TestClaimInsists(t *testing.T) {
 func TestRestoredSnapshotIsLookedAt(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	w.log.mu.Lock()
-	w.log.observers = nil
-	w.log.mu.Unlock()
+	w.replicas["a"].Pause()
 	w.must(&wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: "s", Epoch: w.row("s").GetEpoch(), Owner: w.workers["a"].selfAsOwner()}}})
-	w.workers["a"].Observe([]store.Event{{Kind: store.EventRestored}})
+	w.replicas["a"].InstallSnapshot()
 	c.bye(wire.Code_SESSION_CLOSED)
 }
 

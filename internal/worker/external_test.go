@@ -4,14 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"sync/atomic"
 	"testing"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 )
 
 // externalWorld has the session "s" at the worker "a", and counts the runs of its methods.
@@ -90,49 +86,18 @@ func (x *externalWorld) wantRuns(n int64) {
 // worker waits for it; otherwise that wait fails. The session's actor must be at rest.
 func (w *world) lagBehindLog(wait bool) {
 	w.idle("a", "s")
-	var snapshot []*wire.SnapshotRecord
-	w.log.mu.Lock()
-	err := w.log.st.Snapshot().WriteRecords(func(b []byte) error {
-		snapshot = append(snapshot, &wire.SnapshotRecord{})
-		return proto.Unmarshal(b, snapshot[len(snapshot)-1])
-	})
-	w.log.mu.Unlock()
-	frozen, loadErr := store.Load(func() (rec *wire.SnapshotRecord, err error) {
-		if len(snapshot) == 0 {
-			return nil, io.EOF
-		}
-		rec, snapshot = snapshot[0], snapshot[1:]
-		return rec, nil
-	})
-	if err = errors.Join(err, loadErr); err != nil {
-		w.t.Fatal(err)
-	}
-	w.lag.catchesUp.Store(wait)
-	w.lag.frozen.Store(frozen)
-}
-
-// laggingView is the workers' local state machine.
-type laggingView struct {
-	frozen    atomic.Pointer[store.Store] // nil: no lag
-	catchesUp atomic.Bool
-}
-
-func (w *world) view(fn func(*store.Store)) {
-	if st := w.lag.frozen.Load(); st != nil {
-		fn(st)
-		return
-	}
-	w.log.View(fn)
+	w.catchesUp.Store(wait)
+	w.replicas["a"].Pause()
 }
 
 // enableWaitApplied lets the worker "a" wait for its local state machine.
 func (w *world) enableWaitApplied() {
-	w.workers["a"].cfg.WaitApplied = func(context.Context, uint64) error {
-		if !w.lag.catchesUp.Load() {
+	w.workers["a"].cfg.WaitApplied = func(ctx context.Context, index uint64) error {
+		if !w.catchesUp.Load() {
 			return context.DeadlineExceeded
 		}
-		w.lag.frozen.Store(nil)
-		return nil
+		w.replicas["a"].Resume()
+		return w.replicas["a"].WaitApplied(ctx, index)
 	}
 }
 

@@ -12,11 +12,13 @@ import (
 	"sort"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
 
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
@@ -116,16 +118,16 @@ func (l *fakeLink) AwaitHandshake() error {
 
 // world is a log and the workers on it.
 type world struct {
-	lag     laggingView
-	t       testing.TB
-	log     *memLog
-	clock   *fakeClock
-	mux     *testApp
-	workers map[string]*Worker
-	procs   map[string]*process
-	seals   map[string]*seals
-	serving sync.WaitGroup
-	clients []*client
+	t        testing.TB
+	log      *testLog
+	replicas map[string]*memlog.Replica // the local state machine of each worker
+	clock    *fakeClock
+	mux      *testApp
+	workers  map[string]*Worker
+	procs    map[string]*process
+	seals    map[string]*seals
+	serving  sync.WaitGroup
+	clients  []*client
 	// transfer replaces the call between nodes, if set.
 	transfer func(next func(context.Context) (*wire.TransferResp, error), req *wire.TransferReq) (*wire.TransferResp, error)
 	block    chan struct{} // handlers of "block" wait for it
@@ -133,6 +135,8 @@ type world struct {
 	runs     sync.Map      // payload → times run, of "count"
 	// leases are what the workers hold, if anything.
 	leases leases
+	// catchesUp: a paused replica resumes when its worker waits for it; see lagBehindLog.
+	catchesUp atomic.Bool
 }
 
 // leases answers for the lease of each worker; one that is not in it holds none.
@@ -203,23 +207,23 @@ func newWorld(t testing.TB, names ...string) *world {
 
 // newWorldWith is newWorld with more handlers.
 func newWorldWith(t testing.TB, register func(*testApp), names ...string) *world {
-	w := &world{t: t, log: newMemLog(), clock: newFakeClock(), workers: map[string]*Worker{}, procs: map[string]*process{}, block: make(chan struct{}), running: make(chan struct{}, 64)}
+	w := &world{t: t, log: newTestLog(), replicas: map[string]*memlog.Replica{}, clock: newFakeClock(), workers: map[string]*Worker{}, procs: map[string]*process{}, block: make(chan struct{}), running: make(chan struct{}, 64)}
 	w.mux = testMux(w)
 	register(w.mux)
 	w.must(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster-of-tests")}}})
 	for _, name := range names {
 		res := w.register(name, 0)
 		p := &process{}
-		w.procs[name] = p
+		replica := w.log.NewReplica(*replicaLag)
+		replica.Sync()
+		w.procs[name], w.replicas[name] = p, replica
 		wk := New(Config{
-			ID: name, Self: func() *wire.NodeInfo { return &wire.NodeInfo{Id: name, Name: name} }, ClusterID: func() []byte { return []byte("cluster-of-tests") }, Log: processLog{w.log, p}, View: w.view,
+			ID: name, Self: func() *wire.NodeInfo { return &wire.NodeInfo{Id: name, Name: name} }, ClusterID: func() []byte { return []byte("cluster-of-tests") }, Log: processLog{w.log, p}, View: replica.View,
 			Peers: peers{w}, App: w.mux, Clock: w.clock, Rand: rand.Reader, Seals: w.sealsOf(name), Lease: w.leases.of(name),
 		})
 		wk.SetIncarnation(res.GetEpoch())
 		w.workers[name] = wk
-		w.log.mu.Lock()
-		w.log.observers = append(w.log.observers, func(e []store.Event) { p.deliver(fromLocal, func() { wk.Observe(e) }) })
-		w.log.mu.Unlock()
+		replica.Subscribe(func(e []store.Event) { p.deliver(fromLocal, func() { wk.Observe(e) }) })
 	}
 	t.Cleanup(w.close)
 	return w
@@ -248,7 +252,7 @@ func (w *world) moved(name string, predecessor uint64, host string) *wire.Result
 // must commits a command that is not refused.
 func (w *world) must(c *wire.Command) *wire.Result {
 	w.t.Helper()
-	res := w.log.commit(c)[0]
+	res := w.log.Commit(c)[0]
 	if res.GetCode() != wire.Code_OK {
 		w.t.Fatalf("%v refused: %v", c, res.GetCode())
 	}
@@ -260,16 +264,16 @@ func (w *world) close() {
 		wk.Close()
 		wk.Close()
 	}
-	w.log.close()
+	w.log.Close()
 	for _, c := range w.clients {
 		c.hangUp()
 	}
 	w.serving.Wait()
-	w.log.flush()
+	w.log.Flush()
 	for _, wk := range w.workers {
 		wk.Wait()
 	}
-	w.log.stop()
+	w.log.Flush()
 	w.checkIntervals()
 	for name, wk := range w.workers {
 		if n, of := wk.streams.running.Load(), len(wk.streams.of); n != 0 || of != 0 {
@@ -308,7 +312,7 @@ func (p peers) Assign(_ context.Context, id string) (*wire.Location, error) {
 		if wk.Incarnation() == 0 {
 			continue
 		}
-		res := p.w.log.commit(&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: id, Replaces: loc.GetEpoch(), Owner: wk.selfAsOwner(), Reason: "test"}}})[0]
+		res := p.w.log.Commit(&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: id, Replaces: loc.GetEpoch(), Owner: wk.selfAsOwner(), Reason: "test"}}})[0]
 		if res.GetCode() == wire.Code_OK {
 			return p.location(id), nil
 		}
@@ -563,7 +567,7 @@ func (c *client) silent() {
 // idle waits until the worker's actor of the session rests.
 func (w *world) idle(worker, session string) {
 	w.t.Helper()
-	w.log.flush()
+	w.log.Flush()
 	eventually(w.t, "the session rests", func() bool {
 		s := w.workers[worker].findSession(session)
 		if s == nil {

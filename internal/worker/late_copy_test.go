@@ -28,20 +28,20 @@ func TestLateCopyOfARefusedWrite(t *testing.T) {
 			}
 			refused := ada.write("put", "title="+strings.Repeat("a", 10_000))
 			ada.taken()
-			writes := w.log.hold(isWrite)
+			writes := w.log.Hold(isWrite)
 			close(w.block)
-			writes.next(t).apply().answer()
+			writes.Next(t).Apply().Answer()
 			ada.response(blocked)
-			batch := writes.next(t)
-			writes.lift()
+			batch := writes.Next(t)
+			writes.Lift()
 			w.setBudget(8_000)
-			batch.apply().answer()
+			batch.Apply().Answer()
 			if code := ada.response(refused).GetCode(); code != wire.Code_BUDGET_EXCEEDED {
 				t.Fatalf("Ada's write: %v", code)
 			}
 			w.setBudget(wire.ByteBudgetDefault)
 			bob.response(bob.write("put", "title=Bob"))
-			if batch.apply(); w.state("room", "title") != "Bob" {
+			if batch.Apply(); w.state("room", "title") != "Bob" {
 				t.Error("the late copy has replaced Bob's write")
 			}
 		})

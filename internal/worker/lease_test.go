@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -30,7 +31,7 @@ func TestLeaseReadTakesNoMarker(t *testing.T) {
 	w, c := leased(t, false)
 	c.ok(c.write("put", "k=1"), "k")
 	w.idle("a", "s")
-	g := w.log.hold(anything)
+	g := w.log.Hold(memlog.Any)
 	seq := c.queryWith(&wire.Request{Method: "get", Payload: []byte("k"), Attempt: 7})
 	r := c.underLease(seq, "1")
 	if r.GetAttempt() != 7 || r.GetLeaseLeftUs() != 700_000 || r.GetEpoch() != w.row("s").GetEpoch() || !r.GetSettled() {
@@ -43,7 +44,7 @@ func TestLeaseReadTakesNoMarker(t *testing.T) {
 	if r := c.response(c.query("readpanic", "")); r.GetCode() != wire.Code_HANDLER_PANIC || r.GetLeaseLeftUs() == 0 {
 		t.Fatalf("%v", r)
 	}
-	g.none(t)
+	g.None(t)
 }
 
 // TestReadsThatTakeAMarker though leases may be had.
@@ -57,11 +58,11 @@ func TestReadsThatTakeAMarker(t *testing.T) {
 			w, c := leased(t, false)
 			r := &wire.Request{Method: "get", Payload: []byte("k")}
 			set(w, r)
-			g := w.log.hold(isMarker)
+			g := w.log.Hold(isMarker)
 			seq := c.queryWith(r)
-			p := g.next(t)
+			p := g.Next(t)
 			c.silent()
-			p.apply().answer()
+			p.Apply().Answer()
 			if r := c.response(seq); r.GetCode() != wire.Code_OK || r.GetLeaseLeftUs() != 0 {
 				t.Fatalf("%v", r)
 			}
@@ -99,17 +100,17 @@ func TestLeaseReadShowsNothingUncommitted(t *testing.T) {
 	other := w.newClient("s", c.secret)
 	other.attach("a", true)
 	other.attached()
-	g := w.log.hold(isWrite)
+	g := w.log.Hold(isWrite)
 	seq := c.write("put", "k=1")
-	p := g.next(t)
+	p := g.Next(t)
 	own := c.query("get", "k")
 	c.taken()
 	other.underLease(other.query("get", "k"), "none")
-	p.apply()
-	w.log.flush()
+	p.Apply()
+	w.log.Flush()
 	other.underLease(other.query("get", "k"), "none") // committed, but not known here
 	c.silent()
-	p.answer()
+	p.Answer()
 	c.ok(seq, "k")
 	c.underLease(own, "1")
 	other.underLease(other.query("get", "k"), "1")
@@ -176,9 +177,9 @@ func TestLeaseOutlivesAnElection(t *testing.T) {
 		other := w.newClient("s", c.secret)
 		other.attach("a", true)
 		other.attached()
-		g := w.log.hold(anything)
+		g := w.log.Hold(memlog.Any)
 		c.write("incr", "n")
-		p := g.next(t)
+		p := g.Next(t)
 		for range 4 * stallChecks {
 			w.clock.advance(StallAfterDefault / stallChecks)
 			synctest.Wait() // it has looked for a stall
@@ -193,8 +194,8 @@ func TestLeaseOutlivesAnElection(t *testing.T) {
 		w.leases.mu.Unlock()
 		w.clock.waitFor(t, StallAfterDefault/stallChecks, w.workers["a"].Stalled)
 		other.bye(wire.Code_UNAVAILABLE)
-		g.lift()
-		p.apply().answer()
+		g.Lift()
+		p.Apply().Answer()
 	})
 }
 
@@ -202,12 +203,12 @@ func TestLeaseOutlivesAnElection(t *testing.T) {
 // so it would drop an answer under the lease and have the handler run again.
 func TestSlowQueryTakesAMarker(t *testing.T) {
 	w, c := leased(t, false)
-	g := w.log.hold(isMarker)
+	g := w.log.Hold(isMarker)
 	seq := c.query("blockread", "k")
 	<-w.running
 	w.clock.advance(600 * time.Millisecond)
 	close(w.block)
-	g.next(t).apply().answer()
+	g.Next(t).Apply().Answer()
 	if r := c.response(seq); r.GetCode() != wire.Code_OK || r.GetLeaseLeftUs() != 0 {
 		t.Fatalf("%v", r)
 	}

@@ -70,9 +70,7 @@ func TestOnEndAtANodeThatLags(t *testing.T) {
 	w.mux.OnFreeze(func(string, Fence) ([]byte, error) { return nil, nil })
 	w.mux.OnEnd(func(_ string, why EndReason) { ends <- why })
 	c := w.open("a", "s", false)
-	w.log.mu.Lock()
-	w.log.observers = w.log.observers[1:]
-	w.log.mu.Unlock()
+	w.replicas["a"].DropEvents()
 	w.fence("a")
 	c.attach("b", false)
 	c.attached()
@@ -104,7 +102,7 @@ func TestOnEndComesBeforeTheNextEpoch(t *testing.T) {
 	<-entered
 	w.workers["a"].SetIncarnation(w.register("a", former).GetEpoch())
 	c.attach("a", false)
-	w.log.flush()
+	w.log.Flush()
 	c.silent()
 	leave <- struct{}{}
 	c.attached()

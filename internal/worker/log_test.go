@@ -1,237 +1,40 @@
 package worker
 
 import (
+	"flag"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 )
 
 // patience bounds what a test waits for before it fails; nothing is concluded
 // from how long anything took.
 const patience = 20 * time.Second
 
-// memLog is a replicated log in memory: it applies commands to a real store.
-// Proposals that a gate matches wait until the test has decided on them.
-type memLog struct {
-	mu        sync.RWMutex
-	st        *store.Store
-	index     uint64
-	timeUS    uint64
-	closed    bool
-	gates     []*gate
-	open      map[*proposal]bool
-	observers []func([]store.Event)
+// replicaLag is real time, or a bubble's, and not that of the fakeClock.
+var replicaLag = flag.Duration("lag", 0, "how long after its commit a worker's local replica applies an entry")
 
-	queueMu sync.Mutex
-	wake    *sync.Cond
-	queue   []func()
-	ended   bool
-	done    chan struct{}
+// testLog is a log whose time moves by a microsecond with each entry, and when the test says so.
+type testLog struct {
+	*memlog.Log
+	timeUS atomic.Uint64
 }
 
-func newMemLog() *memLog {
-	l := &memLog{st: store.New(), timeUS: 1, open: map[*proposal]bool{}, done: make(chan struct{})}
-	l.wake = sync.NewCond(&l.queueMu)
-	go l.pump()
+func newTestLog() *testLog {
+	l := &testLog{}
+	l.timeUS.Store(1)
+	l.Log = memlog.New(memlog.Config{Stamp: func() (uint64, int64) { return l.timeUS.Add(1), 0 }})
 	return l
 }
 
-// pump delivers answers and events, in the order of the log, on one goroutine
-// that holds no lock.
-func (l *memLog) pump() {
-	defer close(l.done)
-	for {
-		l.queueMu.Lock()
-		for len(l.queue) == 0 && !l.ended {
-			l.wake.Wait()
-		}
-		if len(l.queue) == 0 {
-			l.queueMu.Unlock()
-			return
-		}
-		f := l.queue[0]
-		l.queue = l.queue[1:]
-		l.queueMu.Unlock()
-		f()
-	}
-}
-
-func (l *memLog) later(f func()) {
-	l.queueMu.Lock()
-	defer l.queueMu.Unlock()
-	l.queue = append(l.queue, f)
-	l.wake.Signal()
-}
-
-func (l *memLog) View(fn func(*store.Store)) {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	fn(l.st)
-}
-
-// Propose applies and answers at once, unless a gate holds the commands.
-func (l *memLog) Propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	p := &proposal{log: l, cmds: cmds, done: done}
-	if l.closed {
-		l.later(func() { done(nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "closed")) })
-		return
-	}
-	for _, g := range l.gates {
-		for _, c := range cmds {
-			if g.match(c) {
-				l.open[p] = true
-				g.ch <- p
-				return
-			}
-		}
-	}
-	res := l.apply(cmds)
-	l.later(func() { done(res, nil) })
-}
-
-// apply commits one entry. l.mu is held.
-func (l *memLog) apply(cmds []*wire.Command) []*wire.Result {
-	l.index++
-	l.timeUS++
-	res, events := l.st.Apply(l.index, &wire.Entry{TimeUs: l.timeUS, Commands: cmds})
-	observers := l.observers
-	l.later(func() {
-		for _, observe := range observers {
-			observe(events)
-		}
-	})
-	return res
-}
-
 // pass lets log time pass; the next entry brings it.
-func (l *memLog) pass(d time.Duration) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.timeUS += uint64(d.Microseconds())
-}
-
-// commit applies commands that come from elsewhere, as a director's.
-func (l *memLog) commit(cmds ...*wire.Command) []*wire.Result {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.apply(cmds)
-}
-
-// flush returns when all that was to be delivered so far has been.
-func (l *memLog) flush() {
-	ch := make(chan struct{})
-	l.later(func() { close(ch) })
-	<-ch
-}
-
-// close answers what is open with SHUTTING_DOWN.
-func (l *memLog) close() {
-	l.mu.Lock()
-	l.closed = true
-	for p := range l.open {
-		l.later(func() { p.done(nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "closed")) })
-	}
-	clear(l.open)
-	l.mu.Unlock()
-}
-
-func (l *memLog) stop() {
-	l.queueMu.Lock()
-	l.ended = true
-	l.wake.Signal()
-	l.queueMu.Unlock()
-	<-l.done
-}
-
-// gate holds the proposals that it matches.
-type gate struct {
-	log   *memLog
-	match func(*wire.Command) bool
-	ch    chan *proposal
-}
-
-func (l *memLog) hold(match func(*wire.Command) bool) *gate {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	g := &gate{log: l, match: match, ch: make(chan *proposal, 4096)}
-	l.gates = append(l.gates, g)
-	return g
-}
-
-// next waits for a held proposal.
-func (g *gate) next(t testing.TB) *proposal {
-	t.Helper()
-	select {
-	case p := <-g.ch:
-		return p
-	case <-time.After(patience):
-		t.Fatal("nothing was proposed")
-		return nil
-	}
-}
-
-// none fails if something is held.
-func (g *gate) none(t testing.TB) {
-	t.Helper()
-	select {
-	case p := <-g.ch:
-		t.Fatalf("proposed: %v", p.cmds)
-	default:
-	}
-}
-
-// lift lets what comes pass.
-func (g *gate) lift() {
-	g.log.mu.Lock()
-	defer g.log.mu.Unlock()
-	for i, other := range g.log.gates {
-		if other == g {
-			g.log.gates = append(append([]*gate(nil), g.log.gates[:i]...), g.log.gates[i+1:]...)
-		}
-	}
-}
-
-// proposal is one that a gate held.
-type proposal struct {
-	log  *memLog
-	cmds []*wire.Command
-	done func([]*wire.Result, error)
-	res  []*wire.Result
-}
-
-// apply commits the proposal without an answer: the leader is lost with it. Applied
-// again, it is proposed once more, and the answer is that of the last time.
-func (p *proposal) apply() *proposal {
-	p.log.mu.Lock()
-	defer p.log.mu.Unlock()
-	p.res = p.log.apply(p.cmds)
-	return p
-}
-
-func (p *proposal) answer() {
-	p.log.mu.Lock()
-	defer p.log.mu.Unlock()
-	if p.log.open[p] {
-		delete(p.log.open, p)
-		p.log.later(func() { p.done(p.res, nil) })
-	}
-}
-
-func (p *proposal) fail(code wire.Code) {
-	p.log.mu.Lock()
-	defer p.log.mu.Unlock()
-	if p.log.open[p] {
-		delete(p.log.open, p)
-		p.log.later(func() { p.done(nil, wire.Errorf(code, "by the test")) })
-	}
-}
+func (l *testLog) pass(d time.Duration) { l.timeUS.Add(uint64(d.Microseconds())) }
 
 // What gates match.
 
@@ -243,7 +46,6 @@ func isMarker(c *wire.Command) bool { return c.GetReadMarker() != nil }
 func isPivot(c *wire.Command) bool  { return c.GetPivot() != nil }
 func isAbort(c *wire.Command) bool  { return c.GetAbort() != nil }
 func isAck(c *wire.Command) bool    { return c.GetAck() != nil }
-func anything(*wire.Command) bool   { return true }
 
 // fakeClock moves when the test says so.
 type fakeClock struct {
@@ -322,6 +124,9 @@ func (c *fakeClock) waitFor(t testing.TB, step time.Duration, cond func() bool) 
 			return
 		}
 		c.advance(step)
+		if *replicaLag > 0 {
+			time.Sleep(step)
+		}
 	}
 	t.Fatal("the condition never came true")
 }

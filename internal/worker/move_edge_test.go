@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
@@ -20,12 +21,12 @@ func TestSessionClosedMidMove(t *testing.T) {
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	pivot := w.log.hold(isPivot)
+	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession(c)
 	c.frozen()
-	p := pivot.next(t)
+	p := pivot.Next(t)
 	w.must(&wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: "s", Epoch: mv.m.GetSourceEpoch(), Owner: mv.m.GetSource()}}})
-	p.apply().answer()
+	p.Apply().Answer()
 	mv.failed(ch, wire.Code_MIGRATION_ENDED)
 	warm.bye(wire.Code_MIGRATION_ENDED)
 	w.forgotten("a")
@@ -43,13 +44,13 @@ func TestSourceFencedMidMove(t *testing.T) {
 	c.ok(c.write("incr", "n"), "1")
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	pivot := w.log.hold(isPivot)
+	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession(c)
 	c.frozen()
-	p := pivot.next(t)
+	p := pivot.Next(t)
 	w.fence("a")
 	w.must(&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: "s", Replaces: mv.m.GetSourceEpoch(), Owner: w.workers["c"].selfAsOwner()}}})
-	p.apply().answer()
+	p.Apply().Answer()
 	mv.failed(ch, wire.Code_MIGRATION_ENDED)
 	c.bye(wire.Code_RETRY)
 	warm.bye(wire.Code_MIGRATION_ENDED)
@@ -66,15 +67,15 @@ func TestTargetFencedAtThePivot(t *testing.T) {
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	pivot := w.log.hold(isPivot)
+	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession(c)
-	p := pivot.next(t).apply()
+	p := pivot.Next(t).Apply()
 	b := w.workers["b"]
 	n := b.Incarnation()
 	w.fence("b")
 	warm.bye(wire.Code_MIGRATION_ENDED)
 	b.SetIncarnation(w.register("b", n).GetEpoch())
-	p.answer()
+	p.Answer()
 	mv.moved(ch)
 	w.forgotten("b")
 	c.bye(wire.Code_MOVED)
@@ -89,17 +90,17 @@ func TestChangeBehindTheSnapshot(t *testing.T) {
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	pivot := w.log.hold(isPivot)
+	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession(c)
-	p := pivot.next(t)
+	p := pivot.Next(t)
 	w.must(&wire.Command{Kind: &wire.Command_Cancel{Cancel: &wire.Cancel{
 		Session: "s", Epoch: mv.m.GetSourceEpoch(), Owner: mv.m.GetSource(), Client: c.instance, Seq: 1,
 	}}})
-	if code := p.apply().res[0].GetCode(); code != wire.Code_CHANGE_MISMATCH {
+	if code := p.Apply().Results[0].GetCode(); code != wire.Code_CHANGE_MISMATCH {
 		t.Fatalf("%v", code)
 	}
-	p.answer()
-	pivot.next(t).apply().answer()
+	p.Answer()
+	pivot.Next(t).Apply().Answer()
 	mv.moved(ch)
 	warm.pivoted(mv.m.GetSourceEpoch())
 	warm.request(1, 0, "incr", "n")
@@ -110,15 +111,15 @@ func TestChangeBehindTheSnapshot(t *testing.T) {
 
 // attachesInAMove is a detached session that is to move, and an Attach of its client
 // that the log has not taken yet.
-func attachesInAMove(t *testing.T) (*world, *client, *move, *proposal) {
+func attachesInAMove(t *testing.T) (*world, *client, *move, *memlog.Proposal) {
 	t.Helper()
 	w := newWorld(t, "a", "b")
 	c := w.open("a", "s", false)
 	c.hangUp()
 	w.forgotten("a")
-	attach := w.log.hold(isAttach)
+	attach := w.log.Hold(isAttach)
 	c.attach("a", false)
-	p := attach.next(t)
+	p := attach.Next(t)
 	mv := w.begin("s", "a", "b")
 	if err := mv.to.Target().Prepare(&wire.PrepareReq{Migration: mv.m}); err != nil {
 		t.Fatal(err)
@@ -130,21 +131,21 @@ func attachesInAMove(t *testing.T) (*world, *client, *move, *proposal) {
 // the row that it changed is what moves.
 func TestAttachAnsweredUnderFreeze(t *testing.T) {
 	w, c, mv, p := attachesInAMove(t)
-	pivot := w.log.hold(isPivot)
+	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession()
 	s := w.workers["a"].findSession("s")
 	eventually(t, "frozen", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return s.freeze != nil })
-	pivot.none(t) // not attested while the Attach is under way
-	p.apply().answer()
+	pivot.None(t) // not attested while the Attach is under way
+	p.Apply().Answer()
 	c.bye(wire.Code_FROZEN)
-	pv := pivot.next(t)
+	pv := pivot.Next(t)
 	s.mu.Lock()
 	if s.act != nil {
 		t.Error("activated under a freeze")
 	}
 	s.mu.Unlock()
 	mv.abort()
-	pv.apply().answer()
+	pv.Apply().Answer()
 	mv.failed(ch, wire.Code_MIGRATION_ENDED)
 	// Its attachment is on record without a stream: it is closed.
 	eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
@@ -158,9 +159,9 @@ func TestFreezeWaitsForThePivotThatBringsTheSession(t *testing.T) {
 	cl := w.open("a", "s", false)
 	first := w.begin("s", "a", "b")
 	warm := first.invite(cl)
-	pivot := w.log.hold(isPivot)
+	pivot := w.log.Hold(isPivot)
 	ch := first.sendSession(cl)
-	p := pivot.next(t).apply() // the log knows, the target does not
+	p := pivot.Next(t).Apply() // the log knows, the target does not
 	second := w.begin("s", "b", "c")
 	if err := second.to.Target().Prepare(&wire.PrepareReq{Migration: second.m}); err != nil {
 		t.Fatal(err)
@@ -168,12 +169,12 @@ func TestFreezeWaitsForThePivotThatBringsTheSession(t *testing.T) {
 	ch2 := second.sendSession()
 	s := w.workers["b"].findSession("s")
 	eventually(t, "frozen", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return s.freeze != nil })
-	w.log.flush()
-	pivot.none(t)
-	p.answer()
+	w.log.Flush()
+	pivot.None(t)
+	p.Answer()
 	first.moved(ch)
 	warm.bye(wire.Code_MIGRATION_ENDED)
-	pivot.next(t).apply().answer()
+	pivot.Next(t).Apply().Answer()
 	second.moved(ch2)
 	w.forgotten("b")
 	cl.bye(wire.Code_MOVED)
@@ -202,15 +203,15 @@ func TestMoveBackBeforeTheSourceKnows(t *testing.T) {
 	warm.ok(warm.write("incr", "n"), "1")
 	second := w.begin("s", "b", "a")
 	home := second.invite(warm)
-	pivot := w.log.hold(isPivot)
+	pivot := w.log.Hold(isPivot)
 	ch2 := second.sendSession(warm)
 	warm.frozen()
-	w.log.flush()
-	pivot.none(t) // parked: the source of the first move is frozen for it
+	w.log.Flush()
+	pivot.None(t) // parked: the source of the first move is frozen for it
 	close(answer)
 	first.moved(ch)
 	c.bye(wire.Code_MOVED)
-	pivot.next(t).apply().answer()
+	pivot.Next(t).Apply().Answer()
 	second.moved(ch2)
 	home.pivoted(second.m.GetSourceEpoch())
 	home.seq, home.last = warm.seq, warm.last
@@ -224,18 +225,18 @@ func TestAttachWaitsForThePivotUnderWay(t *testing.T) {
 	c := w.open("a", "s", true)
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	pivot, attach := w.log.hold(isPivot), w.log.hold(isAttach)
+	pivot, attach := w.log.Hold(isPivot), w.log.Hold(isAttach)
 	ch := mv.sendSession(c)
-	p := pivot.next(t).apply()
+	p := pivot.Next(t).Apply()
 	other := w.newClient("s", c.secret)
 	other.attach("b", true)
 	s := w.workers["b"].findSession("s")
 	eventually(t, "the attach is queued", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return len(s.ops) == 1 })
-	attach.none(t)
-	p.answer()
+	attach.None(t)
+	p.Answer()
 	mv.moved(ch)
 	warm.pivoted(mv.m.GetSourceEpoch())
-	attach.next(t).apply().answer()
+	attach.Next(t).Apply().Answer()
 	other.attached()
 	warm.ok(warm.write("incr", "n"), "1")
 	other.ok(other.write("incr", "n"), "2")
@@ -307,7 +308,7 @@ func TestPrepareAfterTheEnd(t *testing.T) {
 	w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
 	mv.abort()
-	w.log.flush()
+	w.log.Flush()
 	err := mv.to.Target().Prepare(&wire.PrepareReq{Migration: mv.m})
 	if wire.CodeOf(err) != wire.Code_MIGRATION_ENDED {
 		t.Fatalf("%v", err)
@@ -334,10 +335,10 @@ func TestExpectedAsItEnds(t *testing.T) {
 	}
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
-	w.log.flush()
+	w.log.Flush()
 	ends = func() {
 		w.must(&wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: mv.m.GetId(), Reason: "test"}}})
-		w.log.flush()
+		w.log.Flush()
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -363,7 +364,7 @@ func TestCallsAfterThePivot(t *testing.T) {
 	ch := mv.sendSession(c)
 	mv.moved(ch)
 	warm.pivoted(mv.m.GetSourceEpoch())
-	w.log.flush()
+	w.log.Flush()
 	if err := mv.to.Target().Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); wire.CodeOf(err) != wire.Code_MIGRATION_ENDED {
 		t.Fatalf("%v", err)
 	}
@@ -382,11 +383,11 @@ func TestSendSessionTwice(t *testing.T) {
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	pivot := w.log.hold(isPivot)
+	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession(c)
-	p := pivot.next(t)
+	p := pivot.Next(t)
 	mv.failed(mv.sendSession(c), wire.Code_FROZEN)
-	p.apply().answer()
+	p.Apply().Answer()
 	mv.moved(ch)
 	warm.pivoted(mv.m.GetSourceEpoch())
 	mv.failed(mv.sendSession(c), wire.Code_MIGRATION_ENDED)
@@ -399,9 +400,9 @@ func TestCloseOfANodeMidMove(t *testing.T) {
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	pivot := w.log.hold(isPivot)
+	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession(c)
-	pivot.next(t)
+	pivot.Next(t)
 	w.workers["a"].Close()
 	w.workers["b"].Close()
 	c.bye(wire.Code_SHUTTING_DOWN)
@@ -417,9 +418,9 @@ func TestStopDuringAMoveReportsNoMove(t *testing.T) {
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
 	mv.invite(c)
-	pivot := w.log.hold(func(c *wire.Command) bool { return isPivot(c) || isAbort(c) })
+	pivot := w.log.Hold(func(c *wire.Command) bool { return isPivot(c) || isAbort(c) })
 	ch := mv.sendSession(c)
-	pivot.next(t)
+	pivot.Next(t)
 	w.workers["a"].cancel()
 	mv.wait(ch)
 	c.bye(wire.Code_SHUTTING_DOWN)
@@ -470,19 +471,19 @@ func TestOwnAttachUnderAFreezeDisplacesNobody(t *testing.T) {
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
 	mv.invite(c)
-	attach := w.log.hold(isAttach)
+	attach := w.log.Hold(isAttach)
 	second := *c
 	second.attach("a", false)
-	p := attach.next(t)
-	pivot := w.log.hold(isPivot)
+	p := attach.Next(t)
+	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession(c)
 	s := w.workers["a"].findSession("s")
 	eventually(t, "frozen", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return s.freeze != nil })
-	p.apply().answer()
+	p.Apply().Answer()
 	second.bye(wire.Code_FROZEN)
-	pv := pivot.next(t)
+	pv := pivot.Next(t)
 	mv.abort()
-	pv.apply().answer()
+	pv.Apply().Answer()
 	mv.failed(ch, wire.Code_MIGRATION_ENDED)
 	c.unfrozen()
 	c.ok(c.write("incr", "n"), "1")
@@ -495,21 +496,21 @@ func TestOwnAttachUnderAFreezeDisplacesNobody(t *testing.T) {
 func TestAttachBehindTheClaimIsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c, mv, p := attachesInAMove(t)
-		abort := w.log.hold(isAbort)
+		abort := w.log.Hold(isAbort)
 		ch := mv.sendSession()
-		var a *proposal
+		var a *memlog.Proposal
 		w.clock.waitFor(t, freezeGrace/4, func() bool {
 			select {
-			case a = <-abort.ch:
+			case a = <-abort.Held():
 			default:
 			}
 			return a != nil
 		})
-		a.apply()
-		p.apply().answer()
+		a.Apply()
+		p.Apply().Answer()
 		c.bye(wire.Code_FROZEN)
-		a.answer()
-		abort.next(t).apply().answer()
+		a.Answer()
+		abort.Next(t).Apply().Answer()
 		mv.failed(ch, wire.Code_OVERLOADED)
 		eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
 		w.forgotten("a")

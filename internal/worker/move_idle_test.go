@@ -74,10 +74,10 @@ func TestMoveIdleLeavesLiveState(t *testing.T) {
 func TestMoveIdleDelaysActivation(t *testing.T) {
 	w := newWorld(t, "a", "b")
 	c := w.leave("s")
-	batches, claims := w.log.hold(isMoveIdle), w.log.hold(isClaim)
+	batches, claims := w.log.Hold(isMoveIdle), w.log.Hold(isClaim)
 	done := make(chan []string)
 	go func() { done <- w.moveIdle("s") }()
-	batch := batches.next(t)
+	batch := batches.Next(t)
 	l := w.listen(c)
 	eventually(t, "the listener is queued", func() bool {
 		s := w.workers["a"].findSession("s")
@@ -85,9 +85,9 @@ func TestMoveIdleDelaysActivation(t *testing.T) {
 		defer s.mu.Unlock()
 		return len(s.ops) > 0
 	})
-	claims.none(t)
-	batch.apply().answer()
-	claims.next(t).apply().answer()
+	claims.None(t)
+	batch.Apply().Answer()
+	claims.Next(t).Apply().Answer()
 	l.bye(wire.Code_RETRY)
 	<-done
 }
@@ -100,15 +100,15 @@ func TestDelayedMoveIdleIsADuplicate(t *testing.T) {
 		w.must(&wire.Command{Kind: &wire.Command_SetWorkerState{SetWorkerState: &wire.SetWorkerState{Id: "b", State: state}}})
 	}
 	setState(wire.WorkerState_WORKER_STATE_DRAINING)
-	batches := w.log.hold(isMoveIdle)
+	batches := w.log.Hold(isMoveIdle)
 	done := make(chan []string)
 	go func() { done <- w.moveIdle("s") }()
-	batch := batches.next(t)
-	batch.apply().answer()
+	batch := batches.Next(t)
+	batch.Apply().Answer()
 	<-done
 	w.listen(c).attached()
 	setState(wire.WorkerState_WORKER_STATE_ACTIVE)
-	if res := w.log.commit(batch.cmds...); !res[0].GetDuplicate() || w.row("s").GetOwner().GetWorker() != "a" {
+	if res := w.log.Commit(batch.Commands...); !res[0].GetDuplicate() || w.row("s").GetOwner().GetWorker() != "a" {
 		t.Errorf("%v; the session is at %v", res[0], w.row("s").GetOwner())
 	}
 }

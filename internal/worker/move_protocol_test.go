@@ -6,6 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -18,10 +19,10 @@ func TestMoveProtocol(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	c.ok(c.write("incr", "n"), "2") // the source serves on
-	pivot := w.log.hold(isPivot)
+	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession(c)
 	c.frozen()
-	p := pivot.next(t)
+	p := pivot.Next(t)
 	warm.seq, warm.last = c.seq, c.last
 	var writes []uint64
 	for range 10 {
@@ -34,7 +35,7 @@ func TestMoveProtocol(t *testing.T) {
 	c.write("incr", "n") // sent to the source by mistake: not run there
 	c.taken()
 	c.silent()
-	p.apply().answer()
+	p.Apply().Answer()
 	mv.moved(ch)
 	warm.pivoted(mv.m.GetSourceEpoch())
 	warm.ok(2, "2")
@@ -48,7 +49,7 @@ func TestMoveProtocol(t *testing.T) {
 	if len(w.workers["b"].target.allIncoming()) != 0 {
 		t.Fatal("the target keeps the migration")
 	}
-	pivot.lift() // and back
+	pivot.Lift() // and back
 	back := w.begin("s", "b", "a")
 	home := back.invite(warm)
 	ch = back.sendSession(warm)
@@ -66,25 +67,25 @@ func TestMoveProtocolWaitsForWhatRuns(t *testing.T) {
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	pivot, writes := w.log.hold(isPivot), w.log.hold(isWrite)
+	pivot, writes := w.log.Hold(isPivot), w.log.Hold(isWrite)
 	c.write("block", "x")
 	<-w.running
 	c.write("incr", "n") // behind it: not begun
 	c.taken()
 	ch := mv.sendSession(c)
 	c.frozen()
-	w.log.flush()
-	pivot.none(t)
+	w.log.Flush()
+	pivot.None(t)
 	close(w.block)
-	p := writes.next(t)
-	w.log.flush()
-	pivot.none(t)
-	p.apply().answer()
+	p := writes.Next(t)
+	w.log.Flush()
+	pivot.None(t)
+	p.Apply().Answer()
 	c.ok(1, "x")
-	pv := pivot.next(t)
-	writes.none(t)
-	writes.lift()
-	pv.apply().answer()
+	pv := pivot.Next(t)
+	writes.None(t)
+	writes.Lift()
+	pv.Apply().Answer()
 	mv.moved(ch)
 	warm.pivoted(mv.m.GetSourceEpoch())
 	warm.request(1, 0, "block", "x") // the reply moved with the row
@@ -99,21 +100,21 @@ func TestReadDuringFreezeIsNotAnswered(t *testing.T) {
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
 	mv.invite(c)
-	markers, pivot := w.log.hold(isMarker), w.log.hold(isPivot)
+	markers, pivot := w.log.Hold(isMarker), w.log.Hold(isPivot)
 	before := c.query("get", "n")
-	m := markers.next(t)
+	m := markers.Next(t)
 	ch := mv.sendSession(c)
 	c.frozen()
 	c.query("get", "n")
 	c.taken()
-	markers.none(t)
-	m.apply().answer()
+	markers.None(t)
+	m.Apply().Answer()
 	if r := c.response(before); r.GetCode() != wire.Code_RETRY || r.GetSettled() {
 		t.Fatalf("%v", r)
 	}
-	p := pivot.next(t)
+	p := pivot.Next(t)
 	c.silent()
-	p.apply().answer()
+	p.Apply().Answer()
 	mv.moved(ch)
 }
 
@@ -124,10 +125,10 @@ func TestAbortUnfreezesAndGoesOn(t *testing.T) {
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	pivot := w.log.hold(isPivot)
+	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession(c)
 	c.frozen()
-	p := pivot.next(t)
+	p := pivot.Next(t)
 	warm.write("incr", "n")
 	warm.taken()
 	c.write("incr", "n")
@@ -135,7 +136,7 @@ func TestAbortUnfreezesAndGoesOn(t *testing.T) {
 	late.attach("a", true)
 	late.bye(wire.Code_FROZEN)
 	mv.abort()
-	p.apply().answer()
+	p.Apply().Answer()
 	mv.failed(ch, wire.Code_MIGRATION_ENDED)
 	warm.until("Bounced", func(f *wire.ServerFrame) bool { return f.GetBounced() != nil })
 	warm.bye(wire.Code_MIGRATION_ENDED)
@@ -171,22 +172,22 @@ func TestTransferAnswerLost(t *testing.T) {
 		c := w.open("a", "s", false)
 		mv := w.begin("s", "a", "b")
 		warm := mv.invite(c)
-		aborts := w.log.hold(isAbort)
+		aborts := w.log.Hold(isAbort)
 		ch := mv.sendSession(c)
 		c.frozen()
 		seq := c.write("incr", "n")
-		aborts.next(t).fail(wire.Code_OVERLOADED) // the freeze stays until the log has spoken
-		var p *proposal
+		aborts.Next(t).Fail(wire.Code_OVERLOADED) // the freeze stays until the log has spoken
+		var p *memlog.Proposal
 		w.clock.waitFor(t, overloadRetry, func() bool {
 			select {
-			case p = <-aborts.ch:
+			case p = <-aborts.Held():
 				return true
 			default:
 				return false
 			}
 		})
 		c.silent()
-		p.apply().answer()
+		p.Apply().Answer()
 		mv.failed(ch, wire.Code_UNAVAILABLE)
 		c.unfrozen()
 		c.ok(seq, "1")
@@ -195,7 +196,7 @@ func TestTransferAnswerLost(t *testing.T) {
 	}))
 	t.Run("while the pivot is with the log", inBubble(func(t *testing.T) {
 		w := newWorld(t, "a", "b")
-		pivot := w.log.hold(isPivot)
+		pivot := w.log.Hold(isPivot)
 		over := make(chan struct{})
 		w.transfer = func(next func(context.Context) (*wire.TransferResp, error), _ *wire.TransferReq) (*wire.TransferResp, error) {
 			ctx, cancel := context.WithCancel(context.Background())
@@ -206,11 +207,11 @@ func TestTransferAnswerLost(t *testing.T) {
 		mv := w.begin("s", "a", "b")
 		warm := mv.invite(c)
 		ch := mv.sendSession(c)
-		p := pivot.next(t).apply()
+		p := pivot.Next(t).Apply()
 		close(over)
 		mv.moved(ch)
 		c.bye(wire.Code_MOVED)
-		p.answer()
+		p.Answer()
 		warm.pivoted(mv.m.GetSourceEpoch())
 		warm.ok(warm.write("incr", "n"), "1")
 	}))
@@ -238,13 +239,13 @@ func TestWarmClientGoneAtThePivot(t *testing.T) {
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	pivot := w.log.hold(isPivot)
+	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession(c)
-	p := pivot.next(t)
+	p := pivot.Next(t)
 	in := w.workers["b"].target.findOrRegisterIncoming(mv.m.GetId(), "")
 	warm.hangUp()
 	eventually(t, "the target has noticed", func() bool { clients, _ := in.listWarmClients(nil); return len(clients) == 0 })
-	p.apply().answer()
+	p.Apply().Answer()
 	mv.moved(ch)
 	eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
 	w.forgotten("b")
@@ -303,10 +304,10 @@ func TestCloseIsParkedUnderFreeze(t *testing.T) {
 			c := w.open("a", "s", false)
 			mv := w.begin("s", "a", "b")
 			warm := mv.invite(c)
-			pivot := w.log.hold(isPivot)
+			pivot := w.log.Hold(isPivot)
 			ch := mv.sendSession(c)
 			c.frozen()
-			p := pivot.next(t)
+			p := pivot.Next(t)
 			end := &wire.ClientFrame{Kind: &wire.ClientFrame_Close{Close: &wire.CloseReq{}}}
 			c.send(end)
 			c.taken()
@@ -316,14 +317,14 @@ func TestCloseIsParkedUnderFreeze(t *testing.T) {
 			}
 			if !pivots {
 				mv.abort()
-				p.apply().answer()
+				p.Apply().Answer()
 				mv.failed(ch, wire.Code_MIGRATION_ENDED)
 				c.bye(wire.Code_SESSION_CLOSED)
 				return
 			}
 			warm.send(end)
 			warm.taken()
-			p.apply().answer()
+			p.Apply().Answer()
 			mv.moved(ch)
 			c.bye(wire.Code_MOVED)
 			warm.bye(wire.Code_SESSION_CLOSED)
@@ -386,19 +387,19 @@ func TestWriteOvertakesTheAbort(t *testing.T) {
 		mv.invite(c)
 		block := c.write("block", "x")
 		<-w.running
-		aborts := w.log.hold(isAbort)
+		aborts := w.log.Hold(isAbort)
 		ch := mv.sendSession(c)
 		c.frozen()
-		var abort *proposal
+		var abort *memlog.Proposal
 		w.clock.waitFor(t, freezeGrace/4, func() bool {
 			select {
-			case abort = <-aborts.ch:
+			case abort = <-aborts.Held():
 				return true
 			default:
 				return false
 			}
 		})
-		abort.apply()
+		abort.Apply()
 		close(w.block)
 		c.ok(block, "x")
 		eventually(t, "settled", func() bool {
@@ -407,7 +408,7 @@ func TestWriteOvertakesTheAbort(t *testing.T) {
 			defer s.mu.Unlock()
 			return !s.busy
 		})
-		abort.answer()
+		abort.Answer()
 		mv.failed(ch, wire.Code_OVERLOADED)
 		c.unfrozen()
 		w.idle("a", "s")

@@ -33,7 +33,7 @@ func (w *world) begin(session, from, to string) *move {
 	res := w.must(&wire.Command{Kind: &wire.Command_Begin{Begin: &wire.BeginMigration{
 		Nonce: fresh(16), Session: session, SourceEpoch: epoch, Source: mv.from.selfAsOwner(), Target: mv.to.selfAsOwner(),
 		TokenHash:  migrate.HashToken(mv.token, []byte("cluster-of-tests"), session, epoch, mv.from.selfAsOwner(), mv.to.selfAsOwner()),
-		DeadlineUs: w.log.timeUS + uint64(time.Hour/time.Microsecond),
+		DeadlineUs: w.log.timeUS.Load() + uint64(time.Hour/time.Microsecond),
 	}}})
 	mv.m = res.GetMigration()
 	return mv

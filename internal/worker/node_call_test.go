@@ -111,14 +111,14 @@ func TestNodeQueryOfFencedOwner(t *testing.T) {
 	w := newWorld(t, "a")
 	w.open("a", "s", false)
 	wantOutcomes(t, <-w.sendFromNode("a", "a", queryOfN()), wire.Code_OK, "none")
-	markers := w.log.hold(func(c *wire.Command) bool { return c.GetReadMarker() != nil })
+	markers := w.log.Hold(func(c *wire.Command) bool { return c.GetReadMarker() != nil })
 	done := w.sendFromNode("a", "a", queryOfN())
 	select {
 	case resp := <-done:
 		t.Fatalf("answered without a marker: %v", resp)
-	case marker := <-markers.ch:
+	case marker := <-markers.Held():
 		w.must(&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "a", Incarnation: w.workers["a"].Incarnation()}}})
-		marker.apply().answer()
+		marker.Apply().Answer()
 	}
 	wantOutcomes(t, <-done, wire.Code_RETRY)
 }
@@ -132,7 +132,7 @@ func TestNodeQueryOfInactiveSession(t *testing.T) {
 	eventually(t, "the session leaves memory", func() bool { return wk.Sessions() == 0 })
 	var awaited uint64
 	wk.cfg.WaitApplied = func(_ context.Context, index uint64) error { awaited = index; return nil }
-	w.log.hold(func(c *wire.Command) bool { return c.GetClaim() != nil })
+	w.log.Hold(func(c *wire.Command) bool { return c.GetClaim() != nil })
 	wantOutcomes(t, <-w.sendFromNode("a", "a", queryOfN()), wire.Code_OK, "1")
 	if last := w.row("s").GetChange() >> store.PositionBits; awaited < last {
 		t.Errorf("the query waited for entry %d, but the row changed in entry %d", awaited, last)

@@ -19,12 +19,12 @@ func TestRetryWhileTheFirstAttemptIsWithTheFormerOwner(t *testing.T) {
 			w := newWorld(t, "a", "b")
 			c := w.open("a", "s", false)
 			c.ok(c.write("incr", "n"), "1")
-			g := w.log.hold(isWrite)
+			g := w.log.Hold(isWrite)
 			c.write("incr", "n")
-			late := g.next(t)
-			g.lift()
+			late := g.Next(t)
+			g.Lift()
 			if first {
-				late.apply()
+				late.Apply()
 			}
 			epoch := w.row("s").GetEpoch()
 			w.fence("a")
@@ -34,15 +34,15 @@ func TestRetryWhileTheFirstAttemptIsWithTheFormerOwner(t *testing.T) {
 				t.Fatalf("%v after epoch %d", a, epoch)
 			}
 			if !first {
-				late.apply()
-				if late.res[0].GetCode() == wire.Code_OK {
+				late.Apply()
+				if late.Results[0].GetCode() == wire.Code_OK {
 					t.Fatal("a write of a fenced owner was applied")
 				}
 			}
 			c.request(2, 1, "incr", "n")
 			c.ok(2, "2")
-			late.answer()
-			w.log.flush()
+			late.Answer()
+			w.log.Flush()
 			c.request(2, 1, "incr", "n")
 			c.ok(2, "2")
 			if got := w.state("s", "n"); got != "2" {
@@ -143,19 +143,19 @@ func TestReopenedSession(t *testing.T) {
 	w := newWorld(t, "a", "b")
 	c := w.newClient("s", fresh(32))
 	open := &wire.OpenReq{Session: "s", Secret: c.secret, Nonce: fresh(16), Instance: c.instance}
-	opens := w.log.hold(func(c *wire.Command) bool { return c.GetOpen() != nil })
+	opens := w.log.Hold(func(c *wire.Command) bool { return c.GetOpen() != nil })
 	c.serve("a", &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: open}})
-	delayed := opens.next(t)
-	opens.lift()
-	delayed.apply().answer()
+	delayed := opens.Next(t)
+	opens.Lift()
+	delayed.Apply().Answer()
 	first := c.attached().GetEpoch()
 	c.ok(c.write("put", "k=1"), "k")
 	old := *c
 	c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Close{Close: &wire.CloseReq{}}})
 	c.bye(wire.Code_SESSION_CLOSED)
 
-	if delayed.apply(); delayed.res[0].GetCode() == wire.Code_OK || w.row("s") != nil {
-		t.Fatalf("a delayed Open brought the session back: %v", delayed.res[0])
+	if delayed.Apply(); delayed.Results[0].GetCode() == wire.Code_OK || w.row("s") != nil {
+		t.Fatalf("a delayed Open brought the session back: %v", delayed.Results[0])
 	}
 	again := w.open("b", "s", false)
 	if epoch := w.row("s").GetEpoch(); epoch <= first {
@@ -171,7 +171,7 @@ func TestReopenedSession(t *testing.T) {
 	gone.attach("b", false)
 	gone.bye(wire.Code_DISPLACED)
 	again.ok(again.write("incr", "k"), "1")
-	if delayed.apply(); delayed.res[0].GetCode() == wire.Code_OK {
+	if delayed.Apply(); delayed.Results[0].GetCode() == wire.Code_OK {
 		t.Fatal("a delayed Open was taken for the session of today")
 	}
 }
@@ -234,14 +234,14 @@ func TestQueriesBehindARefusedWrite(t *testing.T) {
 	w := newWorld(t, "a")
 	first := w.open("a", "s", true)
 	fillReplies(first)
-	attaches := w.log.hold(func(c *wire.Command) bool { return c.GetAttach() != nil })
+	attaches := w.log.Hold(func(c *wire.Command) bool { return c.GetAttach() != nil })
 	w.newClient("s", first.secret).attach("a", true)
-	turn := attaches.next(t) // until it has its answer, writes wait for their turn
+	turn := attaches.Next(t) // until it has its answer, writes wait for their turn
 	write := first.write("incr", "n")
 	query := first.query("get", "n")
 	first.taken()
-	attaches.lift()
-	turn.apply().answer()
+	attaches.Lift()
+	turn.Apply().Answer()
 	if r := first.response(write); r.GetCode() != wire.Code_REPLY_CACHE_FULL {
 		t.Fatalf("%v", r)
 	}

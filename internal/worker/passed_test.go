@@ -3,18 +3,19 @@ package worker
 import (
 	"testing"
 
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // closeHeld applies a proposal, has an operator close the session, and answers only when the
 // worker has been notified of both.
-func (w *world) closeHeld(p *proposal, session string) {
+func (w *world) closeHeld(p *memlog.Proposal, session string) {
 	w.t.Helper()
-	p.apply()
+	p.Apply()
 	row := w.row(session)
 	w.must(&wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: session, Epoch: row.GetEpoch(), Owner: row.GetOwner()}}})
-	w.log.flush()
-	p.answer()
+	w.log.Flush()
+	p.Answer()
 }
 
 // TestClosedBeforeItIsServed: an operator closes a session after the log has given it to a
@@ -26,9 +27,9 @@ func TestClosedBeforeItIsServed(t *testing.T) {
 		c := w.open("a", "s", false)
 		c.hangUp()
 		w.idle("a", "s")
-		held := w.log.hold(isAttach)
+		held := w.log.Hold(isAttach)
 		c.attach("a", false)
-		w.closeHeld(held.next(t), "s")
+		w.closeHeld(held.Next(t), "s")
 		c.bye(wire.Code_SESSION_CLOSED)
 		w.forgotten("a")
 	})
@@ -38,9 +39,9 @@ func TestClosedBeforeItIsServed(t *testing.T) {
 		c := w.open("a", "s", false)
 		mv := w.begin("s", "a", "b")
 		mv.invite(c)
-		held := w.log.hold(isAbort)
+		held := w.log.Hold(isAbort)
 		ch := mv.sendSession(c)
-		w.closeHeld(held.next(t), "s")
+		w.closeHeld(held.Next(t), "s")
 		mv.failed(ch, wire.Code_OVERLOADED)
 		c.bye(wire.Code_SESSION_CLOSED)
 		w.forgotten("a")

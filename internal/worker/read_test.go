@@ -10,16 +10,16 @@ import (
 func TestQueryWaitsForItsClientsEarlierWrite(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	g := w.log.hold(isWrite)
+	g := w.log.Hold(isWrite)
 	seq := c.write("put", "k=1")
-	p := g.next(t)
+	p := g.Next(t)
 	q := c.query("get", "k")
 	c.taken()
 	c.silent()
-	p.apply()
-	w.log.flush()
+	p.Apply()
+	w.log.Flush()
 	c.silent()
-	p.answer()
+	p.Answer()
 	c.ok(seq, "k")
 	c.ok(q, "1")
 }
@@ -60,11 +60,11 @@ func TestQueryDoesNotRevealAnUncommittedWrite(t *testing.T) {
 	other := w.newClient("s", c.secret)
 	other.attach("a", true)
 	other.attached()
-	g := w.log.hold(isWrite)
+	g := w.log.Hold(isWrite)
 	c.write("put", "k=1")
-	p := g.next(t)
+	p := g.Next(t)
 	other.ok(other.query("get", "k"), "none")
-	p.apply().answer()
+	p.Apply().Answer()
 	c.ok(1, "k")
 	other.ok(other.query("get", "k"), "1")
 }
@@ -73,16 +73,16 @@ func TestQueryDoesNotRevealAnUncommittedWrite(t *testing.T) {
 func TestQueryWaitsForItsMarker(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	g := w.log.hold(isMarker)
+	g := w.log.Hold(isMarker)
 	q := c.query("get", "k")
-	p := g.next(t)
-	if got := p.cmds[0].GetReadMarker().GetOwner().GetIncarnation(); got != w.workers["a"].Incarnation() {
+	p := g.Next(t)
+	if got := p.Commands[0].GetReadMarker().GetOwner().GetIncarnation(); got != w.workers["a"].Incarnation() {
 		t.Fatalf("incarnation %d", got)
 	}
-	p.apply()
-	w.log.flush()
+	p.Apply()
+	w.log.Flush()
 	c.silent()
-	p.answer()
+	p.Answer()
 	c.ok(q, "none")
 }
 
@@ -91,17 +91,17 @@ func TestQueryWaitsForItsMarker(t *testing.T) {
 func TestQueryIsNotAnsweredOnceDisplaced(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	g := w.log.hold(isMarker)
+	g := w.log.Hold(isMarker)
 	c.query("get", "k")
-	p := g.next(t)
+	p := g.Next(t)
 	other := w.newClient("s", c.secret)
 	other.attach("a", true)
 	other.attached()
 	c.bye(wire.Code_DISPLACED)
-	p.apply().answer()
-	w.log.flush()
+	p.Apply().Answer()
+	w.log.Flush()
 	other.seq = 0
-	g.lift()
+	g.Lift()
 	other.ok(other.query("get", "k"), "none")
 	c.silent()
 }
@@ -112,13 +112,13 @@ func TestQueryIsNotAnsweredOnceDisplaced(t *testing.T) {
 func TestOvertakenQueryIsRefusedUnderTheEpoch(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", true)
-	g := w.log.hold(isMarker)
+	g := w.log.Hold(isMarker)
 	q := c.query("get", "k")
-	p := g.next(t)
+	p := g.Next(t)
 	other := w.newClient("s", c.secret)
 	other.attach("a", true)
 	epoch := other.attached().GetEpoch()
-	p.apply().answer()
+	p.Apply().Answer()
 	if r := c.response(q); r.GetCode() != wire.Code_RETRY || r.GetEpoch() != epoch || epoch == 0 {
 		t.Fatalf("%v, want RETRY under epoch %d", r, epoch)
 	}
@@ -128,14 +128,12 @@ func TestOvertakenQueryIsRefusedUnderTheEpoch(t *testing.T) {
 func TestQueryOfAnOverIncarnationIsRefused(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	g := w.log.hold(isMarker)
+	g := w.log.Hold(isMarker)
 	c.query("get", "k")
-	p := g.next(t)
-	w.log.mu.Lock() // the worker does not hear of it but by the marker
-	w.log.observers = nil
-	w.log.mu.Unlock()
+	p := g.Next(t)
+	w.replicas["a"].DropEvents() // the worker does not hear of it but by the marker
 	w.fence("a")
-	p.apply().answer()
+	p.Apply().Answer()
 	f := c.next()
 	if code := f.GetResponse().GetCode(); f.GetBye() == nil && code != wire.Code_RETRY {
 		t.Fatalf("%v", f)
@@ -146,18 +144,18 @@ func TestQueryOfAnOverIncarnationIsRefused(t *testing.T) {
 func TestQueriesShareMarkers(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	g := w.log.hold(isMarker)
+	g := w.log.Hold(isMarker)
 	var seqs []uint64
 	for range 50 {
 		seqs = append(seqs, c.query("get", "k"))
 	}
 	c.taken()
-	first := g.next(t)
-	g.none(t)
-	first.apply().answer()
-	second := g.next(t)
-	g.none(t)
-	second.apply().answer()
+	first := g.Next(t)
+	g.None(t)
+	first.Apply().Answer()
+	second := g.Next(t)
+	g.None(t)
+	second.Apply().Answer()
 	for _, seq := range seqs {
 		_ = seq // answered in the order of their markers, which is not theirs
 		if f := c.next(); f.GetResponse().GetCode() != wire.Code_OK || !f.GetResponse().GetSettled() {
@@ -169,7 +167,7 @@ func TestQueriesShareMarkers(t *testing.T) {
 func TestQueriesAreBounded(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	g := w.log.hold(isMarker)
+	g := w.log.Hold(isMarker)
 	for range readsMax {
 		c.query("get", "k")
 	}
@@ -179,9 +177,9 @@ func TestQueriesAreBounded(t *testing.T) {
 	if r := c.response(over); r.GetCode() != wire.Code_TOO_MANY {
 		t.Fatalf("%v", r)
 	}
-	one := g.next(t)
-	g.lift()
-	one.apply().answer()
+	one := g.Next(t)
+	g.Lift()
+	one.Apply().Answer()
 	for range readsMax {
 		if r := c.next().GetResponse(); r.GetCode() != wire.Code_OK {
 			t.Fatalf("%v", r)

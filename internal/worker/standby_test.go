@@ -180,7 +180,7 @@ func TestStandbyMissesAMove(t *testing.T) {
 	m := w.begun("s", "a", "b")
 	var epochs uint64
 	w.workers["a"].cfg.View(func(st *store.Store) { epochs = st.Cluster().GetEpochs() })
-	for i, res := range w.log.commit(
+	for i, res := range w.log.Commit(
 		&wire.Command{Kind: &wire.Command_Pivot{Pivot: &wire.CommitPivot{Migration: m.GetId(), Change: w.row("s").GetChange(), Digest: 1, Attested: m.GetId()}}},
 		&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "b", Incarnation: w.workers["b"].Incarnation(), Reason: "test"}}},
 		&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: "s", Replaces: epochs + 1, Owner: w.workers["c"].selfAsOwner(), Reason: "test"}}},
@@ -310,7 +310,7 @@ func TestManyStandbys(t *testing.T) {
 			Session: id, Replaces: w.row(id).GetEpoch(), Owner: w.workers["b"].selfAsOwner(), Reason: "test",
 		}}})
 	}
-	w.log.commit(cmds...)
+	w.log.Commit(cmds...)
 	for _, sb := range sbs {
 		sb.attached()
 		sb.ok(sb.write("incr", "n"), "1")

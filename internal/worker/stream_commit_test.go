@@ -63,14 +63,14 @@ func TestStreamCommits(t *testing.T) {
 	if r := c.response(c.write(wire.StreamCommitMethod, "garbage")); r.GetCode() != wire.Code_STREAM_ENDED {
 		t.Fatalf("garbage: %v", r)
 	}
-	writes := w.log.hold(isWrite)
+	writes := w.log.Hold(isWrite)
 	seq := c.write(wire.StreamCommitMethod, payload)
-	p := writes.next(t)
+	p := writes.Next(t)
 	if f.fin != nil || w.state("s", "x") != "none" {
 		t.Fatal("it is done before it is committed")
 	}
-	writes.lift()
-	p.apply().answer()
+	writes.Lift()
+	p.Apply().Answer()
 	c.ok(seq, "")
 	f.ended(wire.Code_OK)
 	if string(f.got) != "done" || w.state("s", "x") != "1" {
@@ -136,19 +136,19 @@ func TestStreamCommitAndMove(t *testing.T) {
 		f := c.flow("a", "commit")
 		f.opened()
 		payload := f.wantsCommit()
-		writes := w.log.hold(isWrite)
+		writes := w.log.Hold(isWrite)
 		mv := w.begin("s", "a", "b")
 		warm := mv.invite(c)
 		if calls {
 			c.write(wire.StreamCommitMethod, payload)
-			p := writes.next(t)
+			p := writes.Next(t)
 			ch := mv.sendSession(c)
 			w.stopping("a", "s")
-			writes.lift()
-			p.apply().answer()
+			writes.Lift()
+			p.Apply().Answer()
 			mv.moved(ch)
 		} else {
-			writes.lift()
+			writes.Lift()
 			f.c.hangUp()
 			mv.moved(mv.sendSession(c))
 		}

@@ -28,9 +28,9 @@ func TestStreamMoves(t *testing.T) {
 			w.read("a", g, 2*blockBytes+blockBytes/2)
 			mv := w.begin("s", "a", "b")
 			warm := mv.invite(c)
-			pivot := w.log.hold(isPivot)
+			pivot := w.log.Hold(isPivot)
 			ch := mv.sendSession(c)
-			p := pivot.next(t)
+			p := pivot.Next(t)
 			f.write(50_000)
 			f.bye(wire.Code_FROZEN)
 			f.connect(c, "a")
@@ -40,7 +40,7 @@ func TestStreamMoves(t *testing.T) {
 				mv.abort()
 				at, worker = c, "a"
 			}
-			p.apply().answer()
+			p.Apply().Answer()
 			if off {
 				mv.failed(ch, wire.Code_MIGRATION_ENDED)
 				c.unfrozen()
@@ -146,9 +146,9 @@ func TestStreamMovesOnBeforeItIsServed(t *testing.T) {
 	f.mirrored(1000)
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	pivot := w.log.hold(isPivot)
+	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession(c)
-	p := pivot.next(t).apply() // committed, and b has not heard
+	p := pivot.Next(t).Apply() // committed, and b has not heard
 	back := w.begin("s", "b", "a")
 	ch2 := back.sendSession()
 	eventually(t, "b is frozen for the next move", func() bool {
@@ -157,8 +157,8 @@ func TestStreamMovesOnBeforeItIsServed(t *testing.T) {
 		defer s.mu.Unlock()
 		return s.freeze != nil
 	})
-	pivot.lift()
-	p.answer()
+	pivot.Lift()
+	p.Answer()
 	mv.moved(ch)
 	back.moved(ch2)
 	warm.bye(wire.Code_MIGRATION_ENDED)
@@ -183,13 +183,13 @@ func TestStreamOfAnotherSnapshot(t *testing.T) {
 	f.opened()
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	pivot := w.log.hold(isPivot)
+	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession(c)
-	p := pivot.next(t)
+	p := pivot.Next(t)
 	w.must(&wire.Command{Kind: &wire.Command_Pivot{Pivot: &wire.CommitPivot{
 		Migration: mv.m.GetId(), Change: w.row("s").GetChange(), Digest: 1, Attested: mv.m.GetId(), Warm: [][]byte{c.instance},
 	}}})
-	p.apply().answer()
+	p.Apply().Answer()
 	mv.moved(ch)
 	warm.bye(wire.Code_MIGRATION_ENDED)
 	c.attach("b", false)
@@ -297,13 +297,13 @@ func TestStreamsEndWithTheirSession(t *testing.T) {
 			}
 			c.flow("a", method).opened()
 			c.hangsUp("a")
-			pivot := w.log.hold(isPivot)
+			pivot := w.log.Hold(isPivot)
 			mv := w.begin("s", "a", "b")
 			ch := mv.sendSession()
 			if pivoted {
-				p := pivot.next(t).apply()
+				p := pivot.Next(t).Apply()
 				w.expire("s")
-				p.answer()
+				p.Answer()
 				if h := <-ch; h.err != nil {
 					t.Fatal(h.err)
 				}
@@ -312,7 +312,7 @@ func TestStreamsEndWithTheirSession(t *testing.T) {
 				w.expire("s")
 				w.clock.waitFor(t, freezeGrace/4, func() bool { return len(ch) > 0 })
 			}
-			pivot.lift()
+			pivot.Lift()
 			close(w.block)
 			w.streamsGone("a")
 			w.streamsGone("b")

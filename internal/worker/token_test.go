@@ -68,7 +68,7 @@ func TestTokenRefusals(t *testing.T) {
 			if tc.before != nil {
 				tc.before(mv, c)
 			}
-			w.log.flush()
+			w.log.Flush()
 			node := tc.node
 			if node == "" {
 				node = "b"
@@ -83,7 +83,7 @@ func TestTokenRefusals(t *testing.T) {
 			if f.GetBye().GetCode() != tc.want {
 				t.Fatalf("%v, want %v", f, tc.want)
 			}
-			w.log.flush()
+			w.log.Flush()
 			in := w.workers[node].target.findOrRegisterIncoming(mv.m.GetId(), "")
 			if clients, _ := in.warmClients(); len(clients) != 0 {
 				t.Error("a client without the token counts as warm")
@@ -99,7 +99,7 @@ func TestTokenOfAnotherMigration(t *testing.T) {
 	first := w.begin("s", "a", "b")
 	first.abort()
 	second := w.begin("s", "a", "b")
-	w.log.flush()
+	w.log.Flush()
 	if f := second.show(t, "b", func(r *wire.AttachReq) { r.Token = first.token[:] }); f.GetBye().GetCode() != wire.Code_TOKEN_UNKNOWN {
 		t.Errorf("%v", f)
 	}

@@ -331,7 +331,7 @@ func TestTransferWaitsForRoom(t *testing.T) {
 func TestTransferOfAnotherCapture(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, app, c, warm, mv, live := large(t)
-		pivot := w.log.hold(isPivot)
+		pivot := w.log.Hold(isPivot)
 		late := make(chan error, 1)
 		w.play(func(_ int, next func() (*wire.TransferResp, error), req *wire.TransferReq) (*wire.TransferResp, error) {
 			if req.GetCapture() == 2 && req.GetOffset()+uint64(len(req.GetSealed())) == req.GetTotal() {
@@ -343,12 +343,12 @@ func TestTransferOfAnotherCapture(t *testing.T) {
 			return next()
 		})
 		ch := mv.sendSession(c)
-		p := pivot.next(t)
+		p := pivot.Next(t)
 		w.must(&wire.Command{Kind: &wire.Command_Cancel{Cancel: &wire.Cancel{
 			Session: "s", Epoch: mv.m.GetSourceEpoch(), Owner: mv.m.GetSource(), Client: c.instance, Seq: 1,
 		}}})
-		p.apply().answer()
-		pivot.next(t).apply().answer()
+		p.Apply().Answer()
+		pivot.Next(t).Apply().Answer()
 		mv.moved(mv.settle(ch))
 		warm.pivoted(mv.m.GetSourceEpoch())
 		app.mu.Lock()

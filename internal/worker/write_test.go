@@ -23,19 +23,19 @@ func TestWriteCommitsStateReplyAndOrder(t *testing.T) {
 func TestRetryJoinsTheAttemptInFlight(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	g := w.log.hold(isWrite)
+	g := w.log.Hold(isWrite)
 	c.request(1, 0, "incr", "n")
-	p := g.next(t)
+	p := g.Next(t)
 	c.request(1, 0, "incr", "n")
 	c.taken()
-	p.apply().answer()
+	p.Apply().Answer()
 	c.ok(1, "1")
-	g.lift()
+	g.Lift()
 	c.request(1, 0, "incr", "n") // answered: now it comes from the window
 	c.ok(1, "1")
 	c.request(2, 1, "incr", "n")
 	c.ok(2, "2")
-	g.none(t)
+	g.None(t)
 	c.silent()
 	if got := w.state("s", "n"); got != "2" {
 		t.Fatalf("n = %s", got)
@@ -45,16 +45,16 @@ func TestRetryJoinsTheAttemptInFlight(t *testing.T) {
 func TestRetryAfterReattachGetsTheCachedReply(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	g := w.log.hold(isWrite)
+	g := w.log.Hold(isWrite)
 	c.request(1, 0, "incr", "n")
-	p := g.next(t)
+	p := g.Next(t)
 	c.hangUp() // the client loses its stream while the write is with the log
 	c.attach("a", false)
-	p.apply().answer()
+	p.Apply().Answer()
 	if last := c.attached().GetLast(); last != 1 {
 		t.Fatalf("last = %d", last)
 	}
-	g.lift()
+	g.Lift()
 	c.request(1, 0, "incr", "n")
 	c.ok(1, "1")
 	if got := w.state("s", "n"); got != "1" {
@@ -84,24 +84,24 @@ func TestAcknowledgedReplyIsGone(t *testing.T) {
 func TestDuplicateResultLeadsToClaim(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	writes, claims := w.log.hold(isWrite), w.log.hold(isClaim)
+	writes, claims := w.log.Hold(isWrite), w.log.Hold(isClaim)
 	c.write("incr", "n")
-	p := writes.next(t).apply().apply() // the answer was lost; proposed again
-	if !p.res[0].GetDuplicate() {
-		t.Fatalf("%v", p.res[0])
+	p := writes.Next(t).Apply().Apply() // the answer was lost; proposed again
+	if !p.Results[0].GetDuplicate() {
+		t.Fatalf("%v", p.Results[0])
 	}
-	p.answer()
-	claim := claims.next(t)
+	p.Answer()
+	claim := claims.Next(t)
 	c.silent()
 	q := c.query("get", "n")
 	c.request(1, 0, "incr", "n") // a retry is held too
 	c.taken()
 	c.silent()
-	claims.lift()
-	claim.apply().answer()
+	claims.Lift()
+	claim.Apply().Answer()
 	c.ok(1, "1")
 	c.ok(q, "1")
-	writes.lift()
+	writes.Lift()
 	c.ok(c.write("incr", "n"), "2")
 }
 
@@ -109,20 +109,20 @@ func TestDuplicateResultLeadsToClaim(t *testing.T) {
 func TestResultThatDoesNotFollowLeadsToClaim(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", true)
-	writes, claims := w.log.hold(isWrite), w.log.hold(isClaim)
+	writes, claims := w.log.Hold(isWrite), w.log.Hold(isClaim)
 	c.write("put", "k=new")
-	p := writes.next(t)
+	p := writes.Next(t)
 	// The row changes behind the activation: an Ack that was proposed long ago.
 	owner := w.workers["a"].selfAsOwner()
 	w.must(&wire.Command{Kind: &wire.Command_Attach{Attach: &wire.Attach{
 		Session: "s", Epoch: w.row("s").GetEpoch(), Owner: owner, Number: 1 << 30, Client: fresh(16), Fresh: true,
 	}}})
-	p.apply().answer()
-	claim := claims.next(t)
+	p.Apply().Answer()
+	claim := claims.Next(t)
 	c.silent()
-	claims.lift()
-	writes.lift() // the handler runs again, on the new row
-	claim.apply().answer()
+	claims.Lift()
+	writes.Lift() // the handler runs again, on the new row
+	claim.Apply().Answer()
 	c.ok(1, "k")
 	// The attachment that no stream stands for is closed.
 	w.idle("a", "s")
@@ -143,34 +143,34 @@ func TestRefusedMemberDiscardsWhatBuiltOnIt(t *testing.T) {
 		return fmt.Append(nil, n), err
 	})
 	c := w.open("a", "s", false)
-	writes := w.log.hold(isWrite)
+	writes := w.log.Hold(isWrite)
 	c.write("put", "x=0")
-	first := writes.next(t)
+	first := writes.Next(t)
 	c.write("incr", "n") // these two make one batch
 	c.write("incr.live", "n")
 	c.taken()
-	first.apply().answer()
+	first.Apply().Answer()
 	c.ok(1, "x")
-	group := writes.next(t)
-	if len(group.cmds) != 2 {
-		t.Fatalf("%d commands", len(group.cmds))
+	group := writes.Next(t)
+	if len(group.Commands) != 2 {
+		t.Fatalf("%d commands", len(group.Commands))
 	}
 	// Only the first is refused: its command is made too large for the log's
 	// rules on the way.
-	good := group.cmds[0].GetWrite().GetChanges()
-	group.cmds[0].GetWrite().Changes = []*wire.Change{{Key: "n", Value: make([]byte, wire.ValueBytesMax+1)}}
-	group.apply()
-	if a, b := group.res[0].GetCode(), group.res[1].GetCode(); a != wire.Code_VALUE_TOO_LARGE || b != wire.Code_SEQ_MISMATCH {
+	good := group.Commands[0].GetWrite().GetChanges()
+	group.Commands[0].GetWrite().Changes = []*wire.Change{{Key: "n", Value: make([]byte, wire.ValueBytesMax+1)}}
+	group.Apply()
+	if a, b := group.Results[0].GetCode(), group.Results[1].GetCode(); a != wire.Code_VALUE_TOO_LARGE || b != wire.Code_SEQ_MISMATCH {
 		t.Fatalf("%v %v", a, b)
 	}
-	group.cmds[0].GetWrite().Changes = good
-	group.answer()
+	group.Commands[0].GetWrite().Changes = good
+	group.Answer()
 	if r := c.response(2); r.GetSettled() || r.GetCode() != wire.Code_VALUE_TOO_LARGE {
 		t.Fatalf("%v", r)
 	}
 	w.idle("a", "s")
 	c.silent() // 3 saw n = 1, which never was
-	writes.lift()
+	writes.Lift()
 	c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Cancel{Cancel: &wire.CancelReq{Seq: 2, Prev: 1}}})
 	if r := c.response(2); r.GetCode() != wire.Code_CANCELLED || !r.GetSettled() {
 		t.Fatalf("%v", r)
@@ -185,16 +185,16 @@ func TestRefusedMemberDiscardsWhatBuiltOnIt(t *testing.T) {
 func TestStateLimit(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	g := w.log.hold(isWrite)
+	g := w.log.Hold(isWrite)
 	c.write("incr", "n")
-	p := g.next(t)
+	p := g.Next(t)
 	big := strings.Repeat("v", wire.StateBytesMax/5)
 	for i := range 5 {
 		c.write("put", fmt.Sprintf("k%d=%s", i, big))
 	}
 	c.taken()
-	g.lift()
-	p.apply().answer()
+	g.Lift()
+	p.Apply().Answer()
 	c.ok(1, "1")
 	for seq := uint64(2); seq <= 6; seq++ {
 		r := c.response(seq)
@@ -211,15 +211,15 @@ func TestStateLimit(t *testing.T) {
 func TestCancelSettlesWhatHasNotRun(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	g := w.log.hold(isWrite)
+	g := w.log.Hold(isWrite)
 	c.write("incr", "n")
-	p := g.next(t)
+	p := g.Next(t)
 	c.write("incr", "n")
 	c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Cancel{Cancel: &wire.CancelReq{Seq: 2, Prev: 1}}})
 	c.write("incr", "n")
 	c.taken()
-	g.lift()
-	p.apply().answer()
+	g.Lift()
+	p.Apply().Answer()
 	c.ok(1, "1")
 	if r := c.response(2); r.GetCode() != wire.Code_CANCELLED || !r.GetSettled() {
 		t.Fatalf("%v", r)
@@ -232,13 +232,13 @@ func TestCancelOfWhatRanGetsItsReply(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
 	cancel := &wire.ClientFrame{Kind: &wire.ClientFrame_Cancel{Cancel: &wire.CancelReq{Seq: 1}}}
-	g := w.log.hold(isWrite)
+	g := w.log.Hold(isWrite)
 	c.write("incr", "n")
-	p := g.next(t)
+	p := g.Next(t)
 	c.send(cancel)
 	c.taken()
-	g.lift()
-	p.apply().answer()
+	g.Lift()
+	p.Apply().Answer()
 	c.ok(1, "1")
 	c.send(cancel)
 	c.ok(1, "1")
@@ -249,18 +249,18 @@ func TestCancelOfWhatRanGetsItsReply(t *testing.T) {
 func TestOverloadedLogRefusesTheGroup(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	g := w.log.hold(isWrite)
+	g := w.log.Hold(isWrite)
 	seq := c.write("incr", "n")
-	p := g.next(t)
+	p := g.Next(t)
 	q := c.query("get", "n")
 	c.taken()
 	c.silent()
-	p.fail(wire.Code_OVERLOADED)
+	p.Fail(wire.Code_OVERLOADED)
 	if r := c.response(seq); r.GetCode() != wire.Code_OVERLOADED || r.GetSettled() {
 		t.Fatalf("%v", r)
 	}
 	c.ok(q, "none")
-	g.lift()
+	g.Lift()
 	c.request(seq, 0, "incr", "n")
 	c.ok(seq, "1")
 }
@@ -350,11 +350,11 @@ func TestPushesReachAllInOrderAndAgainAfterReattach(t *testing.T) {
 		}
 	}
 	pushes(other, 1, 3)
-	acks := w.log.hold(isAck)
+	acks := w.log.Hold(isAck)
 	for range 10 {
 		other.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Seq: 2}}})
 	}
-	ack := acks.next(t)
+	ack := acks.Next(t)
 	for range 10 { // what comes meanwhile waits as one
 		other.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Seq: 2}}})
 	}
@@ -365,9 +365,9 @@ func TestPushesReachAllInOrderAndAgainAfterReattach(t *testing.T) {
 		t.Errorf("%d operations wait", len(s.ops))
 	}
 	s.mu.Unlock()
-	ack.apply().answer()
+	ack.Apply().Answer()
 	w.idle("a", "s")
-	acks.none(t)
+	acks.None(t)
 	if n := len(w.row("s").GetOutbox()); n != 3 { // the other one has none
 		t.Fatalf("%d in the outbox", n)
 	}
@@ -379,7 +379,7 @@ func TestPushesReachAllInOrderAndAgainAfterReattach(t *testing.T) {
 	c.hangUp()
 	eventually(t, "the other one is alone", func() bool { return len(w.row("s").GetAttachments()) == 1 })
 	other.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Seq: 3}}})
-	acks.next(t).apply().answer()
+	acks.Next(t).Apply().Answer()
 	eventually(t, "the outbox is empty", func() bool { return len(w.row("s").GetOutbox()) == 0 })
 }
 

@@ -6,8 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -36,23 +35,24 @@ func (r *leaderTerm) stamp(now time.Duration) uint64 {
 	return r.baseUS + uint64((now-r.at)/time.Microsecond)
 }
 
-// replog stands for raft. A leader that reaches a majority commits. Entries
+// replog adds elections and a network to a log in memory. A leader that reaches a majority commits. Entries
 // that a lost leader had in flight may turn out committed or lost, and their
 // proposers do not learn which.
 type replog struct {
+	*memlog.Log
 	w *world
 
 	// The world's lock guards these.
 	leader  string // "": none
 	ready   bool   // there was one
-	length  int
+	length  uint64
 	lostAt  time.Duration // since when the leader cannot lead, -1: it can
 	patient time.Duration // how long the others wait
 	pending []*underway
 	unaware map[string]bool // nodes with a director that does not know that its term has ended
 
-	mu      sync.Mutex // one commit at a time
-	entries [][]byte
+	mu         sync.Mutex  // one commit at a time
+	committing *leaderTerm // the term that stamps the next entry
 }
 
 // underway is an entry in a leader's log that is not committed.
@@ -65,7 +65,12 @@ type underway struct {
 }
 
 func newReplog(w *world) *replog {
-	return &replog{w: w, lostAt: -1, unaware: map[string]bool{}}
+	l := &replog{w: w, lostAt: -1, unaware: map[string]bool{}}
+	l.Log = memlog.New(memlog.Config{
+		Stamp:    func() (uint64, int64) { return l.committing.stamp(w.now()), time.Now().UnixMicro() },
+		OnCommit: func(cmds []*wire.Command, res []*wire.Result, st *store.Store) { w.facts.note(w.now(), cmds, res, st) },
+	})
+	return l
 }
 
 // working reports whether a node takes part. w.mu is held.
@@ -181,12 +186,12 @@ func (l *replog) crown(id string) {
 	}
 	w.mu.Unlock()
 
-	p.apply(l.entries)
+	p.replica.Sync()
 	r := &leaderTerm{at: w.now()}
 	p.view(func(st *store.Store) { r.baseUS = st.TimeUS() })
 	var ctx context.Context
 	ctx, r.cancel = context.WithCancel(p.ctx)
-	if len(l.entries) == 0 {
+	if l.Index() == 0 {
 		l.commit(p, r, []*wire.Command{{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: clusterID, ByteBudget: 1 << 40}}}})
 	}
 	for _, e := range survive {
@@ -204,26 +209,11 @@ func (l *replog) depose(to string) { l.crown(to) }
 
 // commit puts one entry into the log and applies it at the leader. l.mu is held.
 func (l *replog) commit(p *process, r *leaderTerm, cmds []*wire.Command) []*wire.Result {
-	now := l.w.now()
-	data, err := proto.Marshal(&wire.Entry{TimeUs: r.stamp(now), WallUs: time.Now().UnixMicro(), Commands: cmds})
-	if err != nil {
-		panic(err)
-	}
-	l.entries = append(l.entries, data)
-	res := p.apply(l.entries)
-	p.view(func(st *store.Store) { l.w.facts.note(now, cmds, res, st) })
-	l.w.change(func() { l.length = len(l.entries) })
-	for i := range res {
-		res[i] = clone(res[i])
-	}
+	l.committing = r
+	res := l.Commit(cmds...)
+	p.replica.Sync()
+	l.w.change(func() { l.length = l.Index() })
 	return res
-}
-
-// follow brings a follower up to date.
-func (l *replog) follow(p *process) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	p.apply(l.entries)
 }
 
 // append tries to commit at p, which believes that it leads. If it returns
@@ -289,17 +279,19 @@ func (l *replog) forget(e *underway) {
 // Propose is the cluster's promise to a worker: done is called once, and what
 // has no known outcome is proposed again until it has one.
 func (p *process) Propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
-	p.w.wg.Go(func() {
-		p.w.steps.proposed(cmds)
-		p.gate()
-		res, ok := p.propose(cmds)
-		p.gate()
-		if !ok || p.w.is(func() bool { return p.dead || p.diskGone }) {
-			done(nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "this node is closing"))
-			return
-		}
-		done(res, nil)
-	})
+	p.w.log.ProposeVia(p.route, cmds, done)
+}
+
+// route is the process's memlog.Route.
+func (p *process) route(cmds []*wire.Command) ([]*wire.Result, error) {
+	p.w.steps.proposed(cmds)
+	p.gate()
+	res, ok := p.propose(cmds)
+	p.gate()
+	if !ok || p.w.is(func() bool { return p.dead || p.diskGone }) {
+		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "this node is closing")
+	}
+	return res, nil
 }
 
 func (p *process) propose(cmds []*wire.Command) ([]*wire.Result, bool) {

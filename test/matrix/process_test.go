@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
@@ -38,9 +38,7 @@ type process struct {
 	dead     bool
 	diskGone bool
 
-	stMu    sync.RWMutex
-	st      *store.Store
-	applied atomic.Int64 // entries of the log
+	replica *memlog.Replica // paused: applyLoop and the leader bring it up to date
 
 	leases leases
 
@@ -56,7 +54,7 @@ type process struct {
 }
 
 func newProcess(w *world, id string) *process {
-	p := &process{w: w, id: id, st: store.New(), fenced: make(chan struct{}, 1), evWake: make(chan struct{}, 1)}
+	p := &process{w: w, id: id, replica: w.log.NewPausedReplica(), fenced: make(chan struct{}, 1), evWake: make(chan struct{}, 1)}
 	p.ctx, p.cancel = context.WithCancel(w.ctx)
 	p.wk = worker.New(worker.Config{
 		ID: id, Self: func() *wire.NodeInfo { return &wire.NodeInfo{Id: id, Name: id} },
@@ -80,6 +78,7 @@ func newProcess(w *world, id string) *process {
 		Alive:   func(other string) (alive, known bool) { return w.alive(id, other), true },
 		Fencing: fencing{p},
 	})
+	p.replica.Subscribe(p.queueEvents)
 	return p
 }
 
@@ -121,11 +120,7 @@ func (c clock) AfterFunc(d time.Duration, f func()) env.Timer {
 	})
 }
 
-func (p *process) view(fn func(*store.Store)) {
-	p.stMu.RLock()
-	defer p.stMu.RUnlock()
-	fn(p.st)
-}
+func (p *process) view(fn func(*store.Store)) { p.replica.View(fn) }
 
 // nowUS is log time, as the leader reckons it.
 func (p *process) nowUS() (us uint64) {
@@ -139,30 +134,18 @@ func (p *process) nowUS() (us uint64) {
 	return us
 }
 
-// apply brings the replica to entry n of the log and returns the results of the
-// last one. Only one caller at a time: the log's lock, or the apply loop.
-func (p *process) apply(entries [][]byte) (last []*wire.Result) {
-	p.stMu.Lock()
-	var events []store.Event
-	for _, data := range entries[min(int(p.applied.Load()), len(entries)):] {
-		e := &wire.Entry{}
-		if err := proto.Unmarshal(data, e); err != nil {
-			panic(err)
-		}
-		res, ev := p.st.Apply(uint64(p.applied.Add(1)), e)
-		last, events = res, append(events, ev...)
+// queueEvents keeps events for eventLoop, because the process may be paused.
+func (p *process) queueEvents(events []store.Event) {
+	if len(events) == 0 {
+		return
 	}
-	p.stMu.Unlock()
-	if len(events) > 0 {
-		p.evMu.Lock()
-		p.events = append(p.events, events)
-		p.evMu.Unlock()
-		select {
-		case p.evWake <- struct{}{}:
-		default:
-		}
+	p.evMu.Lock()
+	p.events = append(p.events, events)
+	p.evMu.Unlock()
+	select {
+	case p.evWake <- struct{}{}:
+	default:
 	}
-	return last
 }
 
 // eventLoop passes what was applied to worker and director, in order.
@@ -191,13 +174,13 @@ func (p *process) applyLoop() {
 		ok := p.w.until(p.ctx, func() bool {
 			n := p.w.nodes[p.id]
 			return p.w.log.leader != "" && p.w.open(p.w.log.leader, p.id) && p.w.open(p.id, p.w.log.leader) &&
-				!n.paused && !n.stalled && p.w.log.length > int(p.applied.Load())
+				!n.paused && !n.stalled && p.w.log.length > p.replica.Index()
 		})
 		if !ok || !sleep(p.ctx, p.w.followLag(p.id)) {
 			return
 		}
 		p.gate()
-		p.w.log.follow(p)
+		p.replica.Sync()
 	}
 }
 

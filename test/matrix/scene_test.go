@@ -411,7 +411,7 @@ func (s *scene) checkIntervals() {
 func (s *scene) checkReplicas() {
 	if !s.w.must("all replicas have the whole log", 5*time.Second, func() bool {
 		for _, p := range s.running() {
-			if s.w.is(func() bool { return int(p.applied.Load()) < s.w.log.length }) {
+			if s.w.is(func() bool { return p.replica.Index() < s.w.log.length }) {
 				return false
 			}
 		}

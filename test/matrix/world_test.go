@@ -333,6 +333,7 @@ func (w *world) close() {
 	for _, l := range w.links {
 		l.cancel()
 	}
+	w.log.Close()
 	w.wg.Wait()
 	for _, p := range w.procs {
 		p.wk.Wait()

@@ -201,12 +201,12 @@ func TestLogOverloaded(t *testing.T) {
 				if name == "abort" {
 					w.set("invite", func(context.Context) error { return errors.New("lost") })
 				}
-				w.refuse = func(c *wire.Command) error {
+				w.setRefuse(func(c *wire.Command) error {
 					if is(c) && w.Now() < 3*time.Second {
 						return wire.Errorf(wire.Code_OVERLOADED, "too much")
 					}
 					return nil
-				}
+				})
 				d, end := w.director()
 				defer end()
 				rep, err := d.Migrate(t.Context(), request("s", "n2"))
@@ -367,7 +367,7 @@ func TestCheckFindsWhatIsInTheWay(t *testing.T) {
 		slow := func(c *DirectorConfig) { c.ScanEvery = time.Hour }
 		first, end1 := w.director(slow)
 		second, end2 := w.director(slow)
-		w.nudge = nil
+		w.stopNudging()
 		done := make(chan error, 1)
 		go func() {
 			_, err := first.Migrate(context.Background(), request("a", "n1"))
@@ -399,12 +399,12 @@ func TestLogShutsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2")
 		w.open("s", "n1", true)
-		w.refuse = func(c *wire.Command) error {
+		w.setRefuse(func(c *wire.Command) error {
 			if c.GetBegin() != nil {
 				return wire.Errorf(wire.Code_SHUTTING_DOWN, "closing")
 			}
 			return nil
-		}
+		})
 		d, end := w.director()
 		defer end()
 		rep, err := d.Migrate(t.Context(), request("s", "n2"))

@@ -96,13 +96,13 @@ func TestDrainOrderPassesOverFailures(t *testing.T) {
 		w := drainWorld(t, 20)
 		w.order = func(string, uint64) ([]string, uint64) { return []string{"s0003", "s0001", "s0002"}, 0 }
 		failed := false
-		w.refuse = func(c *wire.Command) error {
+		w.setRefuse(func(c *wire.Command) error {
 			if c.GetBegin().GetSession() == "s0003" && !failed {
 				failed = true
 				return wire.Errorf(wire.Code_OVERLOADED, "not now")
 			}
 			return nil
-		}
+		})
 		_, end := w.director(func(c *DirectorConfig) { c.DrainConcurrency = 1 })
 		defer end()
 		began := time.Now()

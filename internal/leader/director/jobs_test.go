@@ -305,7 +305,7 @@ func TestJobKeepsPauseBudget(t *testing.T) {
 		most := 0
 		w.pause = func(n int) time.Duration {
 			most = max(most, n)
-			return 2*time.Millisecond + time.Duration(n)*2*time.Millisecond + time.Duration(w.index%7)*300*time.Microsecond
+			return 2*time.Millisecond + time.Duration(n)*2*time.Millisecond + time.Duration(w.log.Index()%7)*300*time.Microsecond
 		}
 		var ends []func()
 		for i := range 2 { // the second takes over in the middle, and starts carefully

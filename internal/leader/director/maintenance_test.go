@@ -242,12 +242,12 @@ func TestFenceByOperator(t *testing.T) {
 func TestFenceRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2")
-		w.refuse = func(c *wire.Command) error {
+		w.setRefuse(func(c *wire.Command) error {
 			if isFence(c) && w.Now() < 5*time.Second {
 				return wire.Errorf(wire.Code_OVERLOADED, "too much")
 			}
 			return nil
-		}
+		})
 		_, end := w.director()
 		defer end()
 		w.hear("n2", false)
@@ -276,12 +276,12 @@ func TestMassReassignment(t *testing.T) {
 				for i := range sessions {
 					w.open(fmt.Sprintf("s%04d", i), "n2", i%3 == 0)
 				}
-				w.refuse = func(c *wire.Command) error {
+				w.setRefuse(func(c *wire.Command) error {
 					if isAssign(c) {
 						time.Sleep(3 * time.Millisecond) // each: many scans go by
 					}
 					return nil
-				}
+				})
 				var mu sync.Mutex
 				flying, most := 0, 0
 				d, end := w.director(func(c *DirectorConfig) {
@@ -343,7 +343,7 @@ func TestReassignmentServesClientsFirst(t *testing.T) {
 		}
 		var at []time.Duration // of entries with sessions that had a client
 		late := time.Duration(0)
-		w.refuse = func(c *wire.Command) error {
+		w.setRefuse(func(c *wire.Command) error {
 			if !isAssign(c) {
 				return nil
 			}
@@ -358,7 +358,7 @@ func TestReassignmentServesClientsFirst(t *testing.T) {
 				at = append(at, now)
 			}
 			return nil
-		}
+		})
 		d, end := w.director(func(c *DirectorConfig) { c.AttachedBatch = batch })
 		defer end()
 		time.Sleep(time.Second)
@@ -546,7 +546,7 @@ func TestAssignNow(t *testing.T) {
 		if _, err := d.AssignNow(t.Context(), "none"); wire.CodeOf(err) != wire.Code_UNKNOWN_SESSION {
 			t.Errorf("one that is not: %v", err)
 		}
-		w.nudge = nil
+		w.stopNudging()
 		w.must(fenceCommand(w, "n2"))
 		before := w.row("b").GetEpoch()
 		done := make(chan *wire.Location)
@@ -566,11 +566,11 @@ func TestAssignNow(t *testing.T) {
 				t.Errorf("got %v, row %v", loc, row)
 			}
 		}
-		w.refuse = func(*wire.Command) error { return wire.Errorf(wire.Code_OVERLOADED, "too much") }
+		w.setRefuse(func(*wire.Command) error { return wire.Errorf(wire.Code_OVERLOADED, "too much") })
 		if _, err := d.AssignNow(t.Context(), "none"); wire.CodeOf(err) != wire.Code_OVERLOADED {
 			t.Errorf("without a log: %v", err)
 		}
-		w.refuse = func(*wire.Command) error { time.Sleep(time.Minute); return nil }
+		w.setRefuse(func(*wire.Command) error { time.Sleep(time.Minute); return nil })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := d.AssignNow(ctx, "none"); wire.CodeOf(err) != wire.Code_DEADLINE_EXCEEDED {
@@ -698,13 +698,13 @@ func TestReassignmentWaitsForRoom(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")
 		w.open("s", "n2", true)
 		refused := 0
-		w.refuse = func(c *wire.Command) error {
+		w.setRefuse(func(c *wire.Command) error {
 			if c.GetAssign() == nil || w.Now() > 10*time.Second || refused > 5000 {
 				return nil
 			}
 			refused++
 			return wire.Errorf(wire.Code_OVERLOADED, "no room")
-		}
+		})
 		_, end := w.director()
 		defer end()
 		w.hear("n2", false)

@@ -74,7 +74,7 @@ func TestDirectorDiesDuringCommit(t *testing.T) {
 				w := newWorld(t, "n1", "n2")
 				w.open("s", "n1", true)
 				reached := make(chan struct{})
-				w.refuse = func(c *wire.Command) error {
+				w.setRefuse(func(c *wire.Command) error {
 					if is(c) {
 						select {
 						case <-reached:
@@ -83,7 +83,7 @@ func TestDirectorDiesDuringCommit(t *testing.T) {
 						}
 					}
 					return nil
-				}
+				})
 				d, end := w.director()
 				done := make(chan error, 1)
 				go func() {

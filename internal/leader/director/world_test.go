@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
@@ -22,19 +23,18 @@ import (
 
 var testCluster = []byte("0123456789abcdef")
 
-// world is a cluster without a network: one store is the applied state, and fake
+// world is a cluster without a network: a log in memory holds the state, and fake
 // workers handle the director's calls as the test directs. It runs in a synctest
 // bubble.
 type world struct {
-	t     *testing.T
-	start time.Time
-	wg    sync.WaitGroup
+	t      *testing.T
+	start  time.Time
+	wg     sync.WaitGroup
+	log    *memlog.Log
+	epochs map[string]uint64 // guarded by the log's lock
 
 	mu      sync.Mutex
-	st      *store.Store
-	index   uint64
 	batches [][]*wire.Command // as proposed
-	epochs  map[string]uint64
 	nudge   []func()
 	refuse  func(*wire.Command) error // commands that cannot be proposed
 
@@ -66,11 +66,18 @@ const logLatency = 2 * time.Millisecond
 
 func newWorld(t *testing.T, workers ...string) *world {
 	w := &world{
-		t: t, start: time.Now(), st: store.New(), epochs: map[string]uint64{},
+		t: t, start: time.Now(), epochs: map[string]uint64{},
 		gossip: map[string]bool{}, silent: map[string]time.Duration{}, withdrawn: map[uint64]bool{},
 		refuses: map[string]bool{}, ended: map[string]uint64{}, mayFence: true, on: map[string]func(context.Context) error{},
 	}
-	t.Cleanup(w.wg.Wait) // runs after the directors' terms, still in the bubble
+	w.log = memlog.New(memlog.Config{Stamp: func() (uint64, int64) { return w.nowUS(), w.Wall().UnixMicro() }, OnCommit: w.checkEpochs})
+	w.log.Subscribe(w.nudgeDirectors)
+	w.log.Inject(memlog.Any, w.refuseCommands)
+	w.log.Inject(memlog.Any, memlog.Delay(logLatency))
+	t.Cleanup(func() { // runs after the directors' terms, still in the bubble
+		w.wg.Wait()
+		w.log.Close()
+	})
 	w.must(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: testCluster, ByteBudget: 1 << 40}}})
 	for _, id := range workers {
 		w.register(id)
@@ -190,7 +197,7 @@ func (w *world) alive(id string) (alive, known bool) {
 func (w *world) register(id string) {
 	w.t.Helper()
 	w.must(&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{
-		Id: id, Name: "name-" + id, Nonce: fmt.Append(nil, id, w.index), Predecessor: w.worker(id).GetIncarnation(),
+		Id: id, Name: "name-" + id, Nonce: fmt.Append(nil, id, w.log.Index()), Predecessor: w.worker(id).GetIncarnation(),
 		Endpoint: &wire.Endpoint{Host: id, UserPort: 1, MgmtPort: 2},
 		Place:    &wire.Place{Boot: "boot", Inode: 7, Local: true},
 	}}})
@@ -222,36 +229,42 @@ func (w *world) logTimeUS() (us uint64) {
 	return us
 }
 
-func (w *world) view(fn func(*store.Store)) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	fn(w.st)
+func (w *world) view(fn func(*store.Store)) { w.log.View(fn) }
+
+// apply commits commands that come from elsewhere, and returns when the directors know of them.
+func (w *world) apply(cmds []*wire.Command) []*wire.Result {
+	defer w.log.Flush()
+	return w.log.Commit(cmds...)
 }
 
-func (w *world) apply(cmds []*wire.Command) []*wire.Result {
-	w.mu.Lock()
-	w.index++
-	res, events := w.st.Apply(w.index, &wire.Entry{TimeUs: w.nowUS(), WallUs: w.Wall().UnixMicro(), Commands: cmds})
-	for i, c := range cmds {
-		w.note(c, res[i])
+func (w *world) nudgeDirectors(events []store.Event) {
+	if len(events) == 0 {
+		return
 	}
+	w.mu.Lock()
 	nudge := w.nudge
 	w.mu.Unlock()
-	if len(events) > 0 {
-		for _, f := range nudge {
-			f()
-		}
+	for _, f := range nudge {
+		f()
 	}
-	return res
 }
 
-// note checks that epochs rise, whatever the commands.
-func (w *world) note(c *wire.Command, res *wire.Result) {
-	if row := res.GetRow(); row != nil && res.GetCode() == wire.Code_OK && !res.GetDuplicate() {
-		if row.GetEpoch() < w.epochs[row.GetId()] {
-			w.t.Errorf("session %s fell from epoch %d to %d", row.GetId(), w.epochs[row.GetId()], row.GetEpoch())
+// stopNudging leaves the directors to their periodic scans.
+func (w *world) stopNudging() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.nudge = nil
+}
+
+// checkEpochs checks that epochs rise, whatever the commands.
+func (w *world) checkEpochs(_ []*wire.Command, results []*wire.Result, _ *store.Store) {
+	for _, res := range results {
+		if row := res.GetRow(); row != nil && res.GetCode() == wire.Code_OK && !res.GetDuplicate() {
+			if row.GetEpoch() < w.epochs[row.GetId()] {
+				w.t.Errorf("session %s fell from epoch %d to %d", row.GetId(), w.epochs[row.GetId()], row.GetEpoch())
+			}
+			w.epochs[row.GetId()] = row.GetEpoch()
 		}
-		w.epochs[row.GetId()] = row.GetEpoch()
 	}
 }
 
@@ -266,25 +279,33 @@ func (w *world) must(cmds ...*wire.Command) []*wire.Result {
 	return res
 }
 
-// propose models the cluster's Propose: it takes some time and calls back on another
-// goroutine.
 func (w *world) propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
 	w.mu.Lock()
 	w.batches = append(w.batches, cmds)
+	w.mu.Unlock()
+	w.log.Propose(cmds, done)
+}
+
+func (w *world) setRefuse(refuse func(*wire.Command) error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.refuse = refuse
+}
+
+// refuseCommands is the fault that the field refuse describes.
+func (w *world) refuseCommands(p *memlog.Proposal) {
+	w.mu.Lock()
 	refuse := w.refuse
 	w.mu.Unlock()
-	w.wg.Go(func() {
-		if refuse != nil {
-			for _, c := range cmds {
-				if err := refuse(c); err != nil {
-					done(nil, err)
-					return
-				}
-			}
+	if refuse == nil {
+		return
+	}
+	for _, c := range p.Commands {
+		if err := refuse(c); err != nil {
+			p.Fail(wire.CodeOf(err))
+			return
 		}
-		time.Sleep(logLatency)
-		done(w.apply(cmds), nil)
-	})
+	}
 }
 
 func (w *world) proposeWait(c *wire.Command) *wire.Result {
