@@ -15,6 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/backend"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/muxparts"
 	"github.com/baton-cluster/baton/internal/worker/task"
 	"github.com/baton-cluster/baton/migrate"
@@ -82,7 +83,7 @@ func newNode(w *world, index int, parts muxparts.Parts) (*node, error) {
 			return pass
 		},
 	})
-	n.backend = backend.New(n.ctx, backend.Config{ID: name, Worker: n.worker.Backend(), Peers: ownerCalls{w, name}, Clock: w.clock, Rand: rand.Reader, Log: log})
+	n.backend = backend.New(n.ctx, backend.Config{ID: name, Worker: n.worker.Backend(), Router: n.worker.Router(), Peers: ownerCalls{w, name}, Clock: w.clock, Rand: rand.Reader, Log: log})
 	n.replica.Subscribe(func(events []store.Event) {
 		if len(events) > 0 && n.ctx.Err() == nil {
 			n.worker.Observe(events)
@@ -169,11 +170,11 @@ func (n *node) wait() {
 
 // crashingApp skips the hook OnEnd after a crash, as the end of a process does.
 type crashingApp struct {
-	worker.Application
+	handler.Application
 	node *node
 }
 
-func (a crashingApp) End(session string, why worker.EndReason) {
+func (a crashingApp) End(session string, why handler.EndReason) {
 	if !a.node.crashed.Load() {
 		a.Application.End(session, why)
 	}

@@ -4,15 +4,15 @@ import (
 	"cmp"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/app"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/task"
 	"github.com/baton-cluster/baton/store"
 )
 
 // openApps constructs the pool of apps, if the node has a web port. It returns the worker's
 // application, and the runner of the apps' tasks or nil.
-func (n *Node) openApps() (worker.Application, task.Apps) {
+func (n *Node) openApps() (handler.Application, task.Apps) {
 	if n.cfg.Web == nil {
 		return application{n.cfg.Mux}, nil
 	}

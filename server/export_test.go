@@ -43,6 +43,6 @@ func (n *Node) OpenIdle(ctx context.Context, sessions int) error {
 
 // Find returns the location that this node's next call of a session would use, or nil.
 func (n *Node) Find(ctx context.Context, session string) *wire.Location {
-	loc, _ := n.worker.Backend().Find(ctx, session)
+	loc, _ := n.worker.Router().Find(ctx, session)
 	return loc
 }

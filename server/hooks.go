@@ -1,6 +1,6 @@
 package server
 
-import "github.com/baton-cluster/baton/internal/worker"
+import "github.com/baton-cluster/baton/internal/worker/handler"
 
 // The hooks in this file are handlers: each has a transaction, passes through the middleware, and takes
 // effect once. After an error or a panic nothing is written, and the node logs and counts the failure.
@@ -40,7 +40,7 @@ type Member struct {
 	Identity string
 }
 
-func membersOf(v *worker.View) []Member {
+func membersOf(v *handler.View) []Member {
 	var members []Member
 	for _, m := range v.Members() {
 		members = append(members, Member(m))

@@ -16,7 +16,7 @@ import (
 func (n *Node) openGateways(context.Context) error {
 	n.lane = cells.NewLane(n.cells, n.lanePeers, n.id)
 	n.web.views = httpapi.NewViews(httpapi.Replica{
-		View: n.cluster.FSM().View, WatchSession: n.cluster.FSM().WatchSession, CatchUp: n.worker.Backend().CatchUp,
+		View: n.cluster.FSM().View, WatchSession: n.cluster.FSM().WatchSession, CatchUp: n.worker.Router().CatchUp,
 		HasLeader: func() bool {
 			id, _ := n.cluster.Leader()
 			return id != ""

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // Request is one run of a handler, as middleware sees it.
@@ -69,9 +69,9 @@ const (
 )
 
 var requestKinds = [...]RequestKind{
-	worker.FromClient: KindCall, worker.FromNode: KindNodeCall, worker.FromMessage: KindMessage, worker.FromAlarm: KindAlarm,
-	worker.FromAlarmFailure: KindAlarmFailure, worker.FromUndeliverable: KindUndeliverable, worker.FromTaskResult: KindTaskResult,
-	worker.FromJoin: KindJoin, worker.FromLeave: KindLeave, worker.FromExpiry: KindExpiry, worker.FromUpgrade: KindUpgrade,
+	handler.FromClient: KindCall, handler.FromNode: KindNodeCall, handler.FromMessage: KindMessage, handler.FromAlarm: KindAlarm,
+	handler.FromAlarmFailure: KindAlarmFailure, handler.FromUndeliverable: KindUndeliverable, handler.FromTaskResult: KindTaskResult,
+	handler.FromJoin: KindJoin, handler.FromLeave: KindLeave, handler.FromExpiry: KindExpiry, handler.FromUpgrade: KindUpgrade,
 }
 
 // Invoker runs a request and returns its reply. Only calls, queries and attempts of tasks have a reply.
@@ -129,22 +129,22 @@ func (m *Mux) dispatch(r Request) ([]byte, error) {
 	return r.method.write(r.Tx, r.Payload)
 }
 
-// application adapts a Mux to worker.Application, and keeps that interface's
+// application adapts a Mux to handler.Application, and keeps that interface's
 // methods out of the public API.
 type application struct{ *Mux }
 
-func (a application) Method(name string) worker.Method {
+func (a application) Method(name string) handler.Method {
 	m := a.methods[name]
 	if m == nil {
-		return worker.Method{}
+		return handler.Method{}
 	}
 	info := m.Method
 	info.Quick = info.Quick && len(a.middleware) == 0 // middleware may block
 	return info
 }
 
-func (a application) Hooks() worker.Hooks {
-	return worker.Hooks{
+func (a application) Hooks() handler.Hooks {
+	return handler.Hooks{
 		Alarm: a.onAlarm != nil, AlarmFailure: a.onAlarmFailure != nil, Undeliverable: a.onUndeliverable != nil,
 		Join: a.onJoin != nil, Leave: a.onLeave != nil, Expiry: a.onExpiry != nil,
 		Freeze: a.onFreeze != nil, Resume: a.onResume != nil, End: a.onEnd != nil,
@@ -152,7 +152,7 @@ func (a application) Hooks() worker.Hooks {
 	}
 }
 
-func (a application) Invoke(tx *worker.Tx, c worker.Call) ([]byte, error) {
+func (a application) Invoke(tx *handler.Tx, c handler.Call) ([]byte, error) {
 	r := Request{
 		Kind: requestKinds[c.Origin], Method: c.Method, Payload: c.Payload, Fence: Fence(tx.Fence()), Tx: &Tx{tx: tx},
 		method: a.methods[c.Method], member: Member(c.Member), peer: c.Peer, err: c.Err, from: c.StateVersion,
@@ -170,16 +170,16 @@ func (a application) Invoke(tx *worker.Tx, c worker.Call) ([]byte, error) {
 	return a.invoke(r)
 }
 
-func (a application) Query(v *worker.View, name string, payload []byte) ([]byte, error) {
+func (a application) Query(v *handler.View, name string, payload []byte) ([]byte, error) {
 	return a.invoke(Request{Kind: KindQuery, Method: name, Payload: payload, Fence: Fence(v.Fence()), view: &View{v}, method: a.methods[name]})
 }
 
-func (a application) ServeStream(st *worker.ServerStream, name string) error {
+func (a application) ServeStream(st handler.Stream, name string) error {
 	_, err := a.invoke(Request{Kind: KindStream, Method: name, Fence: Fence(st.Fence()), stream: &ServerStream{st}, method: a.methods[name]})
 	return err
 }
 
-func (a application) Freeze(session string, fence worker.Fence) ([]byte, error) {
+func (a application) Freeze(session string, fence handler.Fence) ([]byte, error) {
 	return a.onFreeze(session, Fence(fence))
 }
 
@@ -187,4 +187,4 @@ func (a application) Resume(session string, epoch uint64, live []byte, ok bool) 
 	a.onResume(session, epoch, live, ok)
 }
 
-func (a application) End(session string, why worker.EndReason) { a.onEnd(session, EndReason(why)) }
+func (a application) End(session string, why handler.EndReason) { a.onEnd(session, EndReason(why)) }

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // Mux maps methods to handlers, and holds the application's hooks. Register
@@ -30,7 +30,7 @@ type Mux struct {
 
 // method is a registered method. One of its handlers is set.
 type method struct {
-	worker.Method
+	handler.Method
 	write  Handler
 	read   ReadHandler
 	stream StreamHandler
@@ -82,7 +82,7 @@ func mustBeNew(name string, exists bool) {
 
 // Handle registers a method that may write.
 func (m *Mux) Handle(name string, h Handler) {
-	m.register(name, &method{Method: worker.Method{Kind: worker.MethodWrite}, write: h})
+	m.register(name, &method{Method: handler.Method{Kind: handler.MethodWrite}, write: h})
 }
 
 // HandleInternal registers a method for the back end, which calls it with
@@ -90,23 +90,23 @@ func (m *Mux) Handle(name string, h Handler) {
 // PERMISSION_DENIED, unless Config.Authorize has granted them
 // [baton.PermitInternal].
 func (m *Mux) HandleInternal(name string, h Handler) {
-	m.register(name, &method{Method: worker.Method{Kind: worker.MethodWrite, Internal: true}, write: h})
+	m.register(name, &method{Method: handler.Method{Kind: handler.MethodWrite, Internal: true}, write: h})
 }
 
 // HandleRead registers a read-only method. Clients can use it with both Query
 // and Call.
 func (m *Mux) HandleRead(name string, h ReadHandler) {
-	m.register(name, &method{Method: worker.Method{Kind: worker.MethodRead}, read: h})
+	m.register(name, &method{Method: handler.Method{Kind: handler.MethodRead}, read: h})
 }
 
 // handleQuickRead is HandleRead for a handler that never blocks.
 func (m *Mux) handleQuickRead(name string, h ReadHandler) {
-	m.register(name, &method{Method: worker.Method{Kind: worker.MethodRead, Quick: true}, read: h})
+	m.register(name, &method{Method: handler.Method{Kind: handler.MethodRead, Quick: true}, read: h})
 }
 
 // HandleStream registers a method that clients open byte streams to.
 func (m *Mux) HandleStream(name string, h StreamHandler, options ...StreamOption) {
-	entry := &method{Method: worker.Method{Kind: worker.MethodStream}, stream: h}
+	entry := &method{Method: handler.Method{Kind: handler.MethodStream}, stream: h}
 	for _, o := range options {
 		entry.Resumable = entry.Resumable || o.resumable
 	}
@@ -182,9 +182,9 @@ type EndReason string
 
 // The reasons that the hook of [Mux.OnEnd] gets.
 const (
-	EndClosed  = EndReason(worker.EndClosed)
-	EndExpired = EndReason(worker.EndExpired)
-	EndMoved   = EndReason(worker.EndMoved)
-	EndLost    = EndReason(worker.EndLost)
-	EndStopped = EndReason(worker.EndStopped)
+	EndClosed  = EndReason(handler.EndClosed)
+	EndExpired = EndReason(handler.EndExpired)
+	EndMoved   = EndReason(handler.EndMoved)
+	EndLost    = EndReason(handler.EndLost)
+	EndStopped = EndReason(handler.EndStopped)
 )

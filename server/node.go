@@ -375,7 +375,9 @@ func (n *Node) openWorker(context.Context) error {
 		Call: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 			return n.backend.Call(ctx, session, method, payload) // the back end needs the worker, so it is constructed below
 		},
-		HasEnded: func(ctx context.Context, a worker.TaskAttempt) bool { return n.worker.Router().HasAttemptEnded(ctx, a) },
+		HasEnded: func(ctx context.Context, session string, epoch uint64, attempt *wire.AttemptRef) bool {
+			return n.worker.Router().HasAttemptEnded(ctx, session, epoch, attempt)
+		},
 	})
 	n.onClose.add(n.tasks.Close)
 	n.worker = worker.New(worker.Config{
@@ -387,7 +389,7 @@ func (n *Node) openWorker(context.Context) error {
 		SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
 	})
 	n.backend = backend.New(n.ctx, backend.Config{
-		ID: n.id, Worker: n.worker.Backend(), Peers: calls, Clock: n.cfg.Clock, Rand: rand.Reader, Log: n.cfg.Log,
+		ID: n.id, Worker: n.worker.Backend(), Router: n.worker.Router(), Peers: calls, Clock: n.cfg.Clock, Rand: rand.Reader, Log: n.cfg.Log,
 	})
 	n.afterClose.add(n.backend.Wait)
 	n.onClose.add(n.worker.Close)

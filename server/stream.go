@@ -3,12 +3,12 @@ package server
 import (
 	"context"
 
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // ServerStream is a [StreamHandler]'s end of its byte stream. One goroutine may read while
 // another writes.
-type ServerStream struct{ st *worker.ServerStream }
+type ServerStream struct{ st handler.Stream }
 
 // Context returns a context that ends when the handler must return. Its cause
 // ([context.Cause]) is a typed error: STREAM_MOVED, STREAM_LOST, CANCELLED by
@@ -81,5 +81,5 @@ func (s *ServerStream) Ack(to uint64, cookie []byte) error { return s.st.Ack(to,
 // the stream's progress in the state, and let the next handler read it with
 // Commit first.
 func (s *ServerStream) Commit(fn func(*Tx) error) error {
-	return s.st.Commit(func(tx *worker.Tx) error { return fn(&Tx{tx: tx}) })
+	return s.st.Commit(func(tx *handler.Tx) error { return fn(&Tx{tx: tx}) })
 }

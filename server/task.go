@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/codec"
 	"github.com/baton-cluster/baton/internal/wire/topic"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/task"
 )
 
@@ -36,7 +36,7 @@ type TypedTask[In any] struct {
 func Task[In, Out any](mux *Mux, name string, run func(t *TaskCtx, in In) (Out, error), done func(tx *Tx, out Out, err error) error, options ...TaskOption) TypedTask[In] {
 	topic.MustBeName("task", name)
 	mustBeNew(fmt.Sprintf("task %q", name), mux.tasks[name] != nil)
-	def := &taskDefinition{policy: worker.TaskPolicy{Attempts: 5, Timeout: 10 * time.Minute, Backoff: time.Second}, codec: baton.JSON}
+	def := &taskDefinition{policy: handler.TaskPolicy{Attempts: 5, Timeout: 10 * time.Minute, Backoff: time.Second}, codec: baton.JSON}
 	for _, o := range options {
 		o.apply(def)
 	}
@@ -65,7 +65,7 @@ func Task[In, Out any](mux *Mux, name string, run func(t *TaskCtx, in In) (Out, 
 
 // taskDefinition is a registered task.
 type taskDefinition struct {
-	policy worker.TaskPolicy
+	policy handler.TaskPolicy
 	codec  baton.Codec
 	run    func(t *TaskCtx, input []byte) ([]byte, error)
 	done   func(tx *Tx, result []byte, err error) error
@@ -111,7 +111,7 @@ func Permanent(err error) error {
 	if err == nil {
 		return nil
 	}
-	return worker.PermanentError{Err: err}
+	return handler.PermanentError{Err: err}
 }
 
 // WithKey returns the task with a key of up to 256 bytes; the default key is empty. A session can run

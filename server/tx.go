@@ -5,7 +5,7 @@ import (
 	"iter"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // Fence identifies a request to external systems. Session and Epoch are a
@@ -26,18 +26,18 @@ type Fence struct {
 // in every run of a handler for one cause: after a retry, a crash, a move, a recovery or a restore. It differs
 // between causes. A cause is a call, a message, one occurrence of an alarm, a task, a task's result, or
 // the event of a hook. Work that a restore has lost, and that begins again, is a new cause.
-func (f Fence) IdempotencyKey() string { return worker.Fence(f).IdempotencyKey() }
+func (f Fence) IdempotencyKey() string { return handler.Fence(f).IdempotencyKey() }
 
 // Tx is a [Handler]'s view of its session: the committed state, with the writes
 // of the same client's earlier calls. The handler's writes commit together with
 // its reply, or not at all.
 type Tx struct {
-	tx              *worker.Tx
+	tx              *handler.Tx
 	sender, taskKey string
-	task            *worker.EndedTask
+	task            *handler.EndedTask
 }
 
-func (tx *Tx) view() *worker.View { return tx.tx.View() }
+func (tx *Tx) view() *handler.View { return tx.tx.View() }
 
 // Session returns the session's id.
 func (tx *Tx) Session() string { return tx.tx.Session() }
@@ -150,9 +150,9 @@ func (tx *Tx) Close() error { return tx.tx.Close() }
 func (tx *Tx) CancelAlarm(name string) { tx.tx.CancelAlarm(name) }
 
 // View is a [ReadHandler]'s view of its session: one version of the state.
-type View struct{ v *worker.View }
+type View struct{ v *handler.View }
 
-func (v *View) view() *worker.View { return v.v }
+func (v *View) view() *handler.View { return v.v }
 
 // Members is like [Tx.Members].
 func (v *View) Members() []Member { return membersOf(v.v) }

@@ -3,7 +3,7 @@ package server
 import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire/codec"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // Handle is [Mux.Handle] for a typed method. A request that does not decode fails with
@@ -39,7 +39,7 @@ func untypedHandler[State, Req, Res any](m baton.TypedMethod[Req, Res], h func(S
 // Reader reads a session: it is a [*Tx] or a [*View].
 type Reader interface {
 	Get(key string) ([]byte, bool)
-	view() *worker.View
+	view() *handler.View
 }
 
 // TypedKey is a key of a session's state, with the type of its value. A value that cannot be encoded

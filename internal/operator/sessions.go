@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/streams"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -142,7 +142,7 @@ func (o *Operator) showSession(ctx context.Context, ref admin.SessionRef) (admin
 	i.Contents = listContents(row, now, o.cfg.Roster.WorkerName)
 	for _, a := range row.GetAttachments() {
 		i.Clients = append(i.Clients, hex.EncodeToString(a.GetClient()))
-		i.ClientIdentities = append(i.ClientIdentities, worker.IdentityOf(row, string(a.GetClient())))
+		i.ClientIdentities = append(i.ClientIdentities, streams.IdentityOf(row, string(a.GetClient())))
 	}
 	return i, nil
 }

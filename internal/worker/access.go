@@ -121,7 +121,7 @@ func (a *access) checkNotRevoked(ctx context.Context, session string, g *wire.Gr
 		return nil
 	}
 	if a.w.cfg.CatchUp != nil {
-		if err := a.w.lookups.awaitCatchUp(ctx); err != nil || !revoked() {
+		if err := a.w.router.CatchUp(ctx); err != nil || !revoked() {
 			return err
 		}
 	}

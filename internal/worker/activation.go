@@ -5,6 +5,7 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -17,17 +18,14 @@ type activation struct {
 
 	// Invariant: state, windows and outbox are the row at change position
 	// change; nothing uncommitted is ever in them.
-	change        uint64
-	state         *btree.Map[string, []byte]
+	change uint64
+	committed
 	queried       *btree.Map[string, []byte] // a copy of state for queries; nil until the first query after a change
-	bytes         int                        // total size of the state and the alarms
 	windows       map[string]*window
 	outbox        []*wire.Push
 	next          uint64            // seq of the next push
 	offered       uint64            // the value of next when pushes were last sent to all listeners
 	sent          *wire.ServerFrame // the frame of the last push, shared by all its recipients
-	alarms        []*wire.Timer     // in no order; copied on change, because queries share it
-	members       []*wire.Member    // sorted by id; likewise
 	closing       bool              // a handler has closed the session; see close.go
 	presence      presence
 	records       recentRecords
@@ -39,7 +37,7 @@ type activation struct {
 	opener        string // identity of the client that opened the session
 
 	stateVersion uint32 // of state
-	label        uint64 // of state; see label.go
+	label        uint64 // of state; see handler.NewLabel
 
 	// numbers holds the attachments in the row: client instance → number.
 	numbers map[string]uint64
@@ -79,20 +77,18 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 		epoch:  row.GetEpoch(),
 		opener: row.GetIdentity(), opening: xxhash.Sum64(row.GetOpenNonce()) + row.GetFirstEpoch(),
 
-		stateVersion: row.GetStateVersion(), label: newLabel(),
+		stateVersion: row.GetStateVersion(), label: handler.NewLabel(),
 
 		life: row.Life(), secretVersion: row.GetSecretVersion(),
-		owner:   row.GetOwner(),
-		change:  row.GetChange(),
-		state:   new(btree.Map[string, []byte]),
-		windows: make(map[string]*window, len(row.GetClients())),
-		outbox:  row.GetOutbox(),
-		alarms:  row.GetTimers(),
-		members: row.GetMembers(),
-		next:    row.GetPushNext(),
-		numbers: make(map[string]uint64, len(row.GetAttachments())),
-		first:   position,
-		last:    position,
+		owner:     row.GetOwner(),
+		change:    row.GetChange(),
+		committed: committed{state: new(btree.Map[string, []byte]), timers: row.GetTimers(), members: row.GetMembers()},
+		windows:   make(map[string]*window, len(row.GetClients())),
+		outbox:    row.GetOutbox(),
+		next:      row.GetPushNext(),
+		numbers:   make(map[string]uint64, len(row.GetAttachments())),
+		first:     position,
+		last:      position,
 	}
 	if !row.GetShared() {
 		a.ttlUS = row.GetTtlUs()
@@ -134,7 +130,7 @@ func (a *activation) applyCommand(cmd *wire.Command, res *wire.Result) {
 		a.applyChange(c)
 	}
 	if w.GetTimer() != nil || len(w.GetTimers()) > 0 {
-		a.applyAlarmChanges(w, res)
+		a.applyTimerChanges(w, res)
 	}
 	a.applyMemberChanges(w.GetMembers(), res.GetPosition())
 	a.closing = a.closing || w.GetClose()

@@ -2,14 +2,11 @@ package worker
 
 import (
 	"cmp"
-	"encoding/binary"
 	"slices"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
-
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 const (
@@ -46,13 +43,11 @@ func (run *alarmRun) runHandlers(b *batch) {
 func (run *alarmRun) runHandler(b *batch) *wire.Write {
 	r, id := b.reqs[0], run.alarm.GetId()
 	client := r.aimAtAlarm(run.alarm, run.state, run.state.GetFailure())
-	if r.origin == FromAlarmFailure && !b.s.w.hasFailureHook(id) {
-		r.outcome = ErrorReply(ErrNoFailureHook)
+	if r.origin == handler.FromAlarmFailure && !b.s.w.hasFailureHook(id) {
+		r.outcome = handler.ErrorReply(handler.ErrNoFailureHook)
 	}
-	over := newOverlay(b.act, 1)
-	over.alarms = []*wire.TimerChange{{Id: id, Cancel: true}} // a result handler may start its task again
-	over.releaseAlarm(run.alarm, run.state)
-	w := b.invokeHandler(r, over, client, b.act.opener)
+	b.over.RemoveTimer(run.alarm) // a result handler may start its task again
+	w := b.invokeHandler(r, client, b.act.opener)
 	if w == nil {
 		return nil
 	}
@@ -67,23 +62,15 @@ func (run *alarmRun) runHandler(b *batch) *wire.Write {
 // hook. It returns the Client of the run's Fence.
 func (r *request) aimAtAlarm(a *wire.Timer, state *wire.TimerState, failure *wire.Reply) (client string) {
 	id, result := a.GetId(), state.GetResult()
-	r.origin, r.method, r.payload, r.traceparent, r.event = FromAlarm, id.GetName(), a.GetPayload(), state.GetTraceparent(), &event{timer: id}
+	r.origin, r.method, r.payload, r.traceparent, r.event = handler.FromAlarm, id.GetName(), a.GetPayload(), state.GetTraceparent(), &event{timer: id}
 	switch {
 	case failure != nil:
-		r.origin, r.method, r.event.err, r.event.result = FromAlarmFailure, id.Label(), replyError(failure), result
+		r.origin, r.method, r.event.err, r.event.result = handler.FromAlarmFailure, id.Label(), handler.ReplyError(failure), result
 		return "failure of " + id.Label()
 	case id.IsTask():
-		r.origin, r.payload, r.event.peer, r.event.err = FromTaskResult, result.GetPayload(), id.GetKey(), replyError(result)
+		r.origin, r.payload, r.event.peer, r.event.err = handler.FromTaskResult, result.GetPayload(), id.GetKey(), handler.ReplyError(result)
 	}
 	return "alarm " + id.Label()
-}
-
-// releaseAlarm lets a handler use the bytes of the alarm that its Write removes. So a result fits
-// if it fits instead of its stored copy.
-func (o *overlay) releaseAlarm(a *wire.Timer, state *wire.TimerState) {
-	if state.GetEveryUs() == 0 {
-		o.bytes -= store.TimerBytes(a)
-	}
 }
 
 // scheduleNext returns the change that sets the alarm again: for a retry, for the failure hook, for
@@ -97,7 +84,7 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 	state.ScheduledUs = cmp.Or(state.GetScheduledUs(), run.alarm.GetDueUs())
 	every := state.GetEveryUs()
 	switch {
-	case r.origin == FromAlarmFailure && reply.GetCode() != wire.Code_OK:
+	case r.origin == handler.FromAlarmFailure && reply.GetCode() != wire.Code_OK:
 		if !isMissingHook(reply) {
 			log(HookFailed, "the failure hook of an alarm failed")
 		}
@@ -105,13 +92,13 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 		if every == 0 {
 			return setAlarmAgain(id, state, keptUS)
 		}
-	case r.origin == FromAlarmFailure:
+	case r.origin == handler.FromAlarmFailure:
 	case reply.GetCode() == wire.Code_OK:
 		run.committed = func(*wire.Result) { w.counters.add(AlarmOK) }
 	case state.GetFailures()+1 < AlarmAttempts && !r.permanent:
 		state.Failures++
 		log(AlarmRetried, "an alarm failed and will be retried")
-		after := microseconds(Backoff(alarmBackoff, state.GetFailures(), s.id))
+		after := microseconds(handler.Backoff(alarmBackoff, state.GetFailures(), s.id))
 		return setAlarmAgain(id, state, min(after, cmp.Or(every, after)))
 	default:
 		state.Failures++
@@ -124,7 +111,7 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 	}
 	// Keep the phase, and skip the periods that have passed.
 	late := w.cfg.LogTime() - min(w.cfg.LogTime(), state.GetScheduledUs())
-	next := setAlarmAgain(id, &wire.TimerState{EveryUs: every, Cause: newCause(), Kept: state.GetKept()}, 0)
+	next := setAlarmAgain(id, &wire.TimerState{EveryUs: every, Cause: handler.NewCause(), Kept: state.GetKept()}, 0)
 	next.DueUs = state.GetScheduledUs() + (late/every+1)*every
 	return next
 }
@@ -132,21 +119,6 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 // setAlarmAgain returns the change that gives an alarm another state and time, and keeps its payload.
 func setAlarmAgain(id *wire.TimerID, state *wire.TimerState, afterUS uint64) *wire.TimerChange {
 	return &wire.TimerChange{Id: id, KeepPayload: true, AfterUs: afterUS, State: state}
-}
-
-// backoffMax bounds the delay between the attempts of an alarm or a task.
-const backoffMax = 5 * time.Minute
-
-// Backoff returns the delay after the given number of failures, from 1. It begins at first and
-// doubles up to five minutes. Up to a quarter is subtracted, depending on the session, so that
-// sessions that fail together do not retry together.
-func Backoff(first time.Duration, failures uint32, session string) time.Duration {
-	d := first
-	for i := uint32(1); i < failures && d < backoffMax; i++ {
-		d *= 2
-	}
-	d = min(d, max(first, backoffMax))
-	return d - time.Duration(xxhash.Sum64(binary.BigEndian.AppendUint32([]byte(session), failures))%uint64(d/4+1))
 }
 
 func (run *alarmRun) handleResults(b *batch, res []*wire.Result, err error) {
@@ -165,7 +137,7 @@ func (run *alarmRun) handleResults(b *batch, res []*wire.Result, err error) {
 		}
 		return
 	}
-	if !b.applyResult(b.cmds[0], res[0]) {
+	if !b.applyResult(b.reqs[0], b.cmds[0], res[0]) {
 		return
 	}
 	switch code := res[0].GetCode(); code {

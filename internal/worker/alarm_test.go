@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // alarmWorld is a world whose log time is that of its clock, with handlers that set alarms
@@ -26,7 +27,7 @@ type alarmWorld struct {
 func newAlarmWorld(t *testing.T, names ...string) *alarmWorld {
 	a := &alarmWorld{}
 	a.world = newWorldWith(t, func(m *testApp) {
-		m.Handle("alarm", func(tx *Tx, p []byte) ([]byte, error) {
+		m.Handle("alarm", func(tx *handler.Tx, p []byte) ([]byte, error) {
 			name, in, _ := strings.Cut(string(p), " ")
 			after, err := time.ParseDuration(in)
 			if err != nil {
@@ -34,11 +35,11 @@ func newAlarmWorld(t *testing.T, names ...string) *alarmWorld {
 			}
 			return nil, tx.SetAlarm(name, after, 0, []byte("payload of "+name))
 		})
-		m.Handle("cancel", func(tx *Tx, p []byte) ([]byte, error) {
+		m.Handle("cancel", func(tx *handler.Tx, p []byte) ([]byte, error) {
 			tx.CancelAlarm(string(p))
 			return nil, nil
 		})
-		m.OnAlarm(func(tx *Tx, name string, payload []byte) error {
+		m.OnAlarm(func(tx *handler.Tx, name string, payload []byte) error {
 			a.mu.Lock()
 			a.ran = append(a.ran, name)
 			a.mu.Unlock()

@@ -1,67 +1,71 @@
 package worker
 
+import "github.com/baton-cluster/baton/internal/worker/handler"
+
 // testApp is an Application whose handlers a test registers by name.
 type testApp struct {
-	methods  map[string]Method
-	writes   map[string]func(*Tx, []byte) ([]byte, error)
-	reads    map[string]func(*View, []byte) ([]byte, error)
-	streams  map[string]func(*ServerStream) error
-	onAlarm  func(*Tx, string, []byte) error
-	onFreeze func(string, Fence) ([]byte, error)
+	methods  map[string]handler.Method
+	writes   map[string]func(*handler.Tx, []byte) ([]byte, error)
+	reads    map[string]func(*handler.View, []byte) ([]byte, error)
+	streams  map[string]func(handler.Stream) error
+	onAlarm  func(*handler.Tx, string, []byte) error
+	onFreeze func(string, handler.Fence) ([]byte, error)
 	onResume func(string, uint64, []byte, bool)
-	onEnd    func(string, EndReason)
+	onEnd    func(string, handler.EndReason)
 }
 
 func newTestApp() *testApp {
 	return &testApp{
-		methods: map[string]Method{}, writes: map[string]func(*Tx, []byte) ([]byte, error){},
-		reads: map[string]func(*View, []byte) ([]byte, error){}, streams: map[string]func(*ServerStream) error{},
+		methods: map[string]handler.Method{}, writes: map[string]func(*handler.Tx, []byte) ([]byte, error){},
+		reads: map[string]func(*handler.View, []byte) ([]byte, error){}, streams: map[string]func(handler.Stream) error{},
 	}
 }
 
-func (a *testApp) Handle(name string, h func(*Tx, []byte) ([]byte, error)) {
-	a.methods[name], a.writes[name] = Method{Kind: MethodWrite}, h
+func (a *testApp) Handle(name string, h func(*handler.Tx, []byte) ([]byte, error)) {
+	a.methods[name], a.writes[name] = handler.Method{Kind: handler.MethodWrite}, h
 }
 
-func (a *testApp) HandleRead(name string, h func(*View, []byte) ([]byte, error)) {
-	a.methods[name], a.reads[name] = Method{Kind: MethodRead}, h
+func (a *testApp) HandleRead(name string, h func(*handler.View, []byte) ([]byte, error)) {
+	a.methods[name], a.reads[name] = handler.Method{Kind: handler.MethodRead}, h
 }
 
-func (a *testApp) HandleQuickRead(name string, h func(*View, []byte) ([]byte, error)) {
-	a.methods[name], a.reads[name] = Method{Kind: MethodRead, Quick: true}, h
+func (a *testApp) HandleQuickRead(name string, h func(*handler.View, []byte) ([]byte, error)) {
+	a.methods[name], a.reads[name] = handler.Method{Kind: handler.MethodRead, Quick: true}, h
 }
 
-func (a *testApp) HandleStream(name string, h func(*ServerStream) error) {
-	a.methods[name], a.streams[name] = Method{Kind: MethodStream}, h
+func (a *testApp) HandleStream(name string, h func(handler.Stream) error) {
+	a.methods[name], a.streams[name] = handler.Method{Kind: handler.MethodStream}, h
 }
 
-func (a *testApp) HandleResumable(name string, h func(*ServerStream) error) {
-	a.methods[name], a.streams[name] = Method{Kind: MethodStream, Resumable: true}, h
+func (a *testApp) HandleResumable(name string, h func(handler.Stream) error) {
+	a.methods[name], a.streams[name] = handler.Method{Kind: handler.MethodStream, Resumable: true}, h
 }
 
-func (a *testApp) OnAlarm(h func(*Tx, string, []byte) error)      { a.onAlarm = h }
-func (a *testApp) OnFreeze(h func(string, Fence) ([]byte, error)) { a.onFreeze = h }
-func (a *testApp) OnResume(h func(string, uint64, []byte, bool))  { a.onResume = h }
-func (a *testApp) OnEnd(h func(string, EndReason))                { a.onEnd = h }
+func (a *testApp) OnAlarm(h func(*handler.Tx, string, []byte) error)      { a.onAlarm = h }
+func (a *testApp) OnFreeze(h func(string, handler.Fence) ([]byte, error)) { a.onFreeze = h }
+func (a *testApp) OnResume(h func(string, uint64, []byte, bool))          { a.onResume = h }
+func (a *testApp) OnEnd(h func(string, handler.EndReason))                { a.onEnd = h }
 
-func (a *testApp) Method(name string) Method { return a.methods[name] }
+func (a *testApp) Method(name string) handler.Method { return a.methods[name] }
 
-func (a *testApp) Hooks() Hooks {
-	return Hooks{Alarm: a.onAlarm != nil, Freeze: a.onFreeze != nil, Resume: a.onResume != nil, End: a.onEnd != nil}
+func (a *testApp) Hooks() handler.Hooks {
+	return handler.Hooks{Alarm: a.onAlarm != nil, Freeze: a.onFreeze != nil, Resume: a.onResume != nil, End: a.onEnd != nil}
 }
 
-func (a *testApp) Invoke(tx *Tx, c Call) ([]byte, error) {
+func (a *testApp) Invoke(tx *handler.Tx, c handler.Call) ([]byte, error) {
 	switch {
-	case c.Origin == FromAlarm:
+	case c.Origin == handler.FromAlarm:
 		return nil, a.onAlarm(tx, c.Method, c.Payload)
-	case a.methods[c.Method].Kind == MethodRead:
+	case a.methods[c.Method].Kind == handler.MethodRead:
 		return a.Query(tx.View(), c.Method, c.Payload)
 	}
 	return a.writes[c.Method](tx, c.Payload)
 }
 
-func (a *testApp) Query(v *View, name string, p []byte) ([]byte, error) { return a.reads[name](v, p) }
-func (a *testApp) ServeStream(st *ServerStream, name string) error      { return a.streams[name](st) }
-func (a *testApp) Freeze(id string, f Fence) ([]byte, error)            { return a.onFreeze(id, f) }
-func (a *testApp) Resume(id string, e uint64, live []byte, ok bool)     { a.onResume(id, e, live, ok) }
-func (a *testApp) End(id string, why EndReason)                         { a.onEnd(id, why) }
+func (a *testApp) Query(v *handler.View, name string, p []byte) ([]byte, error) {
+	return a.reads[name](v, p)
+}
+func (a *testApp) ServeStream(st handler.Stream, name string) error  { return a.streams[name](st) }
+func (a *testApp) Freeze(id string, f handler.Fence) ([]byte, error) { return a.onFreeze(id, f) }
+func (a *testApp) Resume(id string, e uint64, live []byte, ok bool)  { a.onResume(id, e, live, ok) }
+func (a *testApp) End(id string, why handler.EndReason)              { a.onEnd(id, why) }

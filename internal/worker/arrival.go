@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/live"
 	"github.com/baton-cluster/baton/migrate"
 )
 
@@ -226,9 +227,9 @@ func (t *Target) proposePivot(ctx context.Context, in *incoming, a *arrival, who
 				// H4: the live state is that of the snapshot which the commit names.
 				if r := res[0]; r.GetCode() == wire.Code_OK && r.GetRow() != nil {
 					committed := cmp.Or(exported, r.GetMigration()).GetDigest() == digest
-					with.gap = s.beginEpoch(r, state.GetLive(), state.GetHasLive() && committed)
+					with.gap = s.beginEpoch(r, live.State{Data: state.GetLive(), Present: state.GetHasLive() && committed})
 					if committed {
-						s.w.streams.installMovedStreams(r, state.GetStreams())
+						s.w.streams.InstallMovedStreams(r, state.GetStreams())
 						with.streamsSince = state.GetStreamsSince()
 					}
 				}

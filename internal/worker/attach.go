@@ -12,12 +12,10 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/live"
+	"github.com/baton-cluster/baton/internal/worker/locate"
 	"github.com/baton-cluster/baton/store"
 )
-
-// attachTimeout bounds how long a stream waits for the log, or for the leader
-// to assign an owner, before its client must retry.
-const attachTimeout = 2 * time.Second
 
 func checkIDs(session string, instance []byte) error {
 	if err := wire.CheckSessionID(session); err != nil {
@@ -113,13 +111,13 @@ func (w *Worker) nodeInfo(id string) (info *wire.NodeInfo) {
 // locateOrAssignOwner finds a valid owner of a client's session. The leader assigns one
 // if there is none.
 func (w *Worker) locateOrAssignOwner(f *wire.AttachReq) (*wire.Location, error) {
-	ctx, cancel := context.WithTimeout(w.ctx, attachTimeout)
+	ctx, cancel := context.WithTimeout(w.ctx, locate.Timeout)
 	defer cancel()
 	loc, err := w.locateAndCheckAccess(ctx, f)
 	if err != nil {
 		return nil, err
 	}
-	if loc, err = w.ensureOwner(ctx, f.GetSession(), loc); err == nil && !loc.Life().IsSameSession(f.GetGrant().Life()) {
+	if loc, err = w.router.EnsureOwner(ctx, f.GetSession(), loc); err == nil && !loc.Life().IsSameSession(f.GetGrant().Life()) {
 		return nil, wire.Errorf(wire.Code_RETRY, "the session was opened again in the meantime: retry")
 	}
 	return loc, err
@@ -130,13 +128,13 @@ func (w *Worker) locateOrAssignOwner(f *wire.AttachReq) (*wire.Location, error) 
 // state machine, which may lag, and so consults the log before it returns a
 // final error.
 func (w *Worker) locateAndCheckAccess(ctx context.Context, f *wire.AttachReq) (*wire.Location, error) {
-	loc := w.localLocation(f.GetSession())
+	loc := w.router.LocalLocation(f.GetSession())
 	if !loc.GetFound() || !secretMatches(f.GetSecret(), loc) || f.GetEpoch() > loc.GetEpoch() {
 		req := &wire.LocateReq{Session: f.GetSession(), Epoch: f.GetEpoch(), InLog: wire.CheckSecret(f.GetSecret()) != nil}
 		if !req.InLog {
 			req.SecretHash = wire.HashSecret(f.GetSecret())
 		}
-		resp, err := w.router.locate(ctx, req)
+		resp, err := w.router.Locate(ctx, req)
 		if err != nil {
 			return nil, err
 		}
@@ -165,29 +163,6 @@ func (w *Worker) locateAndCheckAccess(ctx context.Context, f *wire.AttachReq) (*
 	}
 	g.FirstEpoch, g.SecretVersion = loc.GetFirstEpoch(), loc.GetSecretVersion()
 	return loc, w.access.checkNotRevoked(ctx, f.GetSession(), g)
-}
-
-// ensureOwner returns loc if its owner is valid. Otherwise it has the leader
-// of the session's cell assign an owner.
-func (w *Worker) ensureOwner(ctx context.Context, session string, loc *wire.Location) (*wire.Location, error) {
-	if loc.GetValid() {
-		return loc, nil
-	}
-	if loc.GetCell() != w.router.ownCell() {
-		resp, err := w.router.locate(ctx, &wire.LocateReq{Session: session, Epoch: loc.GetEpoch(), Assign: true})
-		if err == nil && !resp.GetLocation().GetFound() {
-			err = wire.Errorf(wire.Code_RETRY, "the session has ended in the meantime: retry")
-		}
-		return resp.GetLocation(), err
-	}
-	assigned, err := w.cfg.Peers.Assign(ctx, session)
-	if wire.CodeOf(err) == wire.Code_STATE_TOO_NEW {
-		return nil, err
-	}
-	if err != nil {
-		return nil, wire.Errorf(wire.Code_RETRY, "the session has no owner at the moment: retry (%s)", errorMessage(err))
-	}
-	return assigned, nil
 }
 
 // checkClusterID refuses a client of another cluster, so that the client does not
@@ -291,8 +266,8 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 		},
 		before: func(s *session, res []*wire.Result) {
 			if res[0].GetCode() == wire.Code_OK {
-				s.beginEpoch(res[0], nil, false)
-				gap = s.w.live.wasLostSince(res[0].GetRow(), f.GetEpoch())
+				s.beginEpoch(res[0], live.State{})
+				gap = s.w.live.WasLostSince(res[0].GetRow(), f.GetEpoch())
 			}
 		},
 		done: func(s *session, res []*wire.Result, err error) {
@@ -353,7 +328,7 @@ func (s *session) completeAttach(att *attachment, res *wire.Result, gap bool) bo
 	old := s.queues[att.name]
 	if old != nil {
 		old.att.link.Bye(wire.Code_RETRY, "the client attached again")
-		s.w.streams.disconnectLinks(s.id, string(att.client), wire.Code_RETRY, "the client attached again")
+		s.w.streams.DisconnectLinks(s.id, string(att.client), wire.Code_RETRY, "the client attached again")
 	}
 	s.addClient(att)
 	s.rebuildActivation(res)
@@ -411,7 +386,7 @@ func (w *Worker) detachClient(att *attachment, id string) {
 // expelClient ends a client's stream and its byte streams with an error. s.mu is held.
 func (s *session) expelClient(att *attachment, why *wire.Error) {
 	if !why.Code.Retryable() {
-		s.w.streams.endClientStreams(s.id, att.name, why)
+		s.w.streams.EndClientStreams(s.id, att.name, why)
 	}
 	s.disconnectClient(att, why)
 	s.enqueueOp(detachOp(att, false))
@@ -424,7 +399,7 @@ func (s *session) disconnectClient(att *attachment, why *wire.Error) {
 	att.link.Bye(why.Code, why.Message)
 	att.streamToken = nil
 	if q := s.queues[att.name]; q != nil && q.att == att && !att.listens {
-		s.w.streams.disconnectLinks(s.id, att.name, wire.Code_RETRY, why.Message)
+		s.w.streams.DisconnectLinks(s.id, att.name, wire.Code_RETRY, why.Message)
 	}
 }
 
@@ -445,9 +420,9 @@ func detachOp(att *attachment, requested bool) op {
 			if q := s.queues[att.name]; q != nil && q.att == att {
 				s.removeClient(att.name)
 				if requested {
-					s.w.streams.endClientStreams(s.id, att.name, wire.Errorf(wire.Code_NOT_ATTACHED, "the client has left the session"))
+					s.w.streams.EndClientStreams(s.id, att.name, wire.Errorf(wire.Code_NOT_ATTACHED, "the client has left the session"))
 				} else {
-					s.w.streams.disconnectLinks(s.id, att.name, wire.Code_RETRY, "the client's connection was lost")
+					s.w.streams.DisconnectLinks(s.id, att.name, wire.Code_RETRY, "the client's connection was lost")
 				}
 			}
 			if s.act == nil || att.number == 0 || s.act.epoch != att.epoch || s.act.numbers[att.name] != att.number {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -18,71 +19,6 @@ func (w *Worker) Backend() Backend { return Backend{w} }
 
 // Incarnation returns the worker's current incarnation, or 0.
 func (b Backend) Incarnation() uint64 { return b.w.Incarnation() }
-
-// Find returns where a session is served, in any cell. The local state machine may not know a new session
-// yet, so a missing session is looked up in the log. The location of a session in another cell, with its
-// secret's hash, may be as old as cacheLife. The caller must not modify it.
-func (b Backend) Find(ctx context.Context, session string) (*wire.Location, error) {
-	if loc := b.w.localLocation(session); loc.GetFound() {
-		return b.w.ensureOwner(ctx, session, loc)
-	}
-	loc, wrong := b.w.router.cache.get(b.w.cfg.Clock.Now(), session)
-	if loc != nil && !b.w.router.hasEnded(loc.GetOwner()) {
-		return loc, nil
-	}
-	return b.locate(ctx, &wire.LocateReq{Session: session, InLog: wrong})
-}
-
-// FindInLog is Find for a caller that must not get an earlier session of the same id.
-func (b Backend) FindInLog(ctx context.Context, session string) (*wire.Location, error) {
-	return b.locate(ctx, &wire.LocateReq{Session: session, InLog: true})
-}
-
-func (b Backend) locate(ctx context.Context, req *wire.LocateReq) (*wire.Location, error) {
-	session, router := req.GetSession(), &b.w.router
-	resp, err := router.locate(ctx, req)
-	loc := resp.GetLocation()
-	switch {
-	case wire.CodeOf(err) == wire.Code_RETRY:
-		return nil, err
-	case err != nil:
-		return nil, wire.Errorf(wire.Code_RETRY, "the log does not answer: %v", err)
-	case !loc.GetFound():
-		router.cache.forget(session)
-		return nil, wire.Errorf(loc.GetGone(), "there is no session %q", session)
-	}
-	if loc, err = b.w.ensureOwner(ctx, session, loc); err == nil && loc.GetCell() != router.ownCell() {
-		router.cache.put(b.w.cfg.Clock.Now(), session, loc)
-	}
-	return loc, err
-}
-
-// Forget makes the next Find of a session in another cell consult that cell's log. Call it when the owner that Find
-// has returned does not serve the session.
-func (b Backend) Forget(session string) { b.w.router.cache.forget(session) }
-
-// ChooseID is Router.ChooseID for a session that this node opens.
-func (b Backend) ChooseID(ctx context.Context, id string) string {
-	return b.w.router.ChooseID(ctx, id, true)
-}
-
-// AwaitOwnerLoss returns when the local state machine shows that the owner in loc is fenced or
-// has been replaced, or when ctx ends.
-func (b Backend) AwaitOwnerLoss(ctx context.Context, session string, loc *wire.Location) {
-	for {
-		changed := b.w.changed.nextWake()
-		now := b.w.localLocation(session)
-		if now.GetEpoch() > loc.GetEpoch() || now.GetEpoch() == loc.GetEpoch() && !now.GetValid() ||
-			now.GetGone() == wire.Code_OTHER_CELL && b.w.router.hasEnded(loc.GetOwner()) {
-			return
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
 
 // Open opens a session without attaching a client. After RETRY or UNAVAILABLE it may be called
 // again with the same request. client is the admission of the HTTP client that requests the session,
@@ -107,7 +43,7 @@ func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string, cli
 	if byToken {
 		open.Nonce, open.DeadlineUs = client.Nonce, client.DeadlineUS
 	}
-	res, err := w.router.open(ctx, open)
+	res, err := w.router.Open(ctx, open)
 	if err != nil {
 		return err
 	}
@@ -125,10 +61,6 @@ func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string, cli
 	}
 	return nil
 }
-
-// CatchUp returns when the local state machine has all entries that were committed before the
-// call. Concurrent calls share one request to the leader.
-func (b Backend) CatchUp(ctx context.Context) error { return b.w.lookups.awaitCatchUp(ctx) }
 
 // Serve serves a request of the node with the id from, for a session that this worker owns.
 // After an error the node may send the request again.
@@ -160,7 +92,7 @@ func (w *Worker) isOwner(o *wire.Owner) bool {
 }
 
 func (b Backend) newRequest(session string, c *wire.NodeCall) *request {
-	r := &request{origin: FromNode, seq: c.GetSeq(), again: c.GetAgain(), method: c.GetMethod(), payload: c.GetPayload(), internal: true, traceparent: c.GetTraceparent()}
+	r := &request{origin: handler.FromNode, seq: c.GetSeq(), again: c.GetAgain(), method: c.GetMethod(), payload: c.GetPayload(), internal: true, traceparent: c.GetTraceparent()}
 	r.resent, r.cause, r.old = c.GetAgain(), c.GetFirstSeq(), c.GetEarlierOwners() >= 2
 	if c.GetCaller() != nil {
 		r.setExternalCaller(session, c)
@@ -214,7 +146,7 @@ func (b Backend) await(ctx context.Context, done <-chan struct{}) error {
 // serveClose closes the session that life names. The owner proposes the
 // command, so that it has stopped answering queries under its lease when the caller returns.
 func (b Backend) serveClose(ctx context.Context, id string, life wire.Life) error {
-	loc := b.w.localLocation(id)
+	loc := b.w.router.LocalLocation(id)
 	if !loc.Life().IsSameSession(life) || !b.w.isOwner(loc.GetOwner()) {
 		return errNotOwner
 	}

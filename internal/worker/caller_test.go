@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 func cancelOf(seq, prev uint64) *wire.ClientFrame {
@@ -15,7 +16,7 @@ func cancelOf(seq, prev uint64) *wire.ClientFrame {
 // stubborn registers a method that writes whatever its context says, once the test
 // lets it return.
 func (w *world) stubborn() {
-	w.mux.Handle("stubborn", func(tx *Tx, _ []byte) ([]byte, error) {
+	w.mux.Handle("stubborn", func(tx *handler.Tx, _ []byte) ([]byte, error) {
 		w.running <- struct{}{}
 		<-w.block
 		return nil, tx.Put("k", []byte("late"))
@@ -71,7 +72,7 @@ func TestAbandonedHandlerHoldsUpNoQuery(t *testing.T) {
 func TestHandlerEndsAtItsDeadline(t *testing.T) {
 	w := newWorld(t, "a")
 	ended := make(chan time.Duration, 1)
-	w.mux.Handle("wait", func(tx *Tx, _ []byte) ([]byte, error) {
+	w.mux.Handle("wait", func(tx *handler.Tx, _ []byte) ([]byte, error) {
 		began := time.Now()
 		<-tx.Context().Done()
 		ended <- time.Since(began)
@@ -79,11 +80,10 @@ func TestHandlerEndsAtItsDeadline(t *testing.T) {
 	})
 	r := &request{caller: caller{expires: w.clock.Now() + time.Minute}, method: "wait"}
 	synctest.Test(t, func(t *testing.T) {
-		wk := New(Config{App: w.mux, Clock: w.clock})
+		wk := New(Config{App: w.mux, Clock: w.clock, Peers: peers{w}})
 		defer wk.Wait()
 		defer wk.Close()
-		tx := &Tx{w: wk, batch: &batch{}, over: newOverlay(&activation{}, 1), caller: &r.caller}
-		if reply := tx.runHandler(r); reply.GetCode() != wire.Code_DEADLINE_EXCEEDED {
+		if reply := wk.testBatch().runTestRequest(r).GetReply(); reply.GetCode() != wire.Code_DEADLINE_EXCEEDED {
 			t.Errorf("%v", reply)
 		}
 	})
@@ -96,7 +96,7 @@ func TestHandlerEndsAtItsDeadline(t *testing.T) {
 // no outcome. The next owner runs the call.
 func TestStoppedNodeCommitsNoFailure(t *testing.T) {
 	w := newWorld(t, "a", "b")
-	w.mux.Handle("ask", func(tx *Tx, _ []byte) ([]byte, error) {
+	w.mux.Handle("ask", func(tx *handler.Tx, _ []byte) ([]byte, error) {
 		w.running <- struct{}{}
 		select {
 		case <-w.block:
@@ -124,7 +124,7 @@ func TestStoppedNodeCommitsNoFailure(t *testing.T) {
 func TestSlowQueryHoldsUpNothing(t *testing.T) {
 	w := newWorld(t, "a")
 	ended := make(chan struct{})
-	w.mux.HandleRead("wait", func(v *View, _ []byte) ([]byte, error) {
+	w.mux.HandleRead("wait", func(v *handler.View, _ []byte) ([]byte, error) {
 		w.running <- struct{}{}
 		<-v.Context().Done()
 		ended <- struct{}{}

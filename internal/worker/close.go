@@ -6,17 +6,6 @@ import "github.com/baton-cluster/baton/internal/wire"
 // clients first. The handler's Write marks the session as closing. The session's owner, or its next owner, then
 // runs no other handler, and proposes Close.
 
-// Close ends the session after this handler's commit.
-func (tx *Tx) Close() error {
-	tx.mu.Lock()
-	defer tx.mu.Unlock()
-	if tx.ended {
-		return errEnded
-	}
-	tx.closes = true
-	return nil
-}
-
 // closeAfterHandlerOp returns the operation that deletes a session that is closing.
 func closeAfterHandlerOp() op {
 	return op{

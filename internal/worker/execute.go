@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // batchRequestsMax bounds the requests in a batch. Larger batches amortize
@@ -20,15 +21,15 @@ type batch struct {
 	act   *activation
 	reqs  []*request
 	cmds  []*wire.Command
-	bytes int // of cmds, approximately
+	over  *handler.Overlay // set while the handlers run
+	bytes int              // of cmds, approximately
 	// At most one of the following is set. Otherwise the requests are from clients.
 	calls  []*callList // calls[i] is the list of reqs[i]
 	source batchSource
 	// refusal, if set, is the reply to all requests for the application, whose handlers do not run.
 	refusal *wire.Error
 
-	labels      map[*wire.Write]uint64 // see label.go
-	interrupt   chan struct{}          // see Tx.Interrupted
+	interrupt   chan struct{} // see Tx.Interrupted
 	interrupted bool
 	current     atomic.Pointer[handlerRun] // nil unless a handler is running
 	spans       requestSpans
@@ -111,6 +112,7 @@ func (s *session) takeRequests(reqs []*request, q *queue, prev uint64) []*reques
 // earlier handlers, and builds their commands. It ends early if the node stops
 // serving the session: the client resends the rest to the next owner.
 func (b *batch) runHandlers() {
+	b.over = handler.NewOverlay(b.s.w.app, b.act, b.act.label)
 	switch {
 	case b.source != nil:
 		b.source.runHandlers(b)
@@ -119,7 +121,6 @@ func (b *batch) runHandlers() {
 		b.runNodeCalls()
 		return
 	}
-	over := newOverlay(b.act, len(b.reqs))
 	for i, r := range b.reqs {
 		if b.isFull() {
 			b.requeueFrom(i)
@@ -132,7 +133,7 @@ func (b *batch) runHandlers() {
 			}}})
 			continue
 		}
-		w := b.invokeHandler(r, over, string(r.client), b.act.clientIdentity(r.att.name))
+		w := b.invokeHandler(r, string(r.client), b.act.clientIdentity(r.att.name))
 		if w == nil {
 			if r.notRun != nil {
 				b.postponeFrom(i)
@@ -234,7 +235,7 @@ func (b *batch) queues(yield func(*queue) bool) {
 // still serves the session.
 func (b *batch) handleRequestResult(q *queue, r *request, cmd *wire.Command, res *wire.Result) bool {
 	s := b.s
-	if !b.applyResult(cmd, res) {
+	if !b.applyResult(r, cmd, res) {
 		return false
 	}
 	switch code := res.GetCode(); code {
@@ -329,11 +330,11 @@ func (b *batch) failUnproposed(err error) {
 func refusalMessage(code wire.Code) string {
 	switch code {
 	case wire.Code_STATE_TOO_LARGE:
-		return fmt.Sprintf("a session's state has at most %d bytes: delete keys first", wire.StateBytesMax)
+		return handler.ErrStateTooLarge.Message
 	case wire.Code_VALUE_TOO_LARGE:
-		return fmt.Sprintf("a value has at most %d bytes", wire.ValueBytesMax)
+		return handler.ErrValueTooLarge.Message
 	case wire.Code_BAD_KEY:
-		return fmt.Sprintf("a key has 1 to %d bytes of UTF-8", wire.KeyBytesMax)
+		return handler.ErrBadKey.Message
 	case wire.Code_BUDGET_EXCEEDED:
 		return "the cluster's byte budget is used up: close sessions or raise it"
 	case wire.Code_REPLY_CACHE_FULL:

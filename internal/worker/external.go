@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -24,7 +25,7 @@ type externalCall struct {
 func (r *request) setExternalCaller(session string, c *wire.NodeCall) {
 	r.external, r.internal = &externalCall{caller: c.GetCaller()}, false
 	if !c.GetCaller().GetBackend() {
-		r.origin = FromClient
+		r.origin = handler.FromClient
 	}
 	if c.GetKey() != "" {
 		// Any call with a key may be a retry of a call through another node.
@@ -67,7 +68,7 @@ func (a *access) checkAPIToken(hash []byte) *wire.Error {
 		return nil
 	}
 	if a.w.cfg.CatchUp != nil {
-		if !a.w.awaitBriefly(a.w.lookups.awaitCatchUp) {
+		if !a.w.awaitBriefly(a.w.router.CatchUp) {
 			return wire.Errorf(wire.Code_UNAVAILABLE, "the session's owner cannot check the API token at present: call again")
 		}
 		if isKnown() {
@@ -106,7 +107,7 @@ func (b *batch) prepareExternalCall(r *request) {
 // adjustFence gives the handler the caller's identity and, for a call with a key, a client and seq
 // that are the same through every node. Like the key's record, they hold in a later session of the same id
 // only for a back end.
-func (x *externalCall) adjustFence(f *Fence, act *activation) {
+func (x *externalCall) adjustFence(f *handler.Fence, act *activation) {
 	if x == nil {
 		return
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // externalWorld has the session "s" at the worker "a", and counts the runs of its methods.
@@ -21,7 +22,7 @@ type externalWorld struct {
 func newExternalWorld(t *testing.T) *externalWorld {
 	x := &externalWorld{}
 	x.world = newWorldWith(t, func(app *testApp) {
-		app.Handle("count", func(tx *Tx, input []byte) ([]byte, error) {
+		app.Handle("count", func(tx *handler.Tx, input []byte) ([]byte, error) {
 			x.runs.Add(1)
 			n, _ := tx.Incr("n", 1)
 			switch string(input) {
@@ -32,11 +33,11 @@ func newExternalWorld(t *testing.T) *externalWorld {
 			}
 			return fmt.Append(nil, n), nil
 		})
-		app.Handle("fence", func(tx *Tx, _ []byte) ([]byte, error) { // its error is not recorded, so that it runs again
-			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "%s %x %d", tx.fence.Identity, tx.fence.Client, tx.fence.Seq)
+		app.Handle("fence", func(tx *handler.Tx, _ []byte) ([]byte, error) { // its error is not recorded, so that it runs again
+			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "%s %x %d", tx.Fence().Identity, tx.Fence().Client, tx.Fence().Seq)
 		})
-		app.Handle("internal", func(*Tx, []byte) ([]byte, error) { return nil, nil })
-		app.methods["internal"] = Method{Kind: MethodWrite, Internal: true}
+		app.Handle("internal", func(*handler.Tx, []byte) ([]byte, error) { return nil, nil })
+		app.methods["internal"] = handler.Method{Kind: handler.MethodWrite, Internal: true}
 	}, "a", "b", "c")
 	x.enableWaitApplied()
 	x.member = x.open("a", "s", false)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
 )
@@ -135,6 +136,7 @@ type world struct {
 	runs     sync.Map      // payload → times run, of "count"
 	// leases are what the workers hold, if anything.
 	leases leases
+	dead   string // the worker that seems dead
 	// catchesUp: a paused replica resumes when its worker waits for it; see lagBehindLog.
 	catchesUp atomic.Bool
 }
@@ -220,6 +222,7 @@ func newWorldWith(t testing.TB, register func(*testApp), names ...string) *world
 		wk := New(Config{
 			ID: name, Self: func() *wire.NodeInfo { return &wire.NodeInfo{Id: name, Name: name} }, ClusterID: func() []byte { return []byte("cluster-of-tests") }, Log: processLog{w.log, p}, View: replica.View,
 			Peers: peers{w}, App: w.mux, Clock: w.clock, Rand: rand.Reader, Seals: w.sealsOf(name), Lease: w.leases.of(name),
+			Alive: func(id string) (alive, known bool) { return id != w.dead, true },
 		})
 		wk.SetIncarnation(res.GetEpoch())
 		w.workers[name] = wk
@@ -276,7 +279,7 @@ func (w *world) close() {
 	w.log.Flush()
 	w.checkIntervals()
 	for name, wk := range w.workers {
-		if n, of := wk.streams.running.Load(), len(wk.streams.of); n != 0 || of != 0 {
+		if n, of := wk.streams.Running(), len(wk.streams.SessionIDs()); n != 0 || of != 0 {
 			w.t.Errorf("%s is closed, with %d handlers of streams and streams of %d sessions", name, n, of)
 		}
 	}
@@ -346,31 +349,31 @@ func (p peers) Relay(link Link, first *wire.ClientFrame, to *wire.NodeInfo) erro
 // testMux: put "k=v", get "k", push "text", fail, panic, big, block, count.
 func testMux(w *world) *testApp {
 	m := newTestApp()
-	m.Handle("put", func(tx *Tx, p []byte) ([]byte, error) {
+	m.Handle("put", func(tx *handler.Tx, p []byte) ([]byte, error) {
 		k, v, _ := strings.Cut(string(p), "=")
 		return []byte(k), tx.Put(k, []byte(v))
 	})
-	m.Handle("incr", func(tx *Tx, p []byte) ([]byte, error) {
+	m.Handle("incr", func(tx *handler.Tx, p []byte) ([]byte, error) {
 		n, err := tx.Incr(string(p), 1)
 		return []byte(fmt.Sprint(n)), err
 	})
-	m.Handle("push", func(tx *Tx, p []byte) ([]byte, error) {
+	m.Handle("push", func(tx *handler.Tx, p []byte) ([]byte, error) {
 		return nil, tx.Push(p)
 	})
-	m.Handle("fail", func(tx *Tx, p []byte) ([]byte, error) {
+	m.Handle("fail", func(tx *handler.Tx, p []byte) ([]byte, error) {
 		_ = tx.Put("failed", p)
 		_ = tx.Push(p)
 		return nil, errors.New("no: " + string(p))
 	})
-	m.Handle("panic", func(tx *Tx, p []byte) ([]byte, error) {
+	m.Handle("panic", func(tx *handler.Tx, p []byte) ([]byte, error) {
 		_ = tx.Put("failed", p)
 		panic("on purpose")
 	})
-	m.Handle("big", func(tx *Tx, p []byte) ([]byte, error) {
+	m.Handle("big", func(tx *handler.Tx, p []byte) ([]byte, error) {
 		_ = tx.Put("failed", p)
 		return make([]byte, wire.ReplyBytesMax), nil
 	})
-	m.Handle("block", func(tx *Tx, p []byte) ([]byte, error) {
+	m.Handle("block", func(tx *handler.Tx, p []byte) ([]byte, error) {
 		w.running <- struct{}{}
 		select {
 		case <-w.block:
@@ -378,14 +381,14 @@ func testMux(w *world) *testApp {
 		}
 		return p, tx.Put("blocked", p)
 	})
-	m.HandleQuickRead("get", func(v *View, p []byte) ([]byte, error) {
+	m.HandleQuickRead("get", func(v *handler.View, p []byte) ([]byte, error) {
 		val, ok := v.Get(string(p))
 		if !ok {
 			return []byte("none"), nil
 		}
 		return val, nil
 	})
-	m.HandleRead("blockread", func(v *View, p []byte) ([]byte, error) {
+	m.HandleRead("blockread", func(v *handler.View, p []byte) ([]byte, error) {
 		w.running <- struct{}{}
 		select {
 		case <-w.block:
@@ -394,7 +397,7 @@ func testMux(w *world) *testApp {
 		val, _ := v.Get(string(p))
 		return val, nil
 	})
-	m.HandleRead("readpanic", func(*View, []byte) ([]byte, error) { panic("on purpose") })
+	m.HandleRead("readpanic", func(*handler.View, []byte) ([]byte, error) { panic("on purpose") })
 	return m
 }
 

@@ -1,11 +1,6 @@
 package worker
 
-import (
-	"sync"
-
-	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
-)
+import "sync"
 
 // Served is the record of having served a session under one epoch: the log
 // positions of the first and last command or read marker that were committed
@@ -67,11 +62,4 @@ func (w *Worker) OwnershipIntervals() []Served {
 
 func (a *activation) servedInterval(id string) Served {
 	return Served{Session: id, Epoch: a.epoch, Incarnation: a.owner.GetIncarnation(), First: a.first, Last: a.last}
-}
-
-// localLocation reads the session's location from the local state machine, which may
-// lag.
-func (w *Worker) localLocation(id string) (loc *wire.Location) {
-	w.cfg.View(func(st *store.Store) { loc = st.Location(id) })
-	return loc
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // Work without a caller is never dropped because its handler fails. It goes to the application's hook. Without a
@@ -32,10 +33,9 @@ const (
 	keptMessageBytesMax = wire.StateBytesMax / 8
 )
 
-// ErrNoFailureHook is the outcome of a failure hook that the application does not have.
-var ErrNoFailureHook error = wire.Errorf(wire.Code_UNKNOWN_METHOD, "the application has no hook for this failure")
-
-func isMissingHook(reply *wire.Reply) bool { return proto.Equal(reply, ErrorReply(ErrNoFailureHook)) }
+func isMissingHook(reply *wire.Reply) bool {
+	return proto.Equal(reply, handler.ErrorReply(handler.ErrNoFailureHook))
+}
 
 // hasFailureHook reports whether the application may have a hook for the failure of an alarm. Only an app
 // knows whether it has one.
@@ -72,18 +72,12 @@ func (w *Worker) keepFailure(session, alarm string, state *wire.TimerState) {
 }
 
 // keepMessage returns the change that keeps a returned message, or nil if the session keeps too many.
-func (o *overlay) keepMessage(m *wire.Message, now time.Time) *wire.TimerChange {
+func keepMessage(over *handler.Overlay, m *wire.Message, now time.Time) *wire.TimerChange {
 	count, size := 0, 0
-	add := func(id *wire.TimerID, payload []byte) {
-		if id.GetKind() == wire.TimerKind_TIMER_KIND_RETURNED {
-			count, size = count+1, size+len(payload)
+	for _, t := range over.Timers() {
+		if t.GetId().GetKind() == wire.TimerKind_TIMER_KIND_RETURNED {
+			count, size = count+1, size+len(t.GetPayload())
 		}
-	}
-	for _, a := range o.act.alarms {
-		add(a.GetId(), a.GetPayload())
-	}
-	for _, c := range o.alarms {
-		add(c.GetId(), c.GetPayload())
 	}
 	if count >= KeptMessagesMax || size >= keptMessageBytesMax {
 		return nil
@@ -95,57 +89,51 @@ func (o *overlay) keepMessage(m *wire.Message, now time.Time) *wire.TimerChange 
 		Id:      &wire.TimerID{Kind: wire.TimerKind_TIMER_KIND_RETURNED, Name: fmt.Sprintf("%016x", m.GetCause())},
 		AfterUs: keptUS, Payload: m.GetPayload(), State: &wire.TimerState{Kept: kept},
 	}
-	o.alarms = append(o.alarms, c)
+	over.ChangeTimer(c)
 	return c
 }
 
 // resolveFailure is the handler of wire.ResolveMethod. It removes a kept failure, and runs the failure's handler or hook
 // in the same transaction, with the idempotency key of the earlier runs. Its reply is empty if the failure is not kept any more.
-func (g guard) resolveFailure(tx *Tx, payload []byte) ([]byte, error) {
+func (w *Worker) resolveFailure(tx *handler.Tx, payload []byte) ([]byte, error) {
 	req := &wire.ResolveFailure{}
 	if err := proto.Unmarshal(payload, req); err != nil {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "invalid request to resolve a failure")
 	}
-	a := tx.findAlarm(req.GetTimer())
-	state := cloneState(a)
-	kept := state.GetKept()
+	t := tx.Timer(req.GetTimer())
+	kept := t.GetState().GetKept()
 	if kept == nil || kept.GetCause() != req.GetCause() {
 		return nil, nil
 	}
-	change := &wire.TimerChange{Id: a.GetId(), Cancel: true}
-	if state.Kept = nil; state.GetEveryUs() != 0 {
-		change = setAlarmAgain(a.GetId(), state, 0)
-		change.DueUs = a.GetDueUs()
-	}
-	tx.over.releaseAlarm(a, state)
-	err := tx.changeAlarm(change)
+	err := tx.DropKeptFailure(t)
 	if err == nil && req.GetStep() != wire.ResolveFailure_STEP_DISCARD {
-		err = g.runKeptFailure(tx, a, state, kept, req.GetStep() == wire.ResolveFailure_STEP_HOOK)
+		err = w.runKeptFailure(tx, t, req.GetStep() == wire.ResolveFailure_STEP_HOOK)
 	}
 	return []byte{1}, err
 }
 
 // runKeptFailure runs the handler or the hook of a kept failure. A returned message has only a hook.
-func (g guard) runKeptFailure(tx *Tx, a *wire.Timer, state *wire.TimerState, kept *wire.KeptFailure, hook bool) error {
-	r, exists := &request{}, true
+func (w *Worker) runKeptFailure(tx *handler.Tx, a *wire.Timer, hook bool) error {
+	state, kept := a.GetState(), a.GetState().GetKept()
+	r, client, exists := &request{}, "", true
 	switch {
 	case kept.GetTo() != "":
-		r = tx.w.newMessageRequest(&wire.Message{
+		r = w.newMessageRequest(&wire.Message{
 			To: kept.GetTo(), Method: kept.GetMethod(), Payload: a.GetPayload(), Failure: kept.GetError().GetCode(), FailureText: kept.GetError().GetMessage(),
 		}, false)
-		tx.fence.Client, exists = r.messageClient(), r.outcome == nil
+		client, exists = r.messageClient(), r.outcome == nil
 	case hook:
-		tx.fence.Client, exists = r.aimAtAlarm(a, state, kept.GetError()), tx.w.hasFailureHook(a.GetId())
+		client, exists = r.aimAtAlarm(a, state, kept.GetError()), w.hasFailureHook(a.GetId())
 	default:
-		tx.fence.Client = r.aimAtAlarm(a, state, nil)
-		if !a.GetId().BelongsToApp() && !tx.w.canRunAlarm(a) {
+		client = r.aimAtAlarm(a, state, nil)
+		if !a.GetId().BelongsToApp() && !w.canRunAlarm(a) {
 			return wire.Errorf(wire.Code_UNKNOWN_METHOD, "the session's owner has no handler for %q: deploy a build that has it", a.GetId().Label())
 		}
 	}
 	if !exists {
-		return ErrNoFailureHook
+		return handler.ErrNoFailureHook
 	}
-	tx.fence.Seq = kept.GetCause()
-	_, err := g.invokeHandler(tx, r, bytes.Clone(r.payload))
+	tx.SetCause(client, kept.GetCause())
+	_, err := w.dispatch(tx, r, bytes.Clone(r.payload))
 	return err
 }

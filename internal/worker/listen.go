@@ -37,7 +37,7 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 			refuse(err.Code, err.Message)
 			return
 		}
-		lost := f.GetEpoch() != 0 && f.GetEpoch() < s.act.epoch && s.w.live.isLostInEpoch(s.id, s.act.epoch)
+		lost := f.GetEpoch() != 0 && f.GetEpoch() < s.act.epoch && s.w.live.IsLostInEpoch(s.id, s.act.epoch)
 		if att.sent == 0 && f.GetFresh() { // a new listener gets the outbox, but not the history
 			att.sent = s.act.nextPushAfter(0) - 1
 			att.pushAcked = att.sent

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -12,14 +13,14 @@ import (
 func TestOnEnd(t *testing.T) {
 	type end struct {
 		session string
-		why     EndReason
+		why     handler.EndReason
 	}
-	begin := func(t *testing.T) (*world, *client, func(string, EndReason)) {
+	begin := func(t *testing.T) (*world, *client, func(string, handler.EndReason)) {
 		w := newWorld(t, "a", "b")
 		ends := make(chan end, 8)
-		w.mux.OnEnd(func(session string, why EndReason) { ends <- end{session, why} })
+		w.mux.OnEnd(func(session string, why handler.EndReason) { ends <- end{session, why} })
 		c := w.open("a", "s", false)
-		return w, c, func(session string, why EndReason) {
+		return w, c, func(session string, why handler.EndReason) {
 			t.Helper()
 			if got := <-ends; got != (end{session, why}) {
 				t.Fatalf("OnEnd%v, want %v", got, end{session, why})
@@ -33,7 +34,7 @@ func TestOnEnd(t *testing.T) {
 		_, c, ended := begin(t)
 		c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Close{Close: &wire.CloseReq{}}})
 		c.bye(wire.Code_SESSION_CLOSED)
-		ended("s", EndClosed)
+		ended("s", handler.EndClosed)
 	})
 	t.Run("expired", func(t *testing.T) {
 		w, c, ended := begin(t)
@@ -41,7 +42,7 @@ func TestOnEnd(t *testing.T) {
 		c.bye(wire.Code_OK)
 		w.idle("a", "s")
 		w.expire("s")
-		ended("s", EndExpired)
+		ended("s", handler.EndExpired)
 	})
 	t.Run("moved", func(t *testing.T) {
 		w, c, ended := begin(t)
@@ -49,16 +50,16 @@ func TestOnEnd(t *testing.T) {
 		warm := mv.invite(c)
 		mv.moved(mv.sendSession(c))
 		warm.pivoted(mv.m.GetSourceEpoch())
-		ended("s", EndMoved)
+		ended("s", handler.EndMoved)
 	})
 	t.Run("lost", func(t *testing.T) {
 		w, c, ended := begin(t)
 		w.fence("a")
-		ended("s", EndLost)
+		ended("s", handler.EndLost)
 		c.attach("b", false)
 		c.attached()
 		w.workers["b"].Close()
-		ended("s", EndStopped)
+		ended("s", handler.EndStopped)
 	})
 }
 
@@ -66,9 +67,9 @@ func TestOnEnd(t *testing.T) {
 // before the node learns of either.
 func TestOnEndAtANodeThatLags(t *testing.T) {
 	w := newWorld(t, "a", "b", "c")
-	ends := make(chan EndReason, 3)
-	w.mux.OnFreeze(func(string, Fence) ([]byte, error) { return nil, nil })
-	w.mux.OnEnd(func(_ string, why EndReason) { ends <- why })
+	ends := make(chan handler.EndReason, 3)
+	w.mux.OnFreeze(func(string, handler.Fence) ([]byte, error) { return nil, nil })
+	w.mux.OnEnd(func(_ string, why handler.EndReason) { ends <- why })
 	c := w.open("a", "s", false)
 	w.replicas["a"].DropEvents()
 	w.fence("a")
@@ -78,11 +79,11 @@ func TestOnEndAtANodeThatLags(t *testing.T) {
 	warm := mv.invite(c)
 	mv.moved(mv.sendSession(c))
 	warm.pivoted(mv.m.GetSourceEpoch())
-	if why := <-ends; why != EndMoved {
+	if why := <-ends; why != handler.EndMoved {
 		t.Fatalf("at the source of the move: %s", why)
 	}
 	w.workers["a"].Observe([]store.Event{{Kind: store.EventSession, Session: "s"}})
-	if why := <-ends; why != EndLost {
+	if why := <-ends; why != handler.EndLost {
 		t.Fatalf("at the fenced node: %s", why)
 	}
 }
@@ -92,7 +93,7 @@ func TestOnEndAtANodeThatLags(t *testing.T) {
 func TestOnEndComesBeforeTheNextEpoch(t *testing.T) {
 	w := newWorld(t, "a")
 	entered, leave := make(chan struct{}), make(chan struct{})
-	w.mux.OnEnd(func(string, EndReason) {
+	w.mux.OnEnd(func(string, handler.EndReason) {
 		entered <- struct{}{}
 		<-leave
 	})

@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
-	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // liveApp holds live state, and records the calls of its hooks.
@@ -25,7 +23,7 @@ type liveApp struct {
 
 func withLive(w *world) *liveApp {
 	app := &liveApp{live: map[string]string{}}
-	w.mux.OnFreeze(func(session string, f Fence) ([]byte, error) {
+	w.mux.OnFreeze(func(session string, f handler.Fence) ([]byte, error) {
 		app.mu.Lock()
 		then := app.freeze
 		app.mu.Unlock()
@@ -73,7 +71,7 @@ func (a *liveApp) told(t *testing.T, want ...string) {
 func TestLiveStateMoves(t *testing.T) {
 	w := newWorld(t, "a", "b")
 	app := withLive(w)
-	w.mux.Handle("live", func(tx *Tx, _ []byte) ([]byte, error) {
+	w.mux.Handle("live", func(tx *handler.Tx, _ []byte) ([]byte, error) {
 		app.mu.Lock()
 		defer app.mu.Unlock()
 		return []byte(app.live[tx.Fence().Session]), nil
@@ -170,7 +168,7 @@ func TestFreezeHookHangs(t *testing.T) {
 		ch := mv.sendSession(c)
 		<-begun
 		s := w.workers["a"].findSession("s")
-		w.clock.waitFor(t, freezeGrace/4, func() bool {
+		w.clock.waitFor(t, handler.FreezeGrace/4, func() bool {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			return s.freeze == nil
@@ -198,7 +196,7 @@ func TestResumeHookHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "a", "b")
 		begun, hang := make(chan struct{}), make(chan struct{})
-		w.mux.OnFreeze(func(string, Fence) ([]byte, error) { return []byte("one"), nil })
+		w.mux.OnFreeze(func(string, handler.Fence) ([]byte, error) { return []byte("one"), nil })
 		w.mux.OnResume(func(string, uint64, []byte, bool) { close(begun); <-hang })
 		defer close(hang)
 		c := w.open("a", "s", false)
@@ -208,7 +206,7 @@ func TestResumeHookHangs(t *testing.T) {
 		<-begun
 		warm.silent()
 		var at *wire.Attached
-		w.clock.waitFor(t, freezeGrace/4, func() bool {
+		w.clock.waitFor(t, handler.FreezeGrace/4, func() bool {
 			select {
 			case f := <-warm.link.out:
 				at = f.GetAttached()
@@ -302,17 +300,7 @@ func TestLiveStateOfAnotherSnapshot(t *testing.T) {
 	}
 	app.told(t, "resume  false")
 	w.forgotten("a")
-	if len(w.workers["a"].live.sessionIDs()) != 0 {
+	if len(w.workers["a"].live.SessionIDs()) != 0 {
 		t.Fatal("the source still remembers what the application holds")
-	}
-}
-
-// TestPanicOfAHookIsCommittable, whatever the application panics with.
-func TestPanicOfAHookIsCommittable(t *testing.T) {
-	m := newTestApp()
-	m.OnFreeze(func(string, Fence) ([]byte, error) { panic("\xff" + strings.Repeat("x", 1<<20)) })
-	_, err := guard{m, slog.New(slog.DiscardHandler)}.callFreezeHook("s", Fence{})
-	if err == nil || !utf8.ValidString(err.Error()) || len(err.Error()) > 2*errorBytesMax {
-		t.Fatalf("%.80q of %d bytes", err, len(err.Error()))
 	}
 }

@@ -1,41 +1,17 @@
 package worker
 
 import (
-	"bytes"
 	"cmp"
 	"time"
-	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
 )
 
 // The owner reads a session's messages from its local state machine, runs their handlers, and commits
 // each outcome together with the message's removal; see store/message.go. Nobody waits for a
 // message, so sessions cannot deadlock.
-
-// Send sends a message to a session when this handler's Write commits. It fails with BAD_SESSION_ID,
-// BAD_REQUEST, VALUE_TOO_LARGE, or INBOX_FULL if this handler's messages alone exceed the limits.
-func (tx *Tx) Send(to, method string, payload []byte) error {
-	if err := wire.CheckSessionID(to); err != nil {
-		return err
-	}
-	tx.mu.Lock()
-	defer tx.mu.Unlock()
-	switch {
-	case tx.ended:
-		return errEnded
-	case method == "" || len(method) > wire.MethodBytesMax || !utf8.ValidString(method) || wire.IsReservedMethod(method):
-		return wire.Errorf(wire.Code_BAD_REQUEST, "a method's name has 1 to %d bytes of UTF-8, and is not one of Baton's own", wire.MethodBytesMax)
-	case len(payload) > wire.ValueBytesMax:
-		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "%s", refusalMessage(wire.Code_VALUE_TOO_LARGE))
-	case len(tx.sends) >= wire.SendsMax || tx.sent+len(payload) > wire.SendBytesMax:
-		return wire.Errorf(wire.Code_INBOX_FULL, "a handler sends at most %d messages of %d bytes together", wire.SendsMax, wire.SendBytesMax)
-	}
-	tx.sent += len(payload)
-	tx.sends = append(tx.sends, &wire.Message{To: to, Method: method, Payload: bytes.Clone(payload), Traceparent: tx.traceparent()})
-	return nil
-}
 
 // inbox is the owner's progress in a session's messages.
 type inbox struct {
@@ -112,17 +88,17 @@ func (s *session) takeMessageBatch() *batch {
 // newMessageRequest returns the request that runs a message's handler or hook. expiring reports
 // whether the announcement of an expiry still holds.
 func (w *Worker) newMessageRequest(m *wire.Message, expiring bool) *request {
-	r := &request{origin: FromMessage, internal: true, seq: m.GetId(), cause: m.GetCause(), method: m.GetMethod(), payload: m.GetPayload(), event: &event{peer: m.GetFrom()}, traceparent: m.GetTraceparent()}
+	r := &request{origin: handler.FromMessage, internal: true, seq: m.GetId(), cause: m.GetCause(), method: m.GetMethod(), payload: m.GetPayload(), event: &event{peer: m.GetFrom()}, traceparent: m.GetTraceparent()}
 	switch {
 	case m.GetExpiresUs() != 0:
-		r.origin, r.method = FromExpiry, "OnExpiry"
+		r.origin, r.method = handler.FromExpiry, "OnExpiry"
 		if !expiring || !w.app.Hooks().Expiry {
 			r.outcome = &wire.Reply{}
 		}
 	case m.GetFailure() != wire.Code_OK:
-		r.origin, r.event = FromUndeliverable, &event{peer: m.GetTo(), err: &wire.Error{Code: m.GetFailure(), Message: m.GetFailureText()}}
+		r.origin, r.event = handler.FromUndeliverable, &event{peer: m.GetTo(), err: &wire.Error{Code: m.GetFailure(), Message: m.GetFailureText()}}
 		if !w.app.Hooks().Undeliverable {
-			r.outcome = ErrorReply(ErrNoFailureHook)
+			r.outcome = handler.ErrorReply(handler.ErrNoFailureHook)
 		}
 	}
 	return r
@@ -130,16 +106,16 @@ func (w *Worker) newMessageRequest(m *wire.Message, expiring bool) *request {
 
 // messageClient returns the Client in the Fence of a message's handler or hook. These differ, because a session may send to itself.
 func (r *request) messageClient() string {
-	if r.origin == FromUndeliverable {
+	if r.origin == handler.FromUndeliverable {
 		return "message to " + r.event.peer
 	}
 	return "message from " + r.event.peer
 }
 
 func (d *delivery) runHandlers(b *batch) {
-	s, over := b.s, newOverlay(b.act, len(b.reqs))
+	s := b.s
 	for i, r := range b.reqs {
-		w := b.invokeHandler(r, over, r.messageClient(), b.act.opener)
+		w := b.invokeHandler(r, r.messageClient(), b.act.opener)
 		if w == nil {
 			if r.notRun != nil {
 				s.mu.Lock()
@@ -150,8 +126,8 @@ func (d *delivery) runHandlers(b *batch) {
 		}
 		reply := w.GetReply()
 		from := &wire.Delivery{Id: r.seq, Failure: reply.GetCode(), FailureText: wire.Clip(reply.GetMessage(), failureBytesMax)}
-		if r.origin == FromUndeliverable && reply.GetCode() != wire.Code_OK && (r.seq != d.unkept || !isMissingHook(reply)) {
-			keep := over.keepMessage(d.messages[i], s.w.cfg.Wall())
+		if r.origin == handler.FromUndeliverable && reply.GetCode() != wire.Code_OK && (r.seq != d.unkept || !isMissingHook(reply)) {
+			keep := keepMessage(b.over, d.messages[i], s.w.cfg.Wall())
 			if keep == nil {
 				s.mu.Lock()
 				s.handleUnkeptMessage(r.seq, reply)
@@ -200,7 +176,7 @@ func (d *delivery) handleResults(b *batch, res []*wire.Result, err error) {
 		return
 	}
 	for i, r := range b.reqs {
-		if !b.applyResult(b.cmds[i], res[i]) {
+		if !b.applyResult(r, b.cmds[i], res[i]) {
 			return
 		}
 		switch code := res[i].GetCode(); {
@@ -208,9 +184,9 @@ func (d *delivery) handleResults(b *batch, res []*wire.Result, err error) {
 			s.inbox.delivered, s.inbox.room = r.seq, roomWait{}
 			s.w.recordDelivery(s.id, d.messages[i], d.replies[i])
 		case code == wire.Code_SEQ_MISMATCH && (i > 0 || s.stale): // the handler saw other state than the row's
-		case code != wire.Code_SEQ_MISMATCH && r.origin == FromUndeliverable && d.replies[i].GetCode() != wire.Code_OK:
+		case code != wire.Code_SEQ_MISMATCH && r.origin == handler.FromUndeliverable && d.replies[i].GetCode() != wire.Code_OK:
 			s.handleUnkeptMessage(r.seq, d.replies[i])
-		case code == wire.Code_SEQ_MISMATCH, r.origin != FromMessage && s.inbox.room.shouldWait(code, s.w.cfg.Clock.Now()):
+		case code == wire.Code_SEQ_MISMATCH, r.origin != handler.FromMessage && s.inbox.room.shouldWait(code, s.w.cfg.Clock.Now()):
 			// A hook cannot return its message, so it waits for room.
 			s.inbox.retryAt = s.w.cfg.Clock.Now() + alarmRetry
 		default:

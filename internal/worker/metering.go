@@ -5,32 +5,29 @@ import (
 
 	"github.com/baton-cluster/baton/internal/observe/meter"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // meterName returns the kind and the name under which a request's runs are counted.
 func (r *request) meterName() (meter.Kind, string) {
 	switch r.origin {
-	case FromClient:
+	case handler.FromClient:
 		return meter.Call, r.method
-	case FromNode:
+	case handler.FromNode:
 		return meter.NodeCall, r.method
-	case FromMessage:
+	case handler.FromMessage:
 		return meter.Message, r.method
-	case FromAlarm:
+	case handler.FromAlarm:
 		return meter.Alarm, r.method
-	case FromTaskResult:
+	case handler.FromTaskResult:
 		return meter.TaskResult, r.method
-	case FromAlarmFailure:
+	case handler.FromAlarmFailure:
 		return meter.Hook, "OnAlarmFailure"
-	case FromUndeliverable:
+	case handler.FromUndeliverable:
 		return meter.Hook, "OnUndeliverable"
 	}
 	return meter.Hook, r.method
 }
-
-// ConfirmMethod records that a Remote method exists, so that metrics may use its name. Call it only
-// on the goroutine of Application.Invoke or Application.Query.
-func (v *View) ConfirmMethod() { v.caller.methodExists = true }
 
 // isKnownMethod reports whether the name of a request that has run is the application's or the
 // worker's own, and not an invention of the caller.
@@ -39,32 +36,19 @@ func isKnownMethod(r *request) bool {
 	case wire.StreamCommitMethod, wire.PushMethod, wire.TaskReportMethod, wire.ResolveMethod:
 		return true
 	}
-	return r.origin >= FromAlarm || r.caller.methodExists
-}
-
-// handlerRun is the run of a handler that has a transaction.
-type handlerRun struct {
-	tx    *Tx
-	req   *request
-	began time.Duration
-}
-
-// beginRun marks the handler of r as the running handler of its batch.
-func (tx *Tx) beginRun(r *request, now time.Duration) {
-	tx.run = handlerRun{tx, r, now}
-	tx.batch.current.Store(&tx.run)
+	return r.origin >= handler.FromAlarm || r.caller.methodExists
 }
 
 // end counts a run whose handler has returned reply and err. abandoned is the reason why its caller
 // had stopped waiting, or nil.
 func (run *handlerRun) end(now time.Duration, reply []byte, err, abandoned error) {
-	w, r := run.tx.w, run.req
+	w, r := run.w, run.req
 	stopped := w.ctx.Err() != nil
 	if stopped && abandoned == nil {
-		run.tx.batch.recordCutOff(wire.Code_SHUTTING_DOWN) // the handler returned before its session was deactivated
+		run.batch.recordCutOff(wire.Code_SHUTTING_DOWN) // the handler returned before its session was deactivated
 	}
-	run.tx.batch.current.Store(nil)
-	if _, notRun := err.(NotRunError); notRun || r.method == wire.AckMethod {
+	run.batch.current.Store(nil)
+	if _, notRun := err.(handler.NotRunError); notRun || r.method == wire.AckMethod {
 		return
 	}
 	code := wire.Code_OK
@@ -74,11 +58,11 @@ func (run *handlerRun) end(now time.Duration, reply []byte, err, abandoned error
 	case abandoned != nil:
 		code = wire.CodeOf(abandoned)
 	case err != nil:
-		code, _ = classifyError(err)
+		code, _ = handler.ClassifyError(err)
 	}
 	kind, name := r.meterName()
 	w.cfg.Meter.RecordRun(meter.Run{
-		Session: run.tx.fence.Session, Kind: kind, Method: name, Known: isKnownMethod(r), Took: now - run.began, Bytes: len(r.payload) + len(reply), Code: code,
+		Session: run.fence.Session, Kind: kind, Method: name, Known: isKnownMethod(r), Took: now - run.began, Bytes: len(r.payload) + len(reply), Code: code,
 	})
 }
 
@@ -94,19 +78,19 @@ func (b *batch) recordCutOff(code wire.Code) {
 	}
 	if run != nil && run.req.method != wire.AckMethod {
 		kind, name := run.req.meterName()
-		recordCutOff(&run.tx.w.cfg, run.tx.fence, meter.Method{Kind: kind.String(), Name: name}, run.began, why)
+		recordCutOff(&run.w.cfg, run.fence, meter.Method{Kind: kind.String(), Name: name}, run.began, why)
 	}
 }
 
-func recordCutOff(cfg *Config, f Fence, method meter.Method, began time.Duration, why string) {
+func recordCutOff(cfg *Config, f handler.Fence, method meter.Method, began time.Duration, why string) {
 	cfg.Meter.RecordCutOff(meter.CutOff{At: cfg.Clock.Wall(), Session: f.Session, Identity: f.Identity, Method: method, Ran: cfg.Clock.Now() - began, Why: why})
 }
 
 // recordRun counts a query whose handler has returned.
 func (rd *read) recordRun(took time.Duration, reply []byte, code wire.Code) {
 	r := rd.req
-	rd.view.w.cfg.Meter.RecordRun(meter.Run{
-		Session: rd.view.fence.Session, Kind: meter.Query, Method: r.method, Known: r.caller.methodExists, Took: took, Bytes: len(r.payload) + len(reply), Code: code,
+	rd.run.w.cfg.Meter.RecordRun(meter.Run{
+		Session: rd.run.fence.Session, Kind: meter.Query, Method: r.method, Known: r.caller.methodExists, Took: took, Bytes: len(r.payload) + len(reply), Code: code,
 	})
 }
 

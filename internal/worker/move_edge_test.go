@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
 )
@@ -499,7 +500,7 @@ func TestAttachBehindTheClaimIsClosed(t *testing.T) {
 		abort := w.log.Hold(isAbort)
 		ch := mv.sendSession()
 		var a *memlog.Proposal
-		w.clock.waitFor(t, freezeGrace/4, func() bool {
+		w.clock.waitFor(t, handler.FreezeGrace/4, func() bool {
 			select {
 			case a = <-abort.Held():
 			default:

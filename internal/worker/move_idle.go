@@ -52,7 +52,7 @@ func (src *Source) MoveIdle(ctx context.Context, req *wire.MoveIdleReq) (*wire.M
 // activations.
 func (src *Source) hasStateToCarry(m *wire.PlannedMove) bool {
 	w := src.w
-	return w.streams.hasSession(m.GetSession()) || w.app.Hooks().Freeze && w.live.findByEpoch(m.GetSession(), m.GetEpoch()) != nil
+	return w.streams.HasSession(m.GetSession()) || w.live.MustMove(m.GetSession(), m.GetEpoch())
 }
 
 // reserveSession adds a busy session to the worker's table, so that all its work is queued until

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 func isMoveIdle(c *wire.Command) bool { return c.GetMoveIdle() != nil }
@@ -62,7 +63,7 @@ func TestMoveIdleLeavesActiveSessions(t *testing.T) {
 
 func TestMoveIdleLeavesLiveState(t *testing.T) {
 	w := newWorldWith(t, func(app *testApp) {
-		app.OnFreeze(func(string, Fence) ([]byte, error) { return nil, nil })
+		app.OnFreeze(func(string, handler.Fence) ([]byte, error) { return nil, nil })
 	}, "a", "b")
 	w.leave("s")
 	if got := w.moveIdle("s"); len(got) != 1 {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // TestMoveProtocol moves a session under load: what was sent to the target is parked
@@ -358,7 +359,7 @@ func TestHandlerHoldsUpTheFreeze(t *testing.T) {
 		ch := mv.sendSession(c)
 		c.frozen()
 		s := w.workers["a"].findSession("s")
-		w.clock.waitFor(t, freezeGrace/4, func() bool {
+		w.clock.waitFor(t, handler.FreezeGrace/4, func() bool {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			return s.freeze == nil
@@ -391,7 +392,7 @@ func TestWriteOvertakesTheAbort(t *testing.T) {
 		ch := mv.sendSession(c)
 		c.frozen()
 		var abort *memlog.Proposal
-		w.clock.waitFor(t, freezeGrace/4, func() bool {
+		w.clock.waitFor(t, handler.FreezeGrace/4, func() bool {
 			select {
 			case abort = <-aborts.Held():
 				return true

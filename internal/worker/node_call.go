@@ -141,19 +141,18 @@ func (s *session) dropEndedCallLists() {
 // runNodeCalls runs the handlers in order, each on top of the changes of the earlier
 // handlers, and builds their commands. Calls that it leaves out stay queued.
 func (b *batch) runNodeCalls() {
-	over := newOverlay(b.act, len(b.reqs))
 	replyBytes := 0
 	for i, r := range b.reqs {
 		l := b.calls[i]
 		if b.prepareExternalCall(r); r.refusal != nil {
 			r.outcome = r.refusal
 		}
-		w := b.invokeHandler(r, over, l.client, b.act.opener)
+		w := b.invokeHandler(r, l.client, b.act.opener)
 		if w == nil && r.resent && wire.CodeOf(r.notRun) == wire.Code_NO_APP {
 			// After NO_APP the node gives the call a new seq, so no other copy of this seq may take effect.
 			r.refuse(wire.CodeOf(r.notRun), errorMessage(r.notRun))
 			r.outcome = r.refusal
-			w = b.invokeHandler(r, over, l.client, b.act.opener)
+			w = b.invokeHandler(r, l.client, b.act.opener)
 		}
 		if w == nil {
 			b.refuseCallsFrom(i)
@@ -199,7 +198,7 @@ func (b *batch) handleNodeCallResults(res []*wire.Result, err error) {
 		return
 	}
 	for i, cmd := range b.cmds {
-		b.applyResult(cmd, res[i])
+		b.applyResult(b.reqs[i], cmd, res[i])
 		s.w.counters.countKeyOutcome(b.reqs[i], res[i])
 		b.calls[i].handleResult(b.reqs[i], res[i])
 	}

@@ -32,7 +32,7 @@ func TestCalledSessionsLeaveMemory(t *testing.T) {
 func mustCallFromNode(t *testing.T, wk *Worker, session string, calls ...*wire.NodeCall) {
 	t.Helper()
 	req := &wire.CallReq{Session: session, Incarnation: wk.Incarnation(), Calls: calls}
-	req.FirstEpoch, req.Recovery = wk.localLocation(session).GetFirstEpoch(), wk.localLocation(session).GetRecovery()
+	req.FirstEpoch, req.Recovery = wk.router.LocalLocation(session).GetFirstEpoch(), wk.router.LocalLocation(session).GetRecovery()
 	resp, err := wk.Backend().Serve(t.Context(), wk.cfg.ID, req)
 	if err != nil || len(resp.GetReplies()) != len(calls) {
 		t.Fatal(resp, err)

@@ -3,8 +3,10 @@ package worker
 import (
 	"cmp"
 	"context"
+	"hash/maphash"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -20,7 +22,7 @@ type nodeQuery struct {
 
 func (q nodeQuery) serve(ctx context.Context) (*wire.CallResp, error) {
 	defer context.AfterFunc(ctx, func() { q.req.caller.abandon(errGaveUp) })()
-	if !q.isActive() && !q.w.app.Hooks().keepsLiveState() && q.w.cfg.WaitApplied != nil {
+	if !q.isActive() && !q.w.app.Hooks().KeepsLiveState() && q.w.cfg.WaitApplied != nil {
 		act, err := q.loadInactiveRow(ctx)
 		if err != nil {
 			return nil, err
@@ -68,10 +70,9 @@ func (q nodeQuery) loadInactiveRow(ctx context.Context) (*activation, error) {
 
 // bind binds the query to the current version of an activation's state.
 func (q nodeQuery) bind(act *activation) *read {
-	return &read{act: act, req: q.req, lastPush: wire.PushCursor{Life: act.life, Seq: act.next - 1}, view: View{
-		state: act.stateSnapshot(), alarms: act.alarms, members: act.attachedMembers(), recorded: act.members, label: act.label, w: q.w, caller: &q.req.caller,
-		fence: Fence{Session: q.sum.ID, Epoch: act.epoch, Client: q.client, Seq: q.req.seq, Identity: act.opener},
-	}}
+	rd := &read{act: act, req: q.req, lastPush: wire.PushCursor{Life: act.life, Seq: act.next - 1}}
+	rd.bind(q.w, handler.Fence{Session: q.sum.ID, Epoch: act.epoch, Client: q.client, Seq: q.req.seq, Identity: act.opener})
+	return rd
 }
 
 // bindToActivation binds the query to the session's activation, and activates the session if
@@ -119,7 +120,7 @@ func (q nodeQuery) bindToActivation(ctx context.Context) (*read, error) {
 func (q nodeQuery) run(rd *read) *wire.CallResp {
 	reply := &wire.Reply{Seq: q.req.seq}
 	if x := q.req.external; x != nil {
-		x.adjustFence(&rd.view.fence, rd.act)
+		x.adjustFence(&rd.run.fence, rd.act)
 		rd.refusal = cmp.Or(q.w.access.checkExternalCaller(q.sum.ID, rd.act, q.req, wire.Permission_PERMISSION_LISTEN), rd.refusal)
 	}
 	began := q.w.cfg.Clock.Now()
@@ -149,4 +150,16 @@ func (q nodeQuery) proposeMarker(ctx context.Context, owner *wire.Owner) (positi
 		return 0, false
 	}
 	return res[0].GetPosition(), res[0].GetCode() == wire.Code_OK
+}
+
+var labelSeed = maphash.MakeSeed()
+
+// labelOfRow returns a label that is the same for each copy of one version of a row. Otherwise each query
+// of an inactive session would miss the cache.
+func labelOfRow(row *wire.SessionRow) uint64 {
+	type version struct {
+		worker string
+		change uint64
+	}
+	return maphash.Comparable(labelSeed, version{row.GetOwner().GetWorker(), row.GetChange()}) | 1
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // Exactly once, at its edges.
@@ -82,7 +83,7 @@ func TestRepliesAreKeptUntilAcknowledged(t *testing.T) {
 func TestFullReplyCacheRefusesBeforeExecuting(t *testing.T) {
 	w := newWorld(t, "a")
 	var runs int
-	w.mux.Handle("run", func(*Tx, []byte) ([]byte, error) { runs++; return nil, nil })
+	w.mux.Handle("run", func(*handler.Tx, []byte) ([]byte, error) { runs++; return nil, nil })
 	c := w.open("a", "s", false)
 	for range wire.RepliesMax {
 		c.ok(c.write("run", ""), "")

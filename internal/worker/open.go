@@ -2,20 +2,10 @@ package worker
 
 import (
 	"cmp"
-	"context"
-	"crypto/subtle"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
 )
-
-// openGrace is how long, in log time, an Open may be delayed before the log
-// refuses it. Closed sessions are remembered that long (S10).
-const openGrace = 60 * time.Second
 
 // Admission is the result of the node's authorization of a client.
 type Admission struct {
@@ -49,16 +39,16 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 	nonce := f.GetNonce()
 	if who.Nonce != nil {
 		nonce = who.Nonce
-	} else if f.GetNearby() && !w.router.ids.accepts(w.ctx, f.GetSession(), true) && w.router.ids.offerOtherID(link, "the id is in another cell: use this one") {
+	} else if f.GetNearby() && !w.router.IsNearby(f.GetSession()) && w.offerOtherID(link, "the id is in another cell: use this one") {
 		return
 	}
-	res, err := w.router.open(w.ctx, &wire.OpenSession{
+	res, err := w.router.Open(w.ctx, &wire.OpenSession{
 		Session: f.GetSession(), Nonce: nonce, DeadlineUs: who.DeadlineUS, SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttlOrDefault(f),
 		Shared: f.GetShared(), By: "client", Again: f.GetAgain(),
 		Identity: grant.GetIdentity(), Address: grant.GetAddress(), IssuedUs: grant.GetIssuedUs(),
 	})
 	if err != nil {
-		if wire.CodeOf(err) != wire.Code_RETRY || who.Nonce != nil || !w.router.ids.offerOtherID(link, errorMessage(err)) {
+		if wire.CodeOf(err) != wire.Code_RETRY || who.Nonce != nil || !w.offerOtherID(link, errorMessage(err)) {
 			endWithError(link, err)
 		}
 		return
@@ -122,15 +112,16 @@ func openTokenCode(code wire.Code) wire.Code {
 	return code
 }
 
-// isNonceUsedByOtherClient reports whether this node knows that a session was opened with
-// the nonce by a client with another secret. This saves the log entry that
-// would return the same refusal.
-func (w *Worker) isNonceUsedByOtherClient(o *wire.OpenSession) (used bool) {
-	w.cfg.View(func(st *store.Store) {
-		hash, opened := st.LookupOpen(o.GetSession(), o.GetNonce())
-		used = opened && subtle.ConstantTimeCompare(o.GetSecretHash(), hash) == 0
-	})
-	return used
+// offerOtherID ends the stream of an Open with RETRY and with an id in a nearby cell, which a client that accepts
+// any id uses for its next attempt. It reports false, and does nothing, if there is one cell or no such id.
+func (w *Worker) offerOtherID(link Link, message string) bool {
+	nonce := w.router.NearbyNonce()
+	if nonce != nil {
+		_ = link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: &wire.Bye{
+			Code: wire.Code_RETRY, Message: message, OtherSession: wire.GeneratedID(nonce), OtherNonce: nonce,
+		}}})
+	}
+	return nonce != nil
 }
 
 func (w *Worker) checkOpen(f *wire.OpenReq) error {
@@ -147,80 +138,4 @@ func (w *Worker) checkOpen(f *wire.OpenReq) error {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a ttl is between %v and %v", wire.TTLMin, wire.TTLMax)
 	}
 	return nil
-}
-
-// openHere commits an Open in this cell, and returns when messages from other cells can reach the session (C11).
-func (w *Worker) openHere(ctx context.Context, o *wire.OpenSession, forwarded bool) (*wire.Result, error) {
-	res, err := w.proposeOpen(ctx, o, forwarded)
-	if version := res.GetRecordVersion(); version != 0 && w.cfg.Cells != nil {
-		w.cfg.Cells.AwaitAnnounced(ctx, version)
-	}
-	return res, err
-}
-
-// proposeOpen gives an Open an owner, and a deadline unless it has its open token's, and proposes it in
-// this cell. The open clock that this node knows may be old: in an idle cluster only the next
-// entry advances it. An Open that the log refuses as too late is therefore
-// proposed once more, with the time that the refusal carries.
-func (w *Worker) proposeOpen(ctx context.Context, o *wire.OpenSession, forwarded bool) (*wire.Result, error) {
-	o = proto.CloneOf(o)
-	o.Owner = w.chooseFirstOwner(o.GetSession(), forwarded)
-	if o.GetDeadlineUs() != 0 {
-		if w.isNonceUsedByOtherClient(o) {
-			return &wire.Result{Code: wire.Code_TOKEN_USED}, nil
-		}
-		res, err := w.proposeAndWait(ctx, &wire.Command{Kind: &wire.Command_Open{Open: o}})
-		if err != nil {
-			return nil, err
-		}
-		return res[0], nil
-	}
-	var known uint64
-	w.cfg.View(func(st *store.Store) { known = st.Cells().OpenClockUS() })
-	for again := false; ; again = true {
-		o := proto.CloneOf(o) // copied, because the log may still reference the previous command
-		o.DeadlineUs = known + uint64(openGrace/time.Microsecond)
-		res, err := w.proposeAndWait(ctx, &wire.Command{Kind: &wire.Command_Open{Open: o}})
-		if err != nil {
-			return nil, err
-		}
-		if res[0].GetCode() != wire.Code_OPEN_TOO_LATE || again {
-			return res[0], nil
-		}
-		known = res[0].GetTimeUs()
-	}
-}
-
-// chooseFirstOwner returns the owner of a new session: this worker, or any worker
-// that seems alive if this one drains or another cell has forwarded the Open. (A client that
-// cannot reach that worker can use a relay.)
-func (w *Worker) chooseFirstOwner(session string, forwarded bool) *wire.Owner {
-	owner := w.selfAsOwner()
-	w.cfg.View(func(st *store.Store) {
-		if !forwarded && st.Worker(w.cfg.ID).GetState() != wire.WorkerState_WORKER_STATE_DRAINING {
-			return
-		}
-		workers := st.Workers()
-		candidates := make([]migrate.Candidate, len(workers))
-		for i, r := range workers {
-			candidates[i] = migrate.Candidate{
-				ID: r.GetId(), Incarnation: r.GetIncarnation(), Capacity: r.GetCapacity(),
-				Eligible: r.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE && !w.seemsDead(r.GetId()),
-			}
-		}
-		if i, ok := migrate.Place(session, candidates, migrate.PlacementFactor); ok {
-			owner = &wire.Owner{Worker: workers[i].GetId(), Incarnation: workers[i].GetIncarnation()}
-		}
-	})
-	return owner
-}
-
-// seemsDead reports whether Config.Alive considers a node dead. The log records
-// that only some seconds later.
-func (w *Worker) seemsDead(id string) bool {
-	if w.cfg.Alive == nil {
-		return false
-	}
-	alive, known := w.cfg.Alive(id)
-	return known && !alive
 }

@@ -50,7 +50,7 @@ func TestSharedSessionIsFull(t *testing.T) {
 // to a node that has just died, which the log still holds for active.
 func TestOpenAtADrainingNodeAvoidsTheDead(t *testing.T) {
 	w := newWorld(t, "a", "b", "c")
-	w.workers["a"].cfg.Alive = func(id string) (alive, known bool) { return id != "b", true }
+	w.dead = "b"
 	w.must(&wire.Command{Kind: &wire.Command_StartJob{StartJob: &wire.StartJob{
 		Nonce: fresh(16), Kind: wire.JobKind_JOB_KIND_DRAIN, Worker: "a", By: "operator",
 	}}})

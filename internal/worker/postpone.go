@@ -17,12 +17,6 @@ const (
 	interruptAfter = time.Second
 )
 
-// NotRunError is the result of Application.Invoke for a request that must run again later. Nothing is
-// committed. A node that waits for the request gets Err, which must have a retryable code.
-type NotRunError struct{ Err error }
-
-func (e NotRunError) Error() string { return e.Err.Error() }
-
 // backoff pauses a client's queue after a request could not run.
 type backoff struct {
 	pause time.Duration // the length of the last pause
@@ -58,12 +52,14 @@ func (b *batch) postponeFrom(i int) {
 	}
 }
 
-// Interrupted returns a channel that is closed when a move has waited too long for this handler. A handler
-// that only waits for another process should then return a NotRunError: the next owner runs it.
-func (tx *Tx) Interrupted() <-chan struct{} {
-	tx.batch.s.mu.Lock()
-	defer tx.batch.s.mu.Unlock()
-	return tx.batch.interruptChannel()
+// Interrupted implements handler.Caller. No move waits for a query.
+func (run *handlerRun) Interrupted() <-chan struct{} {
+	if run.batch == nil {
+		return nil
+	}
+	run.batch.s.mu.Lock()
+	defer run.batch.s.mu.Unlock()
+	return run.batch.interruptChannel()
 }
 
 // interruptChannel returns the channel of Tx.Interrupted. s.mu is held.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -21,18 +22,12 @@ const (
 	ReturnGrace = 15 * time.Second
 )
 
-// Member is a user that is attached to a session, with one or several clients.
-type Member struct {
-	ID       string // Identity, or for an anonymous client its instance in hexadecimal
-	Identity string
-}
-
-func compareMembers(a, b Member) int { return cmp.Compare(a.ID, b.ID) }
+func compareMembers(a, b handler.Member) int { return cmp.Compare(a.ID, b.ID) }
 
 // presence is an activation's progress in running join and leave hooks.
 type presence struct {
-	changed  bool     // the record may differ from the attached clients
-	attached []Member // caches activation.attachedMembers
+	changed  bool             // the record may differ from the attached clients
+	attached []handler.Member // caches activation.cachedMembers
 	// missing holds the recorded members that have not attached in this epoch. It is nil before the
 	// first comparison.
 	missing *missingMembers
@@ -43,29 +38,27 @@ type presence struct {
 	retryAt time.Duration // by the worker's clock
 }
 
-func memberOf(m *wire.Member) Member { return Member{ID: m.GetId(), Identity: m.GetIdentity()} }
-
 type missingMembers struct {
-	members []Member
+	members []handler.Member
 	until   time.Duration // by the worker's clock
 }
 
 // invalidate notes that a client has detached.
 func (p *presence) invalidate() { p.changed, p.attached = true, nil }
 
-// attachedMembers returns the members that have an attachment, sorted by ID. The result is immutable.
-// The session's mutex is held, or the caller runs the session's batch.
-func (a *activation) attachedMembers() []Member {
+// cachedMembers is AttachedMembers with a cache. The result is immutable. The session's mutex is held.
+func (a *activation) cachedMembers() []handler.Member {
 	if a.presence.attached == nil {
-		a.presence.attached = a.listAttachedMembers()
+		a.presence.attached = a.AttachedMembers()
 	}
 	return a.presence.attached
 }
 
-func (a *activation) listAttachedMembers() []Member {
-	members := make([]Member, 0, len(a.numbers))
+// AttachedMembers implements handler.State. It does not use the cache, which a query may fill while a handler runs.
+func (a *activation) AttachedMembers() []handler.Member {
+	members := make([]handler.Member, 0, len(a.numbers))
 	for client := range a.numbers {
-		m := Member{Identity: a.clientIdentity(client)}
+		m := handler.Member{Identity: a.clientIdentity(client)}
 		if m.ID = m.Identity; m.ID == "" {
 			m.ID = hex.EncodeToString([]byte(client))
 		}
@@ -75,67 +68,6 @@ func (a *activation) listAttachedMembers() []Member {
 	return slices.Compact(members)
 }
 
-// Members returns the session's members, sorted by ID: the recorded members if the application has
-// a join or leave hook, and otherwise the attached members.
-func (v *View) Members() []Member {
-	tracks, tx := v.w.app.Hooks().tracksMembers(), v.tx
-	switch {
-	case tx == nil && tracks:
-		return joinedMembers(v.recorded)
-	case tx == nil:
-		return slices.Clone(v.members)
-	}
-	tx.mu.Lock()
-	defer tx.mu.Unlock()
-	switch {
-	case tx.ended:
-		return nil
-	case !tracks:
-		return tx.over.act.listAttachedMembers() // not cached: a query may fill the cache meanwhile
-	case tx.over.member != nil:
-		return joinedMembers(withMemberChange(slices.Clone(tx.over.act.members), tx.over.member, 0))
-	}
-	return joinedMembers(tx.over.act.members)
-}
-
-func (h Hooks) tracksMembers() bool { return h.Join || h.Leave }
-
-// joinedMembers returns the members whose join hook has run, and whose leave hook has not.
-func joinedMembers(recorded []*wire.Member) (members []Member) {
-	for _, m := range recorded {
-		if !m.GetJoining() {
-			members = append(members, memberOf(m))
-		}
-	}
-	return members
-}
-
-func findMember(members []*wire.Member, id string) (int, bool) {
-	return slices.BinarySearchFunc(members, id, func(m *wire.Member, id string) int { return cmp.Compare(m.GetId(), id) })
-}
-
-// withMemberChange applies the change of a Write at a position to members, in place.
-func withMemberChange(members []*wire.Member, c *wire.MemberChange, position uint64) []*wire.Member {
-	i, found := findMember(members, c.GetMember().GetId())
-	if found {
-		members = slices.Delete(members, i, i+1)
-	}
-	if m := store.MemberAfter(c, position); m != nil {
-		members = slices.Insert(members, i, m)
-	}
-	return members
-}
-
-// applyMemberChanges applies the member changes of a committed Write.
-func (a *activation) applyMemberChanges(changes []*wire.MemberChange, position uint64) {
-	if len(changes) > 0 {
-		a.members = slices.Clone(a.members)
-	}
-	for _, c := range changes {
-		a.members = withMemberChange(a.members, c, position)
-	}
-}
-
 // takePresenceBatch returns a batch that runs the next pending hook or marks hooks as pending, or nil. s.mu is held.
 func (s *session) takePresenceBatch() *batch {
 	if s.act == nil || !s.act.presence.changed {
@@ -143,49 +75,49 @@ func (s *session) takePresenceBatch() *batch {
 	}
 	p, hooks, now := &s.act.presence, s.w.app.Hooks(), s.w.cfg.Clock.Now()
 	entries := s.act.members
-	if p.changed = false; !hooks.tracksMembers() && len(entries) == 0 {
+	if p.changed = false; !hooks.TracksMembers() && len(entries) == 0 {
 		return nil
 	}
-	var attached []Member
-	if hooks.tracksMembers() { // otherwise an earlier build has left a record, which is emptied
-		attached = s.act.attachedMembers()
+	var attached []handler.Member
+	if hooks.TracksMembers() { // otherwise an earlier build has left a record, which is emptied
+		attached = s.act.cachedMembers()
 	}
 	if p.missing == nil {
 		p.missing = &missingMembers{until: now + ReturnGrace}
 		for _, e := range entries {
-			p.missing.members = append(p.missing.members, memberOf(e))
+			p.missing.members = append(p.missing.members, handler.MemberOf(e))
 		}
 		if len(entries) > 0 {
 			s.comparePresenceAfter(ReturnGrace)
 		}
 	}
-	p.missing.members = slices.DeleteFunc(p.missing.members, func(m Member) bool { return now >= p.missing.until || slices.Contains(attached, m) })
+	p.missing.members = slices.DeleteFunc(p.missing.members, func(m handler.Member) bool { return now >= p.missing.until || slices.Contains(attached, m) })
 	for _, joining := range [...]bool{false, true} {
 		for _, e := range entries {
 			// Nothing waits while its member is attached, because the member's calls must follow the join.
-			if mayWait := !joining && !slices.Contains(attached, memberOf(e)); e.Cause != 0 && e.Joining == joining && (!mayWait || now >= p.retryAt) {
+			if mayWait := !joining && !slices.Contains(attached, handler.MemberOf(e)); e.Cause != 0 && e.Joining == joining && (!mayWait || now >= p.retryAt) {
 				return s.newHookBatch(e, mayWait)
 			}
 		}
 	}
-	if changes := p.markPendingHooks(entries, attached, now); len(changes) > 0 {
-		return s.newPresenceBatch(&request{origin: FromJoin, method: "members", outcome: &wire.Reply{}, event: &event{}}, &presenceChange{changes: changes})
+	if changes := p.markPendingHooks(&s.act.committed, attached, now); len(changes) > 0 {
+		return s.newPresenceBatch(&request{origin: handler.FromJoin, method: "members", outcome: &wire.Reply{}, event: &event{}}, &presenceChange{changes: changes})
 	}
 	return nil
 }
 
 // markPendingHooks returns the changes that give a cause to each leave and join that the recorded members lack.
-func (p *presence) markPendingHooks(recorded []*wire.Member, attached []Member, now time.Duration) (changes []*wire.MemberChange) {
-	mark := func(m Member, joining bool) {
-		changes = append(changes, &wire.MemberChange{Member: &wire.Member{Id: m.ID, Identity: m.Identity, Cause: newCause(), Joining: joining}})
+func (p *presence) markPendingHooks(recorded *committed, attached []handler.Member, now time.Duration) (changes []*wire.MemberChange) {
+	mark := func(m handler.Member, joining bool) {
+		changes = append(changes, &wire.MemberChange{Member: &wire.Member{Id: m.ID, Identity: m.Identity, Cause: handler.NewCause(), Joining: joining}})
 	}
-	for _, e := range recorded {
-		if m := memberOf(e); e.Cause == 0 && !slices.Contains(attached, m) && !slices.Contains(p.missing.members, m) && now >= p.retryAt {
+	for _, e := range recorded.members {
+		if m := handler.MemberOf(e); e.Cause == 0 && !slices.Contains(attached, m) && !slices.Contains(p.missing.members, m) && now >= p.retryAt {
 			mark(m, false)
 		}
 	}
 	for _, m := range attached {
-		if _, found := findMember(recorded, m.ID); !found {
+		if _, found := recorded.findMember(m.ID); !found {
 			mark(m, true)
 		}
 	}
@@ -214,10 +146,10 @@ type presenceChange struct {
 // newHookBatch returns the batch of the pending hook of a member.
 func (s *session) newHookBatch(e *wire.Member, mayWait bool) *batch {
 	hooks := s.w.app.Hooks()
-	r := &request{origin: FromJoin, method: "OnJoin", cause: e.Cause, event: &event{member: memberOf(e)}}
+	r := &request{origin: handler.FromJoin, method: "OnJoin", cause: e.Cause, event: &event{member: handler.MemberOf(e)}}
 	r.again, r.old = e.Set < s.act.first, s.act.guard.precedesIndex(e.Set>>store.PositionBits)
 	if !e.Joining {
-		r.origin, r.method = FromLeave, "OnLeave"
+		r.origin, r.method = handler.FromLeave, "OnLeave"
 	}
 	switch p := &s.act.presence; {
 	case e.Joining && !hooks.Join, !e.Joining && !hooks.Leave:
@@ -235,9 +167,9 @@ func (s *session) newPresenceBatch(r *request, c *presenceChange) *batch {
 }
 
 func (c *presenceChange) runHandlers(b *batch) {
-	r, over := b.reqs[0], newOverlay(b.act, 1)
-	over.member = c.changes[0]
-	w := b.invokeHandler(r, over, "member "+r.event.member.ID, r.event.member.Identity)
+	r := b.reqs[0]
+	b.over.ChangeMember(c.changes[0])
+	w := b.invokeHandler(r, "member "+r.event.member.ID, r.event.member.Identity)
 	if w == nil {
 		return
 	}
@@ -249,7 +181,7 @@ func (c *presenceChange) handleResults(b *batch, res []*wire.Result, err error) 
 	s, p, r := b.s, &b.act.presence, b.reqs[0]
 	code := wire.CodeOf(err)
 	if err == nil {
-		if code = res[0].GetCode(); !b.applyResult(b.cmds[0], res[0]) {
+		if code = res[0].GetCode(); !b.applyResult(b.reqs[0], b.cmds[0], res[0]) {
 			return
 		}
 	}

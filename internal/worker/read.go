@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // A query runs on one version of the activation, taken after the query arrived
@@ -25,12 +26,15 @@ const leaseLeftMin = time.Millisecond
 
 // read is a query in progress. Its fields do not change once it has run.
 type read struct {
-	s    *session
-	act  *activation
-	att  *attachment
-	req  *request
-	view View
-	// lastPush is the last push that view includes. Only a node's query sets it.
+	s     *session
+	act   *activation
+	att   *attachment
+	req   *request
+	run   handlerRun
+	state version
+	label uint64 // of state
+	view  handler.View
+	// lastPush is the last push that state includes. Only a node's query sets it.
 	lastPush wire.PushCursor
 	// refusal, if set, is the query's outcome, and its handler does not run.
 	refusal *wire.Error
@@ -73,10 +77,7 @@ func (s *session) isBehindWrite(q *queue, r *request) bool {
 // newRead binds a query to the current version of the state. s.mu is held.
 func (s *session) newRead(att *attachment, r *request) *read {
 	rd := &read{s: s, act: s.act, att: att, req: r, refusal: s.upgrade.refusal(s)}
-	rd.view = View{
-		state: s.act.stateSnapshot(), alarms: s.act.alarms, members: s.act.attachedMembers(), recorded: s.act.members, label: s.act.label, w: s.w, caller: &r.caller,
-		fence: Fence{Session: s.id, Epoch: s.act.epoch, Client: att.name[:len(att.client)], Seq: r.seq, Identity: att.grant.GetIdentity()},
-	}
+	rd.bind(s.w, handler.Fence{Session: s.id, Epoch: s.act.epoch, Client: att.name[:len(att.client)], Seq: r.seq, Identity: att.grant.GetIdentity()})
 	rd.resp.Seq, rd.resp.Attempt, rd.resp.Epoch = r.seq, r.attempt, s.act.epoch
 	rd.resp.Change, rd.resp.Settled = s.act.change, true
 	if !s.w.app.Method(r.method).Quick {
@@ -86,6 +87,11 @@ func (s *session) newRead(att *attachment, r *request) *read {
 		att.queries[r.seq] = r
 	}
 	return rd
+}
+
+// bind takes the version of the activation on which the query runs.
+func (rd *read) bind(w *Worker, fence handler.Fence) {
+	rd.run, rd.state, rd.label = handlerRun{w: w, req: rd.req, fence: fence}, rd.act.currentVersion(), rd.act.label
 }
 
 // removeFromPending removes the query from its attachment's pending queries. s.mu is
@@ -133,7 +139,7 @@ func (rd *read) runAndRespond() {
 func queryOutcome(payload []byte, err error) (_ []byte, code wire.Code, message string) {
 	switch {
 	case err != nil:
-		code, message = classifyError(err)
+		code, message = handler.ClassifyError(err)
 		return nil, code, message
 	case len(payload) > wire.QueryReplyBytesMax:
 		return nil, wire.Code_REPLY_TOO_LARGE,
@@ -145,8 +151,9 @@ func queryOutcome(payload []byte, err error) (_ []byte, code wire.Code, message 
 // runHandler runs the handler, unless it is suspected of crashing earlier owners
 // (see rerun.go).
 func (rd *read) runHandler() (_ []byte, err error) {
-	w, r := rd.view.w, rd.req
-	if span := w.startSpan("query", r, &rd.view.fence); span != nil {
+	w, r := rd.run.w, rd.req
+	rd.view = handler.NewView(w.app, &rd.state, rd.label, rd.run.handlerRequest())
+	if span := w.startSpan("query", r, &rd.run.fence); span != nil {
 		defer func() { span.endQuery(err) }()
 	}
 	if rd.refusal != nil {
@@ -154,17 +161,17 @@ func (rd *read) runHandler() (_ []byte, err error) {
 	}
 	if w.isSuspect(rd.act, r) {
 		ctx := rd.view.Context()
-		run := rd.act.guard.beginRun(ctx, rd.view.fence, r.old)
+		run := rd.act.guard.beginRun(ctx, rd.run.fence, r.old)
 		if run == nil {
 			return nil, w.crashedNodesError(rd.view.Session(), r.method)
 		}
 		defer rd.act.guard.endRun(ctx, run)
 	}
 	if w.app.Method(r.method).Quick {
-		return w.app.runQuery(&rd.view, r)
+		return w.runQuery(&rd.view, r)
 	}
-	limit := w.startTimeLimit(&rd.view.fence, r, true)
-	payload, err := w.app.runQuery(&rd.view, r)
+	limit := w.startTimeLimit(&rd.run.fence, r, true)
+	payload, err := w.runQuery(&rd.view, r)
 	if limit.stop(); r.caller.err(0) == errTimeLimit && wire.CodeOf(err) != wire.Code_NO_APP {
 		return nil, errTimeLimit
 	}

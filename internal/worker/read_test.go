@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 func TestQueryWaitsForItsClientsEarlierWrite(t *testing.T) {
@@ -28,7 +29,7 @@ func TestQueryWaitsForItsClientsEarlierWrite(t *testing.T) {
 func TestLargestValueCanBeRead(t *testing.T) {
 	size := wire.ValueBytesMax + 1000
 	w := newWorldWith(t, func(m *testApp) {
-		m.HandleRead("large", func(*View, []byte) ([]byte, error) { return make([]byte, size), nil })
+		m.HandleRead("large", func(*handler.View, []byte) ([]byte, error) { return make([]byte, size), nil })
 	}, "a")
 	c := w.open("a", "s", false)
 	if r := c.response(c.query("large", "")); r.GetCode() != wire.Code_OK || len(r.GetPayload()) != size {

@@ -11,6 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/live"
 )
 
 // A handler can crash its process: by a panic in a goroutine that it started, or by running out of
@@ -84,7 +86,7 @@ func (s *session) guardFor(row *wire.SessionRow) *crashGuard {
 
 // beginRun records that a handler begins, and returns the run for endRun. old is set if the request was pending at both
 // earlier crashes. beginRun returns nil if the handler must not run again.
-func (g *crashGuard) beginRun(ctx context.Context, f Fence, old bool) *wire.Suspects_Run {
+func (g *crashGuard) beginRun(ctx context.Context, f handler.Fence, old bool) *wire.Suspects_Run {
 	run := &wire.Suspects_Run{Cause: xxhash.Sum64(binary.BigEndian.AppendUint64([]byte(f.Client), f.Seq)), Epoch: g.epoch, Last: old}
 	g.mu.Lock()
 	if i := slices.IndexFunc(g.runs, func(r *wire.Suspects_Run) bool { return r.GetCause() == run.GetCause() && r.GetEpoch() != g.epoch }); i >= 0 {
@@ -131,7 +133,7 @@ func (g *crashGuard) precedesTime(us, sinceUS uint64) bool {
 // isSuspect reports whether a request's handler may have crashed the session's earlier owners.
 func (w *Worker) isSuspect(act *activation, r *request) bool {
 	// A crash after lostTogether ends the series, so a record would not count.
-	return act.guard != nil && r.again && w.app.mayCrashNode(r) && w.cfg.LogTime() < act.since+microseconds(lostTogether)
+	return act.guard != nil && r.again && w.mayCrashNode(r) && w.cfg.LogTime() < act.since+microseconds(lostTogether)
 }
 
 // crashedNodesError logs that a handler does not run again, and returns the error for its caller.
@@ -141,18 +143,17 @@ func (w *Worker) crashedNodesError(session, method string) *wire.Error {
 }
 
 // runGuardedHandler is runHandler, unless the handler has crashed earlier owners.
-func (tx *Tx) runGuardedHandler(r *request) *wire.Reply {
-	act := tx.over.act
-	if !tx.w.isSuspect(act, r) {
-		return tx.runHandler(r)
+func (run *handlerRun) runGuardedHandler() *wire.Write {
+	w, r, act := run.w, run.req, run.batch.act
+	if !w.isSuspect(act, r) {
+		return run.runHandler()
 	}
-	run := act.guard.beginRun(tx.Context(), tx.fence, r.old)
-	if r.permanent = run == nil; r.permanent {
-		err := tx.w.crashedNodesError(tx.Session(), r.method)
-		return &wire.Reply{Seq: r.seq, Code: err.Code, Message: err.Message}
+	noted := act.guard.beginRun(run.Context(), run.fence, r.old)
+	if r.permanent = noted == nil; r.permanent {
+		return r.failWith(w.crashedNodesError(run.fence.Session, r.method))
 	}
-	defer act.guard.endRun(tx.w.ctx, run) // before the batch's next handler, whose crash is not this handler's
-	return tx.runHandler(r)
+	defer act.guard.endRun(w.ctx, noted) // before the batch's next handler, whose crash is not this handler's
+	return run.runHandler()
 }
 
 // beginResume records that Application.Resume begins. It returns the function that records the hook's end
@@ -161,7 +162,7 @@ func (g *crashGuard) beginResume(ctx context.Context) (end func()) {
 	if g == nil {
 		return func() {}
 	}
-	run := g.beginRun(ctx, Fence{Client: "OnResume"}, false) // the hook did not run before the first crash
+	run := g.beginRun(ctx, handler.Fence{Client: "OnResume"}, false) // the hook did not run before the first crash
 	if run == nil {
 		return nil
 	}
@@ -170,4 +171,12 @@ func (g *crashGuard) beginResume(ctx context.Context) (end func()) {
 		cancel()
 		g.endRun(ended, run)
 	}
+}
+
+// beginEpoch is live.Table.BeginEpoch with the session's guard. s.mu is not held.
+func (s *session) beginEpoch(res *wire.Result, state live.State) (lost bool) {
+	s.mu.Lock()
+	guard := s.guardFor(res.GetRow())
+	s.mu.Unlock()
+	return s.w.live.BeginEpoch(res, state, guard.beginResume)
 }

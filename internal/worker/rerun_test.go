@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // TestHandlerThatEndsNodes loses each owner while a handler runs, as if the handler ended
@@ -138,7 +139,7 @@ func TestHarmlessHandlersAreNotBlamed(t *testing.T) {
 
 	t.Run("a query that had ended", func(t *testing.T) {
 		_, c, crash := start(t, func(app *testApp) {
-			app.HandleRead("slowget", func(*View, []byte) ([]byte, error) { return nil, nil })
+			app.HandleRead("slowget", func(*handler.View, []byte) ([]byte, error) { return nil, nil })
 		})
 		for attempt := uint32(3); attempt < 6; attempt++ { // each response is lost
 			send(c, &wire.Request{Seq: 1, Method: "slowget", Payload: []byte("k"), ReadOnly: true, Attempt: attempt})
@@ -165,7 +166,9 @@ func TestHarmlessHandlersAreNotBlamed(t *testing.T) {
 		builtin bool
 	}{"a call that met one crash": {2, false}, "a built-in method": {3, true}} {
 		t.Run(name, func(t *testing.T) {
-			w, client, crash := start(t, func(app *testApp) { app.methods["block"] = Method{Kind: MethodWrite, Builtin: c.builtin} })
+			w, client, crash := start(t, func(app *testApp) {
+				app.methods["block"] = handler.Method{Kind: handler.MethodWrite, Builtin: c.builtin}
+			})
 			send(client, &wire.Request{Seq: 1, Method: "block", Attempt: c.attempt})
 			<-w.running
 			crash()

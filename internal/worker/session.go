@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // session is the actor of one session on this worker.
@@ -122,7 +123,7 @@ type queue struct {
 
 // request is a Request or CancelReq of a client.
 type request struct {
-	origin  Origin
+	origin  handler.Origin
 	client  []byte
 	seq     uint64
 	prev    uint64
@@ -154,6 +155,7 @@ type request struct {
 	refusal *wire.Reply // see refuse
 	// permanent is set if the handler failed in a way that a retry would not change.
 	permanent   bool
+	label       uint64           // of the state after the last run
 	report      *wire.AttemptRef // the attempt whose output the last run has applied
 	traceparent string           // of the caller's span; see trace.go
 	notRun      error            // why the last attempt could not run the handler; see postpone.go
@@ -162,11 +164,12 @@ type request struct {
 
 // event holds the fields of a Call that only messages, tasks and hooks have.
 type event struct {
-	timer  *wire.TimerID
-	peer   string
-	member Member
-	err    error
-	result *wire.Reply // of the task whose result handler has failed
+	stateVersion uint32 // before an upgrade
+	timer        *wire.TimerID
+	peer         string
+	member       handler.Member
+	err          error
+	result       *wire.Reply // of the task whose result handler has failed
 }
 
 func newAttachment(link Link, client []byte, sent uint64) *attachment {
@@ -300,7 +303,7 @@ func (s *session) isIdle() bool {
 	}
 	// With alarms or without members, runActor must still set the alarm timer or call
 	// deactivateIfIdle.
-	return len(s.act.alarms) == 0 && len(s.act.numbers) > 0
+	return len(s.act.timers) == 0 && len(s.act.numbers) > 0
 }
 
 // overloadRetry is the delay before commands that must reach the log are
@@ -397,7 +400,7 @@ func (s *session) rebuildActivation(res *wire.Result) {
 	} else {
 		s.dismissListeners()
 		s.recordServedInterval()
-		s.w.streams.endEarlierEpochs(s.id, act.epoch)
+		s.w.streams.EndEarlierEpochs(s.id, act.epoch)
 	}
 	act.records.startAfter(res)
 	act.first, act.streamsSince = first, since
@@ -414,7 +417,7 @@ func (s *session) disconnectDisplacedClient(client string, q *queue) {
 	q.att.link.Bye(wire.Code_DISPLACED, "another client attached to the session")
 	s.w.cfg.Logger.Info("a client lost its session to another one", "session", s.id)
 	s.removeClient(client)
-	s.w.streams.endClientStreams(s.id, client, wire.Errorf(wire.Code_DISPLACED, "another client attached to the session"))
+	s.w.streams.EndClientStreams(s.id, client, wire.Errorf(wire.Code_DISPLACED, "another client attached to the session"))
 }
 
 // sendHeldReplies sends the replies that waited for a Claim.
@@ -445,7 +448,7 @@ func (s *session) deactivateAfterRefusal(code wire.Code) {
 // deactivate ends the activation and all its streams. s.mu is held.
 func (s *session) deactivate(code wire.Code, message string) {
 	s.disconnectAllClients(code, message)
-	s.w.streams.handleDeactivation(s.id, code, message)
+	s.w.streams.HandleDeactivation(s.id, code, message)
 	s.recordServedInterval()
 	s.act, s.stale, s.held = nil, false, nil
 	s.alarmTimer.stop()
@@ -481,7 +484,7 @@ func (s *session) disconnectAllClients(code wire.Code, message string) {
 		}
 		q.att.link.Bye(code, message)
 	}
-	s.w.streams.disconnectLinks(s.id, "", code, message)
+	s.w.streams.DisconnectLinks(s.id, "", code, message)
 	s.held = nil
 }
 

@@ -4,10 +4,11 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/live"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
 )
@@ -20,14 +21,9 @@ type Source struct{ w *Worker }
 // Source returns the part of the worker that moves sessions to other nodes.
 func (w *Worker) Source() *Source { return &w.source }
 
-const (
-	// freezeGrace is how long a running handler may delay a freeze before the
-	// move is aborted (H6).
-	freezeGrace = 5 * time.Second
-	// capturesMax bounds the captures of one move. The state is captured again if
-	// the row changed after the snapshot.
-	capturesMax = 2
-)
+// capturesMax bounds the captures of one move. The state is captured again if
+// the row changed after the snapshot.
+const capturesMax = 2
 
 // freeze records that this worker has stopped serving a session for a move. It
 // names the migration, so that another migration cannot use its attestation
@@ -36,8 +32,7 @@ type freeze struct {
 	migration uint64
 	warm      [][]byte // the attached clients, all of them warm at the target
 	conns     []*wire.Connection
-	live      []byte // the live state from Application.Freeze
-	hasLive   bool
+	live      live.State
 	last      uint64 // position of an Attach committed during the freeze; 0: none
 	once      sync.Once
 	settled   chan struct{} // closed once no command of the session is in flight
@@ -98,12 +93,12 @@ func (src *Source) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire
 	if err := src.awaitMigrationBegun(ctx, m); err != nil {
 		return nil, err
 	}
-	if err := src.w.streams.stopHandlers(m); err != nil {
+	if err := src.w.streams.StopHandlers(m); err != nil {
 		return nil, err
 	}
 	s, f, err := src.freezeSession(req)
 	if err != nil {
-		src.w.streams.restartHandlers(m)
+		src.w.streams.RestartHandlers(m)
 		return nil, err
 	}
 	began := src.w.cfg.Clock.Now()
@@ -130,7 +125,8 @@ func (src *Source) quiesceAndTransfer(s *session, f *freeze, req *wire.SendSessi
 	if err := src.awaitQuiescence(s, f); err != nil {
 		return nil, err
 	}
-	if err := src.w.live.takeFromApplication(f, req.GetMigration()); err != nil {
+	var err error
+	if f.live, err = src.w.live.Freeze(req.GetMigration()); err != nil {
 		return nil, err
 	}
 	settled()
@@ -218,7 +214,7 @@ func isWarm(warm [][]byte, client string) bool {
 // have results.
 func (src *Source) awaitQuiescence(s *session, f *freeze) error {
 	late := make(chan struct{})
-	t := src.w.cfg.Clock.AfterFunc(freezeGrace, func() { close(late) })
+	t := src.w.cfg.Clock.AfterFunc(handler.FreezeGrace, func() { close(late) })
 	defer t.Stop()
 	defer src.w.cfg.Clock.AfterFunc(interruptAfter, func() { f.interruptHandlers(s) }).Stop()
 	select {
@@ -228,9 +224,9 @@ func (src *Source) awaitQuiescence(s *session, f *freeze) error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.running != nil {
-			return wire.Errorf(wire.Code_OVERLOADED, "the handler of %q has not returned for %v", s.running.reqs[0].method, freezeGrace)
+			return wire.Errorf(wire.Code_OVERLOADED, "the handler of %q has not returned for %v", s.running.reqs[0].method, handler.FreezeGrace)
 		}
-		return wire.Errorf(wire.Code_OVERLOADED, "the log has not answered for %v", freezeGrace)
+		return wire.Errorf(wire.Code_OVERLOADED, "the log has not answered for %v", handler.FreezeGrace)
 	case <-src.w.ctx.Done():
 		return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
@@ -245,8 +241,8 @@ func (src *Source) transferSession(s *session, f *freeze, req *wire.SendSessionR
 		if err != nil {
 			return nil, err
 		}
-		state.Live, state.HasLive = f.live, f.hasLive
-		src.w.streams.captureStates(m, state)
+		state.Live, state.HasLive = f.live.Data, f.live.Present
+		src.w.streams.CaptureStates(m, state)
 		sealed, _, err := migrate.Seal(src.w.cfg.Seals.Newest(), migrate.BindingOf(src.w.cfg.ClusterID(), m), state, src.w.cfg.Rand)
 		if err != nil {
 			return nil, err
@@ -332,8 +328,8 @@ func (src *Source) abortMove(s *session, f *freeze, m *wire.Migration, why strin
 			s.finishMove()
 			return res[0].GetMigration()
 		}
-		src.w.live.returnToApplication(f, m)
-		src.w.streams.restartHandlers(m)
+		src.w.live.Unfreeze(m, f.live)
+		src.w.streams.RestartHandlers(m)
 		if s.unfreeze(m, f, res[1]) {
 			// Events about the session were ignored during the freeze, so check now whether
 			// its epoch has ended.
@@ -348,7 +344,7 @@ func abortReason(out *wire.TransferResp, err error) string {
 	if err == nil {
 		return "the target could not take the session: " + out.GetCode().Label()
 	}
-	return "the source gave up: " + truncateText(err.Error())
+	return "the source gave up: " + handler.TruncateText(err.Error())
 }
 
 // finishMove drops the session at the source after the pivot.
@@ -356,7 +352,7 @@ func (s *session) finishMove() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.freeze = nil
-	s.w.streams.dropMovedStreams(s.id)
+	s.w.streams.DropMovedStreams(s.id)
 	s.deactivate(wire.Code_MOVED, "the session has moved")
 	s.resumeWork()
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/locate"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -195,14 +196,14 @@ func (b *standbys) serveStandby(link Link, f *wire.AttachReq, renew func() (*wir
 	if b.w.refuseIfUnavailable(link) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(b.w.ctx, attachTimeout)
+	ctx, cancel := context.WithTimeout(b.w.ctx, locate.Timeout)
 	loc, err := b.w.locateAndCheckAccess(ctx, f)
 	cancel()
 	if err != nil {
 		endWithError(link, err)
 		return
 	}
-	if loc.GetCell() != b.w.router.ownCell() { // no node of this cell can become its owner
+	if loc.GetCell() != b.w.router.OwnCell() { // no node of this cell can become its owner
 		if to := b.w.nodeInfo(loc.GetOwner().GetWorker()); to != nil && loc.GetValid() {
 			_ = link.Send(redirectFrame(to, loc.GetEpoch()))
 		}

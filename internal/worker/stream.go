@@ -1,168 +1,86 @@
 package worker
 
 import (
-	"bytes"
-	"context"
+	"crypto/subtle"
+	"io"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/wire/bytestream"
+	"github.com/baton-cluster/baton/internal/worker/streams"
 )
 
-// ServerStream is one run of a handler on a byte stream. Read is for one goroutine
-// at a time, and so is Write.
-type ServerStream struct {
-	st     *stream
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	done   chan struct{} // closed when the handler has returned
-	cookie []byte
-	again  bool
-}
-
-// Context ends when the handler must return. Its cause (context.Cause) is a
-// typed error: STREAM_MOVED, STREAM_LOST, CANCELLED by the client,
-// SHUTTING_DOWN, DISPLACED, or the error that ended the session.
-func (r *ServerStream) Context() context.Context { return r.ctx }
-
-// Session is the session's id.
-func (r *ServerStream) Session() string { return r.st.session }
-
-// Fence names the stream for other systems: the epoch rises with each owner,
-// and Seq is the stream's number, which is unique per client.
-func (r *ServerStream) Fence() Fence {
-	return Fence{Session: r.st.session, Epoch: r.st.epoch, Client: r.st.key.client, Seq: r.st.key.id, Identity: r.st.identity}
-}
-
-// Method is the method that the stream was opened with.
-func (r *ServerStream) Method() string { return r.st.method }
-
-// Argument returns the argument that the client opened the stream with.
-func (r *ServerStream) Argument() []byte { return bytes.Clone(r.st.argument) }
-
-// Resumed reports whether another run came before this one, here or on another
-// node, and returns the cookie of its last Ack.
-func (r *ServerStream) Resumed() (cookie []byte, again bool) { return bytes.Clone(r.cookie), r.again }
-
-// ReadOffset is how many bytes from the client have been read since the stream
-// began: a resumed run begins at the acknowledged offset.
-func (r *ServerStream) ReadOffset() uint64 {
-	r.st.mu.Lock()
-	defer r.st.mu.Unlock()
-	return r.st.in.ReadOffset()
-}
-
-// WriteOffset is how many bytes have been written to the client since the
-// stream began. A resumed run continues after the last byte that the previous
-// run wrote; bytes in flight are delivered.
-func (r *ServerStream) WriteOffset() uint64 {
-	r.st.mu.Lock()
-	defer r.st.mu.Unlock()
-	return r.st.out.EndOffset()
-}
-
-// Read reads from the client, and returns io.EOF when the client has closed its
-// side. Other errors are the Context's cause, or BAD_REQUEST for a resumable
-// handler that keeps reading without calling Ack.
-func (r *ServerStream) Read(p []byte) (n int, err error) {
-	err = r.retryUntilDone(func(st *stream) (done bool, err error) {
-		if !st.in.Readable() && len(p) > 0 {
-			return false, nil
-		}
-		if n, err = st.in.Read(p); !st.resumable {
-			_ = st.in.Ack(st.in.ReadOffset())
-			st.sendAck()
-		}
-		return true, err
-	})
-	return n, err
-}
-
-// Write writes to the client, and blocks while the client is a whole window
-// behind. It returns how many bytes it accepted; these will be delivered, also
-// across a move.
-func (r *ServerStream) Write(p []byte) (n int, err error) {
-	err = r.retryUntilDone(func(st *stream) (bool, error) {
-		n += st.out.Write(p[n:])
-		st.sendBufferedData()
-		return n == len(p), nil
-	})
-	return n, err
-}
-
-// SendMessage writes one message, at most bytestream.MessageBytesMax bytes, as a whole:
-// where an error is returned, nothing of it was written. RecvMessage at the client
-// reads it.
-func (r *ServerStream) SendMessage(m []byte) error {
-	b, err := bytestream.AppendMessage(nil, m)
+// serveStream serves one QUIC stream of a byte stream.
+func (w *Worker) serveStream(link Link, f *wire.StreamReq) {
+	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
+		endWithError(link, err)
+		return
+	}
+	if f.GetRelay() && f.GetRelayTo() != w.cfg.ID {
+		w.relays.relayStream(link, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: f}}, w.nodeInfo(f.GetRelayTo()))
+		return
+	}
+	if w.refuseIfUnavailable(link) {
+		return
+	}
+	st, err := w.authenticateAndConnectStream(link, f)
 	if err != nil {
-		return err
+		endWithError(link, err)
+		return
 	}
-	return r.retryUntilDone(func(st *stream) (bool, error) {
-		if st.out.WritableBytes() < len(b) {
-			return false, nil
-		}
-		st.out.Write(b)
-		st.sendBufferedData()
-		return true, nil
+	st.Serve(link)
+}
+
+// authenticateAndConnectStream finds or begins the byte stream of an attached client. A
+// client without the attachment's token learns nothing, not even whether the session is
+// here.
+func (w *Worker) authenticateAndConnectStream(link Link, f *wire.StreamReq) (*streams.Stream, error) {
+	stranger := wire.Errorf(wire.Code_NOT_ATTACHED, "no client is attached here with this token: attach to the session's owner first")
+	s := w.findSession(f.GetSession())
+	if s == nil {
+		return nil, stranger
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	q := s.queues[string(f.GetInstance())]
+	switch {
+	case q == nil || s.act == nil || len(f.GetToken()) != wire.StreamTokenBytes,
+		subtle.ConstantTimeCompare(q.att.streamToken, f.GetToken()) != 1:
+		return nil, stranger
+	case s.freeze != nil:
+		return nil, streams.ErrFrozen
+	}
+	return w.streams.Connect(link, f, streams.Attachment{
+		Epoch: s.act.epoch, First: s.act.first, Since: s.act.streamsSince, Shared: s.act.isShared(), Identity: s.act.clientIdentity(q.att.name),
 	})
 }
 
-// RecvMessage reads one message that the client sent with SendMessage. Call Ack
-// once the message is processed.
-func (r *ServerStream) RecvMessage() ([]byte, error) { return bytestream.ReadMessage(r) }
-
-// Ack acknowledges the bytes below offset to, and stores cookie, of at most
-// wire.StreamCookieBytesMax bytes, for the run that continues from there after
-// a move. The client can be at most bytestream.WindowBytes ahead, so
-// acknowledge at least that often. Errors: BAD_REQUEST beyond ReadOffset,
-// VALUE_TOO_LARGE, or the Context's cause if the stream has ended. While the
-// session is about to move (STREAM_MOVED) a last Ack still counts: the next run
-// starts from it.
-func (r *ServerStream) Ack(to uint64, cookie []byte) error {
-	if len(cookie) > wire.StreamCookieBytesMax {
-		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a cookie has at most %d bytes, this one %d", wire.StreamCookieBytesMax, len(cookie))
+// newStreamToken returns a random token for an attachment's byte streams. If
+// the random source fails it returns nil, and no stream can be opened.
+func (w *Worker) newStreamToken() []byte {
+	b := make([]byte, wire.StreamTokenBytes)
+	if _, err := io.ReadFull(w.cfg.Rand, b); err != nil {
+		return nil
 	}
-	st := r.st
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	if st.run != r || st.gone {
-		return r.stopCause()
-	}
-	if err := st.in.Ack(to); err != nil {
-		return err
-	}
-	st.cookie = bytes.Clone(cookie)
-	st.sendAck()
-	return nil
+	return b
 }
 
-// retryUntilDone runs step, under the stream's mutex, whenever the stream has changed, until
-// it is done or the handler must return.
-func (r *ServerStream) retryUntilDone(step func(*stream) (done bool, err error)) error {
-	st := r.st
-	for {
-		st.mu.Lock()
-		if st.run != r || r.ctx.Err() != nil {
-			st.mu.Unlock()
-			return r.stopCause()
+// reportStreamCommits passes the results of stream commits to their handlers,
+// even if the activation has ended. Otherwise a handler would not learn that
+// its change was committed, and might repeat it.
+func (b *batch) reportStreamCommits(res []*wire.Result) {
+	for i, r := range b.reqs {
+		if r.method != wire.StreamCommitMethod || i >= len(res) || b.cmds[i].GetWrite() == nil {
+			continue
 		}
-		done, err := step(st)
-		changed := st.changed.nextWake()
-		st.mu.Unlock()
-		if done {
-			return err
+		code, text := res[i].GetReply().GetCode(), res[i].GetReply().GetMessage()
+		switch c := res[i].GetCode(); c {
+		case wire.Code_OK:
+		case wire.Code_SEQ_MISMATCH, wire.Code_REPLY_GONE, wire.Code_NOT_ATTACHED, wire.Code_DISPLACED,
+			wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION, wire.Code_UNKNOWN_SESSION,
+			wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED, wire.Code_OTHER_CELL:
+			continue // no outcome yet: the commit runs again, or the byte stream ends
+		default:
+			code, text = c, refusalMessage(c)
 		}
-		select {
-		case <-changed:
-		case <-r.ctx.Done():
-		}
+		b.s.w.streams.DeliverCommit(b.s.id, string(r.client), r.payload, code, text)
 	}
-}
-
-// stopCause returns the reason why the handler must return.
-func (r *ServerStream) stopCause() error {
-	if err := context.Cause(r.ctx); err != nil {
-		return err
-	}
-	return wire.Errorf(wire.Code_STREAM_ENDED, "the handler has returned")
 }

@@ -4,12 +4,13 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // committing is a stream method whose handler commits once and says what came of
 // it. Its cookie keeps it from committing a second time.
-func committing(w *world, fn func(*Tx) error) {
-	w.mux.HandleResumable("commit", func(st *ServerStream) error {
+func committing(w *world, fn func(*handler.Tx) error) {
+	w.mux.HandleResumable("commit", func(st handler.Stream) error {
 		if cookie, _ := st.Resumed(); len(cookie) == 0 {
 			if err := st.Commit(fn); err != nil {
 				return err
@@ -34,7 +35,7 @@ func (f *flow) wantsCommit() string {
 	return string(f.asked)
 }
 
-func putX(tx *Tx) error { return tx.Put("x", []byte("1")) }
+func putX(tx *handler.Tx) error { return tx.Put("x", []byte("1")) }
 
 func TestStreamCommits(t *testing.T) {
 	w := streamWorld(t, "a")
@@ -84,7 +85,7 @@ func TestStreamCommits(t *testing.T) {
 
 func TestStreamCommitRefused(t *testing.T) {
 	w := streamWorld(t, "a")
-	committing(w, func(tx *Tx) error {
+	committing(w, func(tx *handler.Tx) error {
 		_ = tx.Put("x", []byte("1"))
 		return wire.Errorf(wire.Code_BAD_REQUEST, "no")
 	})
@@ -101,9 +102,9 @@ func TestStreamCommitRefused(t *testing.T) {
 // TestStreamCommitsEachOnce: a call for an earlier commit does not run a later one.
 func TestStreamCommitsEachOnce(t *testing.T) {
 	w := streamWorld(t, "a")
-	w.mux.HandleStream("twice", func(st *ServerStream) error {
+	w.mux.HandleStream("twice", func(st handler.Stream) error {
 		for range 2 {
-			if err := st.Commit(func(tx *Tx) error { _, err := tx.Incr("x", 1); return err }); err != nil {
+			if err := st.Commit(func(tx *handler.Tx) error { _, err := tx.Incr("x", 1); return err }); err != nil {
 				return err
 			}
 		}
@@ -131,7 +132,7 @@ func TestStreamCommitsEachOnce(t *testing.T) {
 func TestStreamCommitAndMove(t *testing.T) {
 	for _, calls := range []bool{true, false} {
 		w := streamWorld(t, "a", "b")
-		committing(w, func(tx *Tx) error { _, err := tx.Incr("x", 1); return err })
+		committing(w, func(tx *handler.Tx) error { _, err := tx.Incr("x", 1); return err })
 		c := w.open("a", "s", false)
 		f := c.flow("a", "commit")
 		f.opened()

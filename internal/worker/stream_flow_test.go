@@ -2,8 +2,10 @@ package worker
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"testing"
 
@@ -11,6 +13,8 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/bytestream"
+	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/streams"
 )
 
 // withStreams registers stream methods:
@@ -23,31 +27,31 @@ import (
 //	stubborn resumable: does not return until w.block is closed
 //	done     returns an error at once
 func withStreams(w *world) {
-	w.mux.HandleResumable("mirror", func(st *ServerStream) error {
+	w.mux.HandleResumable("mirror", func(st handler.Stream) error {
 		w.runs.Store(st.Fence().Epoch, true)
 		return mirror(st)
 	})
 	w.mux.HandleResumable("blocks", blocks)
-	w.mux.HandleResumable("hoard", func(st *ServerStream) error {
+	w.mux.HandleResumable("hoard", func(st handler.Stream) error {
 		_, err := io.Copy(io.Discard, st)
 		return err
 	})
-	w.mux.HandleStream("fragile", func(st *ServerStream) error {
+	w.mux.HandleStream("fragile", func(st handler.Stream) error {
 		_, err := io.Copy(st, st)
 		return err
 	})
-	w.mux.HandleResumable("stubborn", func(st *ServerStream) error {
+	w.mux.HandleResumable("stubborn", func(st handler.Stream) error {
 		w.running <- struct{}{}
 		<-w.block
-		return st.stopCause()
+		return context.Cause(st.Context())
 	})
-	w.mux.HandleStream("done", func(*ServerStream) error { return wire.Errorf(wire.Code_HANDLER_ERROR, "done") })
-	w.mux.HandleStream("spanic", func(*ServerStream) error { panic("on purpose") })
+	w.mux.HandleStream("done", func(handler.Stream) error { return wire.Errorf(wire.Code_HANDLER_ERROR, "done") })
+	w.mux.HandleStream("spanic", func(handler.Stream) error { panic("on purpose") })
 }
 
 const blockBytes = 10_000
 
-func blocks(st *ServerStream) error {
+func blocks(st handler.Stream) error {
 	block := make([]byte, blockBytes)
 	for {
 		n, err := io.ReadFull(st, block)
@@ -67,7 +71,7 @@ func blocks(st *ServerStream) error {
 	}
 }
 
-func mirror(st *ServerStream) error {
+func mirror(st handler.Stream) error {
 	cookie, again := st.Resumed()
 	if want := fmt.Sprint(st.ReadOffset()); again && st.ReadOffset() > 0 && string(cookie) != want {
 		return wire.Errorf(wire.Code_HANDLER_ERROR, "resumed at %s with cookie %q", want, cookie)
@@ -266,46 +270,33 @@ func (w *world) streamsGone(worker string) {
 }
 
 func (w *world) noStreams(worker string) bool {
-	t := &w.workers[worker].streams
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return len(t.of) == 0 && t.running.Load() == 0
+	t := w.workers[worker].streams
+	return len(t.SessionIDs()) == 0 && t.Running() == 0
 }
 
 // lost waits until nothing is left of a worker's streams but that a session's are lost.
 func (w *world) lost(worker, session string) {
 	w.t.Helper()
-	t := &w.workers[worker].streams
-	w.clock.waitFor(w.t, streamReconnectTimeout/4, func() bool {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		e := t.of[session]
-		return len(t.of) == 1 && e != nil && len(e.byKey) == 0 && len(e.lost) > 0 && t.running.Load() == 0
+	t := w.workers[worker].streams
+	w.clock.waitFor(w.t, streams.ReconnectTimeout/4, func() bool {
+		s := t.Status(session)
+		return len(t.SessionIDs()) == 1 && len(s.Streams) == 0 && s.HasLost && t.Running() == 0
 	})
 }
 
 // stopping waits until the streams of a session are being stopped.
 func (w *world) stopping(worker, session string) {
 	w.t.Helper()
-	t := &w.workers[worker].streams
-	eventually(w.t, "streams are stopped", func() bool {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		return t.of[session] != nil && t.of[session].migration != 0
-	})
+	eventually(w.t, "streams are stopped", func() bool { return w.workers[worker].streams.Status(session).Stopped })
 }
 
 // read waits until the handler has read so many bytes.
 func (w *world) read(worker string, f *flow, n uint64) {
 	w.t.Helper()
-	t := &w.workers[worker].streams
-	t.mu.Lock()
-	st := t.of[f.req.Session].byKey[streamKey{string(f.req.Instance), f.req.Stream}]
-	t.mu.Unlock()
 	eventually(w.t, "it is read", func() bool {
-		st.mu.Lock()
-		defer st.mu.Unlock()
-		return st.in.ReadOffset() == n
+		return slices.ContainsFunc(w.workers[worker].streams.Status(f.req.Session).Streams, func(p streams.Progress) bool {
+			return p.Number == f.req.Stream && p.Read == n
+		})
 	})
 }
 

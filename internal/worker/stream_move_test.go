@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/bytestream"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // TestStreamMoves: a stream moves with its session while bytes travel in both
@@ -109,7 +110,7 @@ func TestStreamHoldsUpTheMove(t *testing.T) {
 		late := c.flow("a", "mirror")
 		late.bye(wire.Code_FROZEN) // nothing begins any more, though the session serves
 		var h handed
-		w.clock.waitFor(t, freezeGrace/4, func() bool {
+		w.clock.waitFor(t, handler.FreezeGrace/4, func() bool {
 			select {
 			case h = <-ch:
 				return true
@@ -310,7 +311,7 @@ func TestStreamsEndWithTheirSession(t *testing.T) {
 			} else {
 				w.stopping("a", "s")
 				w.expire("s")
-				w.clock.waitFor(t, freezeGrace/4, func() bool { return len(ch) > 0 })
+				w.clock.waitFor(t, handler.FreezeGrace/4, func() bool { return len(ch) > 0 })
 			}
 			pivot.Lift()
 			close(w.block)
@@ -324,7 +325,7 @@ func TestStreamsEndWithTheirSession(t *testing.T) {
 func TestStreamMessagesAreNotTorn(t *testing.T) {
 	const size, count = 60_000, 12 // four fit the window, and some of a fifth would
 	w := streamWorld(t, "a", "b")
-	w.mux.HandleResumable("talk", func(st *ServerStream) error {
+	w.mux.HandleResumable("talk", func(st handler.Stream) error {
 		cookie, _ := st.Resumed()
 		for n := len(cookie); n < count; n++ {
 			m := bytes.Repeat([]byte{byte(n)}, size)
@@ -340,15 +341,7 @@ func TestStreamMessagesAreNotTorn(t *testing.T) {
 	c := w.open("a", "s", false)
 	f := c.flow("a", "talk")
 	f.opened()
-	of := &w.workers["a"].streams
-	of.mu.Lock()
-	st := of.of["s"].byKey[streamKey{string(c.instance), f.req.Stream}]
-	of.mu.Unlock()
-	eventually(t, "the window is full", func() bool {
-		st.mu.Lock()
-		defer st.mu.Unlock()
-		return st.out.WritableBytes() < size
-	})
+	eventually(t, "the window is full", func() bool { return w.workers["a"].streams.Status("s").Streams[0].Writable < size })
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	mv.moved(mv.sendSession(c))

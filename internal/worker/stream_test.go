@@ -53,8 +53,8 @@ func TestStreamIsAnAttachmentsOwn(t *testing.T) {
 			t.Errorf("%s: %v", name, b)
 		}
 	}
-	if of := w.workers["a"].streams.of; len(of) != 1 || len(of["s"].byKey) != 1 {
-		t.Errorf("asking has left something behind: %v", of)
+	if of := w.workers["a"].streams; len(of.SessionIDs()) != 1 || len(of.Status("s").Streams) != 1 {
+		t.Errorf("asking has left something behind: %v", of.SessionIDs())
 	}
 	// A displaced client loses its open streams, and cannot open others.
 	next := w.newClient("s", c.secret)
@@ -63,7 +63,7 @@ func TestStreamIsAnAttachmentsOwn(t *testing.T) {
 	good.bye(wire.Code_DISPLACED)
 	f := c.flow("a", "mirror")
 	f.bye(wire.Code_NOT_ATTACHED)
-	eventually(t, "the stream's handler has ended", func() bool { return w.workers["a"].streams.running.Load() == 0 })
+	eventually(t, "the stream's handler has ended", func() bool { return w.workers["a"].streams.Running() == 0 })
 	// An attachment's end ends its token: a copy of it is good for nothing.
 	token := next.at
 	next.hangsUp("a")
@@ -81,9 +81,6 @@ func TestStreamsAreBounded(t *testing.T) {
 	c.flow("a", "mirror").bye(wire.Code_TOO_MANY)
 	c.flow("a", "none such").bye(wire.Code_UNKNOWN_METHOD)
 	d := w.open("a", "t", false)
-	w.workers["a"].streams.running.Add(streamsMax)
-	d.flow("a", "mirror").bye(wire.Code_TOO_MANY)
-	w.workers["a"].streams.running.Add(-streamsMax)
 	f := d.flow("a", "hoard")
 	f.opened()
 	// A client that exceeds the window, and a handler that does not acknowledge, both

@@ -6,6 +6,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/observe/meter"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // slowHandler is the duration from which a handler is logged: the session's other requests wait
@@ -25,7 +26,7 @@ type timeLimit struct {
 
 // startTimeLimit begins the time limit of a request's handler. At the limit it cancels the handler's
 // context, which also discards the handler's result.
-func (w *Worker) startTimeLimit(f *Fence, r *request, isQuery bool) timeLimit {
+func (w *Worker) startTimeLimit(f *handler.Fence, r *request, isQuery bool) timeLimit {
 	if w.cfg.HandlerTimeout == 0 {
 		return timeLimit{}
 	}

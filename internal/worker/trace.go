@@ -9,12 +9,13 @@ import (
 
 	"github.com/baton-cluster/baton/internal/observe/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // spanKinds names the spans of requests by their origin.
 var spanKinds = [...]string{
-	FromClient: "call", FromNode: "call", FromMessage: "message", FromAlarm: "alarm", FromAlarmFailure: "alarm_failure",
-	FromUndeliverable: "undeliverable", FromTaskResult: "task_result", FromJoin: "join", FromLeave: "leave", FromExpiry: "expiry", FromUpgrade: "upgrade",
+	handler.FromClient: "call", handler.FromNode: "call", handler.FromMessage: "message", handler.FromAlarm: "alarm", handler.FromAlarmFailure: "alarm_failure",
+	handler.FromUndeliverable: "undeliverable", handler.FromTaskResult: "task_result", handler.FromJoin: "join", handler.FromLeave: "leave", handler.FromExpiry: "expiry", handler.FromUpgrade: "upgrade",
 }
 
 // requestSpan traces one run of a request. A write has the children "handler" and "commit". The methods
@@ -28,7 +29,7 @@ type requestSpan struct {
 }
 
 // startSpan starts the span of a request's run. It returns nil if the run is not traced.
-func (w *Worker) startSpan(kind string, r *request, f *Fence) *requestSpan {
+func (w *Worker) startSpan(kind string, r *request, f *handler.Fence) *requestSpan {
 	if w.cfg.Tracer == nil || r.bypassesApplication() {
 		return nil
 	}
@@ -110,10 +111,10 @@ func markError(span trace.Span, code wire.Code, text string) {
 	}
 }
 
-// traceparent returns the parent for the messages and tasks of a handler. It is empty unless the handler
+// Traceparent returns the parent for the messages and tasks of a handler. It is empty unless the handler
 // is sampled, so that other requests do not enlarge the log.
-func (tx *Tx) traceparent() string {
-	if span := tx.caller.span; span != nil && span.SpanContext().IsSampled() {
+func (run *handlerRun) Traceparent() string {
+	if span := run.req.caller.span; span != nil && span.SpanContext().IsSampled() {
 		return tracing.FromContext(trace.ContextWithSpan(context.Background(), span))
 	}
 	return ""

@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // A session whose state version is below the application's is upgraded when it becomes active: one
@@ -47,7 +48,7 @@ func (u *upgrade) reset() {
 // takeBatch returns the batch of the hook. Between attempts it returns a batch that refuses calls, or nil.
 func (u *upgrade) takeBatch(s *session) *batch {
 	if u.timer == nil {
-		r := &request{origin: FromUpgrade, method: "upgrade", seq: uint64(s.w.stateVersion), again: true}
+		r := &request{origin: handler.FromUpgrade, method: "upgrade", seq: uint64(s.w.stateVersion), again: true, event: &event{stateVersion: s.act.stateVersion}}
 		if !s.w.app.Hooks().Upgrade {
 			r.outcome = &wire.Reply{}
 		}
@@ -64,12 +65,12 @@ func (u *upgrade) takeBatch(s *session) *batch {
 }
 
 func (u *upgrade) runHandlers(b *batch) {
-	w := b.invokeHandler(b.reqs[0], newOverlay(b.act, 1), fmt.Sprintf("upgrade %016x", b.act.opening), b.act.opener)
+	w := b.invokeHandler(b.reqs[0], fmt.Sprintf("upgrade %016x", b.act.opening), b.act.opener)
 	if w == nil {
 		// Without a pause the actor would try again at once while the node stops.
-		w = &wire.Write{Reply: ErrorReply(errNotServed)}
+		w = &wire.Write{Reply: handler.ErrorReply(errNotServed)}
 	}
-	if err := replyError(w.GetReply()); err != nil {
+	if err := handler.ReplyError(w.GetReply()); err != nil {
 		b.s.mu.Lock()
 		defer b.s.mu.Unlock()
 		u.recordFailure(b, err)
@@ -86,7 +87,7 @@ func (u *upgrade) handleResults(b *batch, res []*wire.Result, err error) {
 		s.deactivate(wire.Code_SHUTTING_DOWN, shutdownMessage)
 	case err != nil:
 		u.recordFailure(b, err)
-	case !b.applyResult(b.cmds[0], res[0]):
+	case !b.applyResult(b.reqs[0], b.cmds[0], res[0]):
 	case res[0].GetCode() == wire.Code_SEQ_MISMATCH: // the next Claim shows whether another copy took effect
 	case res[0].GetCode() != wire.Code_OK:
 		u.recordFailure(b, wire.Errorf(res[0].GetCode(), "%s", refusalMessage(res[0].GetCode())))
@@ -122,5 +123,5 @@ func (u *upgrade) recordFailure(b *batch, err error) {
 
 // bypassesApplication reports whether the worker serves a request itself, without the session's keys.
 func (r *request) bypassesApplication() bool {
-	return r.origin == FromNode && (r.method == wire.PushMethod || r.method == wire.TaskReportMethod || r.method == wire.AckMethod)
+	return r.origin == handler.FromNode && (r.method == wire.PushMethod || r.method == wire.TaskReportMethod || r.method == wire.AckMethod)
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/live"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -182,7 +183,7 @@ func (s *session) deactivateIfIdle() {
 // is held.
 func (s *session) hasAlarmDueSoon() bool {
 	soon := s.w.cfg.LogTime() + uint64(alarmAhead.Microseconds())
-	for _, a := range s.act.alarms {
+	for _, a := range s.act.timers {
 		if a.GetDueUs() <= soon || s.w.hasLostRunner(a) {
 			return true
 		}
@@ -207,7 +208,7 @@ func activateOp(sum store.Summary) op {
 		},
 		before: func(s *session, res []*wire.Result) {
 			if res[0].GetCode() == wire.Code_OK {
-				s.beginEpoch(res[0], nil, false)
+				s.beginEpoch(res[0], live.State{})
 			}
 		},
 		done: func(s *session, res []*wire.Result, err error) {

@@ -28,6 +28,10 @@ import (
 	"github.com/baton-cluster/baton/internal/env/gopool"
 	"github.com/baton-cluster/baton/internal/observe/meter"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/live"
+	"github.com/baton-cluster/baton/internal/worker/locate"
+	"github.com/baton-cluster/baton/internal/worker/streams"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
 )
@@ -85,7 +89,7 @@ type Config struct {
 	Log       Log
 	View      func(func(*store.Store))
 	Peers     Peers
-	App       Application
+	App       handler.Application
 	Clock     env.Clock
 	Rand      io.Reader
 	Seals     Seals
@@ -100,11 +104,11 @@ type Config struct {
 	// Meter, if set, counts the runs of handlers and the pauses of clients.
 	Meter *meter.Meter
 	// Cells is required if the cluster may have several cells.
-	Cells Cells
+	Cells locate.Cells
 	// SourceCells is required if sessions arrive from other cells.
 	SourceCells SourceCells
 	// Tasks, if set, runs the application's tasks.
-	Tasks TaskRunner
+	Tasks handler.TaskRunner
 	// Lease returns how long the worker's lease for incarnation still lasts. While ok,
 	// reads of the incarnation's activations need no confirmation by the log. It reads
 	// the clock when it is called: call it after the request arrived, for each request,
@@ -149,7 +153,7 @@ const attachmentFirst = 1 << 10
 
 // Worker serves the sessions that its node owns.
 type Worker struct {
-	app    guard
+	app    *handler.Guard
 	cfg    Config
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -168,8 +172,7 @@ type Worker struct {
 	target     Target
 	standbys   standbys
 	relays     relays
-	lookups    lookups
-	router     Router
+	router     *locate.Router
 	successors successors
 	departures departures
 	access     access
@@ -179,8 +182,8 @@ type Worker struct {
 	outcomes outcomes
 	progress progress
 	served   servedRing
-	live     holdings
-	streams  streams
+	live     *live.Table
+	streams  *streams.Table
 	wakeups  wakeups
 	counters counters
 	changed  *broadcast // wakes goroutines that wait for the local state machine
@@ -206,22 +209,35 @@ func New(cfg Config) *Worker {
 	}
 	w := &Worker{
 		cfg:      cfg,
-		app:      guard{cfg.App, cfg.Logger},
+		app:      &handler.Guard{Application: cfg.App, Tasks: cfg.Tasks, Log: cfg.Logger},
 		sessions: make(map[string]*session),
 		changed:  newBroadcast(),
 	}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.stateVersion = cfg.App.Hooks().StateVersion
 	w.numbers.Store(attachmentFirst)
-	w.source.w, w.standbys.w, w.relays.w, w.lookups.w = w, w, w, w
-	w.successors.w, w.access.w, w.markers.w, w.live.w, w.wakeups.w = w, w, w, w, w
+	w.source.w, w.standbys.w, w.relays.w = w, w, w
+	w.successors.w, w.access.w, w.markers.w, w.wakeups.w = w, w, w, w
 	w.target = Target{w: w, incoming: make(map[incomingKey]*incoming)}
-	w.router.w, w.router.ids.r, w.router.ids.silentUntil = w, &w.router, map[uint32]time.Duration{}
-	w.streams = streams{w: w, of: make(map[string]*sessionStreams)}
+	w.router = locate.New(w.ctx, locate.Config{
+		Self: w.selfAsOwner, Serving: w.isServing, View: cfg.View, Changed: w.changed.nextWake, CatchUp: cfg.CatchUp, Propose: w.proposeAndWait,
+		Assign: cfg.Peers.Assign, Alive: cfg.Alive, Cells: cfg.Cells, Clock: cfg.Clock, Rand: cfg.Rand, Spawn: w.spawn,
+	})
+	w.live = live.New(w.ctx, live.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})
+	w.streams = streams.New(w.ctx, streams.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})
 	w.spawn(w.watchProgress)
 	w.wakeups.start()
 	return w
 }
+
+// Router returns the part of the worker that finds and opens sessions.
+func (w *Worker) Router() *locate.Router { return w.router }
+
+// Identity returns the identity that opened a session; see live.Table.Identity.
+func (w *Worker) Identity(session string) string { return w.live.Identity(session) }
+
+// isServing reports whether the worker is open and registered, and reaches the log.
+func (w *Worker) isServing() bool { return !w.closed.Load() && !w.Stalled() && w.Incarnation() != 0 }
 
 // SetIncarnation lets the worker serve as the incarnation that the log gave it.
 // Activations made under another one are dropped first.
@@ -335,7 +351,7 @@ func (w *Worker) Observe(events []store.Event) {
 func (w *Worker) resetTimers() {
 	for _, s := range w.allSessions() {
 		s.mu.Lock()
-		if s.act != nil && len(s.act.alarms) > 0 && s.freeze == nil {
+		if s.act != nil && len(s.act.timers) > 0 && s.freeze == nil {
 			s.wakeActor()
 		}
 		s.mu.Unlock()
@@ -356,8 +372,8 @@ func (w *Worker) handleRestore() {
 		w.deactivateIfEpochOver(id)
 	}
 	w.access.expelDeniedClients("", "")
-	for _, id := range w.streams.sessionIDs() {
-		w.streams.endIfEpochOver(id, w.cfg.View)
+	for _, id := range w.streams.SessionIDs() {
+		w.streams.EndIfEpochOver(id)
 	}
 	for _, sb := range w.standbys.listAll() {
 		w.standbys.followFailover(sb)
@@ -367,8 +383,8 @@ func (w *Worker) handleRestore() {
 	}
 	w.successors.invalidateWorkers()
 	w.successors.announceToClients()
-	for _, id := range w.live.sessionIDs() {
-		w.live.endIfEpochOver(id)
+	for _, id := range w.live.SessionIDs() {
+		w.live.EndIfEpochOver(id)
 	}
 	for _, in := range w.target.allIncoming() {
 		w.target.rejectIfMigrationEnded(in.key)
@@ -401,8 +417,8 @@ func (w *Worker) fenceIfIncarnationEnded(n uint64) {
 // from the leader), so only a higher epoch counts, or an absence that is newer
 // than the row.
 func (w *Worker) deactivateIfEpochOver(id string) {
-	w.live.endIfEpochOver(id)
-	w.streams.endIfEpochOver(id, w.cfg.View)
+	w.live.EndIfEpochOver(id)
+	w.streams.EndIfEpochOver(id)
 	s := w.findSession(id)
 	if s == nil {
 		return
@@ -444,12 +460,12 @@ func (w *Worker) deactivateAll(code wire.Code, message string) {
 		s.deactivate(code, message)
 		s.mu.Unlock()
 	}
-	w.streams.endAllStreams(code, message)
+	w.streams.EndAllStreams(code, message)
 	w.target.rejectAllIncoming(code)
 	if code == wire.Code_SHUTTING_DOWN {
-		w.live.endAllSessions(EndStopped)
+		w.live.EndAllSessions(handler.EndStopped)
 	} else {
-		w.live.endAllSessions(EndLost)
+		w.live.EndAllSessions(handler.EndLost)
 	}
 }
 

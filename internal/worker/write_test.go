@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 func TestWriteCommitsStateReplyAndOrder(t *testing.T) {
@@ -135,7 +136,7 @@ func TestResultThatDoesNotFollowLeadsToClaim(t *testing.T) {
 // refused for its size; what read its write is run again, not answered.
 func TestRefusedMemberDiscardsWhatBuiltOnIt(t *testing.T) {
 	w := newWorld(t, "a")
-	w.mux.Handle("incr.live", func(tx *Tx, key []byte) ([]byte, error) {
+	w.mux.Handle("incr.live", func(tx *handler.Tx, key []byte) ([]byte, error) {
 		if err := tx.Context().Err(); err != nil {
 			return nil, err
 		}
@@ -275,12 +276,12 @@ func TestHandlerFailuresCommitTheirOutcomeAndNothingElse(t *testing.T) {
 		{"fail", wire.Code_HANDLER_ERROR}, {"panic", wire.Code_HANDLER_PANIC},
 		{"big", wire.Code_REPLY_TOO_LARGE}, {"nothing", wire.Code_UNKNOWN_METHOD},
 	} {
-		seq := c.write(tc.method, "\xff"+strings.Repeat("x", errorBytesMax))
+		seq := c.write(tc.method, "\xff"+strings.Repeat("x", handler.ErrorBytesMax))
 		r := c.response(seq)
 		if r.GetCode() != tc.want || !r.GetSettled() {
 			t.Errorf("%s: %v", tc.method, r.GetCode())
 		}
-		if len(r.GetMessage()) > errorBytesMax+64 {
+		if len(r.GetMessage()) > handler.ErrorBytesMax+64 {
 			t.Errorf("%s: %d bytes of text", tc.method, len(r.GetMessage()))
 		}
 		for _, cl := range w.row("s").GetClients() {

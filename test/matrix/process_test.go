@@ -15,6 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
 )
@@ -83,20 +84,20 @@ func newProcess(w *world, id string) *process {
 }
 
 // counterApp is an application without streams and hooks: "incr" adds one to a key, "get" reads it.
-type counterApp struct{ worker.Application }
+type counterApp struct{ handler.Application }
 
-func (counterApp) Hooks() worker.Hooks { return worker.Hooks{} }
+func (counterApp) Hooks() handler.Hooks { return handler.Hooks{} }
 
-func (counterApp) Method(name string) worker.Method {
-	return map[string]worker.Method{"incr": {Kind: worker.MethodWrite}, "get": {Kind: worker.MethodRead, Quick: true}}[name]
+func (counterApp) Method(name string) handler.Method {
+	return map[string]handler.Method{"incr": {Kind: handler.MethodWrite}, "get": {Kind: handler.MethodRead, Quick: true}}[name]
 }
 
-func (counterApp) Invoke(tx *worker.Tx, c worker.Call) ([]byte, error) {
+func (counterApp) Invoke(tx *handler.Tx, c handler.Call) ([]byte, error) {
 	n, err := tx.Incr(string(c.Payload), 1)
 	return fmt.Append(nil, n), err
 }
 
-func (counterApp) Query(v *worker.View, _ string, key []byte) ([]byte, error) {
+func (counterApp) Query(v *handler.View, _ string, key []byte) ([]byte, error) {
 	val, _ := v.Get(string(key))
 	return val, nil
 }

@@ -374,7 +374,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "open-by-a-stale-clock", Fault: "the first session of a cluster that was idle is refused as too late", Package: "internal/worker", Tests: "TestOpenByAStaleClock",
-		Edits: []Edit{{"internal/worker/open.go", "!= wire.Code_OPEN_TOO_LATE || again {", "!= wire.Code_OPEN_TOO_LATE || !again {"}},
+		Edits: []Edit{{"internal/worker/locate/open.go", "!= wire.Code_OPEN_TOO_LATE || again {", "!= wire.Code_OPEN_TOO_LATE || !again {"}},
 	},
 	{
 		Name: "opened-without-secret", Fault: "a repeated Open attaches with any secret", Package: "internal/worker", Tests: "TestRepeatedOpenNeedsTheSecret",

@@ -30,7 +30,7 @@ var alarms = []Mutant{
 	},
 	{
 		Name: "guard-blames-builtin", Fault: "a built-in method is blamed for crashes", Package: "internal/worker", Tests: "TestHarmlessHandlersAreNotBlamed",
-		Edits: []Edit{{"internal/worker/application.go", " && !m.Builtin", ""}},
+		Edits: []Edit{{"internal/worker/dispatch.go", " && !m.Builtin", ""}},
 	},
 	{
 		Name: "alarm-early", Fault: "an alarm runs as soon as its session is active", Package: "internal/worker", Tests: "TestAlarms",

@@ -10,11 +10,11 @@ var apps = []Mutant{
 	},
 	{
 		Name: "app-label-counter", Fault: "the state of a dropped run and a later state have the same label", Package: "server", Tests: "TestApps/labels", Nemesis: "app-deploy,app-kill",
-		Edits: []Edit{{"internal/worker/label.go", "tx.label = newLabel()", "tx.label = tx.over.label + 2"}},
+		Edits: []Edit{{"internal/worker/handler/label.go", "tx.label = NewLabel()", "tx.label = tx.over.label + 2"}},
 	},
 	{
 		Name: "app-absence-committed", Fault: "the absence of an app becomes the outcome of a call", Package: "server", Tests: "TestApps/absent",
-		Edits: []Edit{{"internal/worker/app/run.go", "return app, worker.NotRunError{Err: err}", "return app, worker.PermanentError{Err: err}"}},
+		Edits: []Edit{{"internal/worker/app/run.go", "return app, handler.NotRunError{Err: err}", "return app, handler.PermanentError{Err: err}"}},
 	},
 	{
 		Name: "app-blocks-move", Fault: "a move waits for an app", Package: "server", Tests: "TestApps/move",

@@ -10,11 +10,11 @@ var causes = []Mutant{
 	},
 	{
 		Name: "key-of-occurrence", Fault: "all occurrences of a recurring alarm have one key", Package: "test/application", Tests: "TestKeysOutlastRetries",
-		Edits: []Edit{{"internal/worker/alarm_run.go", "EveryUs: every, Cause: newCause()", "EveryUs: every, Cause: state.GetCause()"}},
+		Edits: []Edit{{"internal/worker/alarm_run.go", "EveryUs: every, Cause: handler.NewCause()", "EveryUs: every, Cause: state.GetCause()"}},
 	},
 	{
 		Name: "key-of-node-call", Fault: "calls of nodes have the same keys in two restores of one backup", Package: "test/application", Tests: "TestKeysDifferBetweenCauses",
-		Edits: []Edit{{"internal/worker/node_call.go", "w := b.invokeHandler(r, over, l.client,", "w := b.invokeHandler(r, over, l.window,"}},
+		Edits: []Edit{{"internal/worker/node_call.go", "w := b.invokeHandler(r, l.client,", "w := b.invokeHandler(r, l.window,"}},
 	},
 	{
 		Name: "key-of-join", Fault: "a join hook has another key at the next owner", Package: "test/application", Tests: "TestKeysOutlastCrashes",

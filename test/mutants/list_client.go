@@ -53,8 +53,8 @@ var client = []Mutant{
 		Edits: []Edit{{"internal/worker/execute.go", "(code == wire.Code_REPLY_CACHE_FULL || code == wire.Code_OUTBOX_FULL)", "code == wire.Code_REPLY_CACHE_FULL"}},
 	},
 	{
-		Name: "raw-panic", Fault: "what a hook panics with makes the abort of its move uncommittable", Package: "internal/worker", Tests: "TestPanicOfAHookIsCommittable",
-		Edits: []Edit{{"internal/worker/application.go", "name, truncateText(fmt.Sprint(p)))", "name, fmt.Sprint(p))"}},
+		Name: "raw-panic", Fault: "what a hook panics with makes the abort of its move uncommittable", Package: "internal/worker/handler", Tests: "TestPanicOfAHookIsCommittable",
+		Edits: []Edit{{"internal/worker/handler/guard.go", "name, TruncateText(fmt.Sprint(p)))", "name, fmt.Sprint(p))"}},
 	},
 	{
 		Name: "due-is-given-up", Fault: "a call between nodes that begins after its deadline looks as if its caller had left", Package: "internal/net/peer", Tests: "TestPeerCallThatIsDue",

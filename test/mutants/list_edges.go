@@ -43,7 +43,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "opens-here", Fault: "a node that drains gets new sessions", Package: "internal/worker", Tests: "TestOpenAtADrainingNode",
-		Edits: []Edit{{"internal/worker/open.go", "o.Owner = w.chooseFirstOwner(o.GetSession(), forwarded)", "o.Owner = w.selfAsOwner()"}},
+		Edits: []Edit{{"internal/worker/locate/open.go", "o.Owner = r.chooseFirstOwner(o.GetSession(), forwarded)", "o.Owner = r.cfg.Self()"}},
 	},
 	{
 		Name: "reads-without-room", Fault: "a query behind a write that is refused for want of room is not run", Package: "internal/worker", Tests: "TestQueriesBehindARefusedWrite",
@@ -78,7 +78,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "doubt-is-loss", Fault: "a stream that is opened while its session moves is lost", Package: "internal/worker", Tests: "TestStreamInDoubt",
-		Edits: []Edit{{"internal/worker/stream_table.go", "f.GetBorn() < act.streamsSince || f.GetBorn() > e.epoch", "f.GetBorn() != e.epoch"}},
+		Edits: []Edit{{"internal/worker/streams/table.go", "f.GetBorn() < att.Since || f.GetBorn() > e.epoch", "f.GetBorn() != e.epoch"}},
 	},
 	{
 		Name: "loss-is-doubt", Fault: "a stream that may have begun at a lost owner begins again", Package: "internal/worker", Tests: "TestStreamInDoubt",
@@ -86,11 +86,11 @@ var edges = []Mutant{
 	},
 	{
 		Name: "lost-begins-again", Fault: "a stream begins again that has ended without its client's hearing of either", Package: "internal/worker", Tests: "TestLostStreamBeginsOnce",
-		Edits: []Edit{{"internal/worker/stream_table.go", "f.GetStream() <= e.lost[client]", "false"}},
+		Edits: []Edit{{"internal/worker/streams/table.go", "f.GetStream() <= e.lost[client]", "false"}},
 	},
 	{
 		Name: "lost-is-not-carried", Fault: "the same at the target of a move", Package: "internal/worker", Tests: "TestLostStreamBeginsOnce",
-		Edits: []Edit{{"internal/worker/stream_move.go", "if len(e.lost) > 0 {", "if false {"}},
+		Edits: []Edit{{"internal/worker/streams/move.go", "if len(e.lost) > 0 {", "if false {"}},
 	},
 	{
 		Name: "ended-behind-the-move", Fault: "streams of a session that expired in the middle of a move stay for ever", Package: "internal/worker", Tests: "TestStreamsEndWithTheirSession",

@@ -10,7 +10,7 @@ var keptFailures = []Mutant{
 	},
 	{
 		Name: "result-counts-twice", Fault: "a result must fit beside its stored copy", Package: "test/application", Tests: "TestResultFitsInsteadOfItsCopy",
-		Edits: []Edit{{"internal/worker/alarm_run.go", "o.bytes -= store.TimerBytes(a)", "_ = store.TimerBytes(a)"}},
+		Edits: []Edit{{"internal/worker/handler/overlay.go", "o.bytes -= store.TimerBytes(t)", "_ = t"}},
 	},
 	{
 		Name: "failure-needs-room", Fault: "a full session cannot record a failure", Package: "test/application", Tests: "TestResultFitsInsteadOfItsCopy",
@@ -18,7 +18,7 @@ var keptFailures = []Mutant{
 	},
 	{
 		Name: "kept-failure-has-new-key", Fault: "an operator's retry has another idempotency key", Package: "test/application", Tests: "TestBadDeployLosesNothing",
-		Edits: []Edit{{"internal/worker/kept.go", "\ttx.fence.Seq = kept.GetCause()\n", ""}},
+		Edits: []Edit{{"internal/worker/kept.go", "tx.SetCause(client, kept.GetCause())", "tx.SetCause(client, tx.Fence().Seq)"}},
 	},
 	{
 		Name: "returned-message-dropped", Fault: "a message whose hook fails is dropped once 64 are kept", Package: "test/application", Tests: "TestReturnedMessagesAreKept",

@@ -39,6 +39,6 @@ var lives = []Mutant{
 	},
 	{
 		Name: "c11-unannounced-open", Fault: "a message to a session that was just opened returns", Package: "test/sim", Tests: "TestMessagesAndReusedIDs",
-		Edits: []Edit{{"internal/worker/open.go", "version != 0 && w.cfg.Cells != nil", "version != 0 && false"}},
+		Edits: []Edit{{"internal/worker/locate/open.go", "version != 0 && r.cfg.Cells != nil", "version != 0 && false"}},
 	},
 }

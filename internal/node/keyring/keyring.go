@@ -37,7 +37,7 @@ type Config struct {
 	View      func(func(*store.Store))
 	Roster    *roster.Roster
 	Cells     *cells.Client
-	// ChooseID, which is optional, may replace the random session id of an open token; see worker.Router.ChooseID.
+	// ChooseID, which is optional, may replace the random session id of an open token; see locate.Router.ChooseID.
 	ChooseID func(ctx context.Context, id string) string
 	// Ready reports whether the node has finished starting.
 	Ready func() bool

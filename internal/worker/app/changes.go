@@ -6,7 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/topic"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 const (
@@ -19,7 +19,7 @@ const (
 // changes applies the result of an app to a transaction. Its methods fail with BAD_REQUEST if the result
 // is invalid, and otherwise as the transaction does. The worker drops the transaction after any error.
 type changes struct {
-	tx       *worker.Tx
+	tx       *handler.Tx
 	typ      string
 	handlers *sessionType
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/topic"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 const (
@@ -23,15 +23,15 @@ type manifest map[string]*sessionType
 
 // sessionType holds the handlers of a type, by name.
 type sessionType struct {
-	Calls     map[string]handler `json:"calls"`
-	Queries   map[string]handler `json:"queries"`
-	Alarms    map[string]handler `json:"alarms"`
-	Tasks     map[string]handler `json:"tasks"`
-	OnFailure bool               `json:"on_failure"`
+	Calls     map[string]handlerSpec `json:"calls"`
+	Queries   map[string]handlerSpec `json:"queries"`
+	Alarms    map[string]handlerSpec `json:"alarms"`
+	Tasks     map[string]handlerSpec `json:"tasks"`
+	OnFailure bool                   `json:"on_failure"`
 }
 
 // handler holds the options of a call, a query, an alarm or a task. Zero selects the default.
-type handler struct {
+type handlerSpec struct {
 	Internal  bool    `json:"internal"`
 	Attempts  uint32  `json:"attempts"`
 	TimeoutMS float64 `json:"timeout_ms"`
@@ -79,7 +79,7 @@ func errBadName(kind, name string) error {
 
 func (t *sessionType) check() error {
 	const day = float64(24 * time.Hour / time.Millisecond)
-	for _, handlers := range [...]map[string]handler{t.Calls, t.Queries, t.Alarms, t.Tasks} {
+	for _, handlers := range [...]map[string]handlerSpec{t.Calls, t.Queries, t.Alarms, t.Tasks} {
 		for name, h := range handlers {
 			switch {
 			case !topic.IsName(name):
@@ -99,7 +99,7 @@ func (t *sessionType) check() error {
 
 // find returns the handler for a kind of run, and the kind that the app expects. A call and a query find
 // each other.
-func (t *sessionType) find(kind, name string) (h handler, found string, ok bool) {
+func (t *sessionType) find(kind, name string) (h handlerSpec, found string, ok bool) {
 	switch kind {
 	case kindAlarm:
 		h, ok = t.Alarms[name]
@@ -117,8 +117,8 @@ func (t *sessionType) find(kind, name string) (h handler, found string, ok bool)
 	return h, kind, ok
 }
 
-func (h handler) taskPolicy() *worker.TaskPolicy {
-	return &worker.TaskPolicy{
+func (h handlerSpec) taskPolicy() *handler.TaskPolicy {
+	return &handler.TaskPolicy{
 		Attempts: cmp.Or(h.Attempts, 5),
 		Timeout:  cmp.Or(milliseconds(h.TimeoutMS), 10*time.Minute),
 		Backoff:  cmp.Or(milliseconds(h.BackoffMS), time.Second),

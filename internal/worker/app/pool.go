@@ -246,7 +246,7 @@ func (p *Pool) receive(ctx context.Context, x *exchange, interrupted <-chan stru
 // choice is an app, and its handler for a run.
 type choice struct {
 	conn    *conn
-	handler handler
+	handler handlerSpec
 	kind    string
 }
 

@@ -5,49 +5,49 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/kv"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
 )
 
 // Router is the node's own Application, extended by apps. Apps get the methods that the node does not
 // have, in the sessions TYPE:NAME that the token of an app covers. They also get their own alarms and tasks.
 type Router struct {
-	worker.Application
+	handler.Application
 	Pool *Pool
 }
 
-// Method implements worker.Application. The kind of an app's method depends on the session, so Method
+// Method implements handler.Application. The kind of an app's method depends on the session, so Method
 // admits both calls and queries.
-func (r Router) Method(name string) worker.Method {
+func (r Router) Method(name string) handler.Method {
 	if m := r.Application.Method(name); m.Kind != 0 {
 		return m
 	}
-	return worker.Method{Kind: worker.MethodRead, Remote: true}
+	return handler.Method{Kind: handler.MethodRead, Remote: true}
 }
 
-// Hooks implements worker.Application.
-func (r Router) Hooks() worker.Hooks {
+// Hooks implements handler.Application.
+func (r Router) Hooks() handler.Hooks {
 	h := r.Application.Hooks()
 	h.Apps = true
 	return h
 }
 
-// Invoke implements worker.Application.
-func (r Router) Invoke(tx *worker.Tx, call worker.Call) ([]byte, error) {
+// Invoke implements handler.Application.
+func (r Router) Invoke(tx *handler.Tx, call handler.Call) ([]byte, error) {
 	req := &request{Kind: kindCall, Name: call.Method, Input: call.Payload}
 	toApp := false
 	switch call.Origin {
-	case worker.FromClient, worker.FromNode, worker.FromMessage:
+	case handler.FromClient, handler.FromNode, handler.FromMessage:
 		var err error
 		if toApp, err = r.routeMethod(tx.View(), call.Method); err != nil {
 			return nil, err
 		}
-	case worker.FromAlarm:
+	case handler.FromAlarm:
 		req.Kind, toApp = kindAlarm, call.Timer.BelongsToApp()
-	case worker.FromTaskResult:
+	case handler.FromTaskResult:
 		req.Kind, req.Key, req.Error, toApp = kindTaskResult, call.Peer, failureOf(call.Err), call.Timer.BelongsToApp()
 		_, req.Name, _ = strings.Cut(call.Method, ":")
-	case worker.FromAlarmFailure:
+	case handler.FromAlarmFailure:
 		req.Kind, req.Name, req.Error, toApp = kindFailure, call.Timer.GetName(), failureOf(call.Err), call.Timer.BelongsToApp()
 		if t := call.Task; t != nil {
 			req.Key, req.Task = t.Key, &endedTask{Result: t.Result, Error: failureOf(t.Err)}
@@ -60,8 +60,8 @@ func (r Router) Invoke(tx *worker.Tx, call worker.Call) ([]byte, error) {
 	return (&run{pool: r.Pool, tx: tx, view: tx.View(), req: req}).execute()
 }
 
-// Query implements worker.Application.
-func (r Router) Query(v *worker.View, method string, payload []byte) ([]byte, error) {
+// Query implements handler.Application.
+func (r Router) Query(v *handler.View, method string, payload []byte) ([]byte, error) {
 	switch toApp, err := r.routeMethod(v, method); {
 	case err != nil:
 		return nil, err
@@ -72,7 +72,7 @@ func (r Router) Query(v *worker.View, method string, payload []byte) ([]byte, er
 }
 
 // routeMethod reports whether an app runs a call or query.
-func (r Router) routeMethod(v *worker.View, method string) (toApp bool, err error) {
+func (r Router) routeMethod(v *handler.View, method string) (toApp bool, err error) {
 	if r.Application.Method(method).Kind == 0 {
 		if !r.isServedByApps(v.Session()) {
 			return false, wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no method %q; an app serves only sessions with an id TYPE:NAME that its token covers", method)

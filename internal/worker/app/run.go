@@ -6,14 +6,14 @@ import (
 
 	"github.com/baton-cluster/baton/internal/observe/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // run is a call, a query, an alarm, a task's result or a failure on its way to an app.
 type run struct {
 	pool *Pool
-	tx   *worker.Tx // nil for a query
-	view *worker.View
+	tx   *handler.Tx // nil for a query
+	view *handler.View
 	req  *request
 }
 
@@ -40,7 +40,7 @@ func (r *run) execute() ([]byte, error) {
 		m, err := r.send(app.conn)
 		switch {
 		case err == errInterrupted:
-			return nil, worker.NotRunError{Err: err}
+			return nil, handler.NotRunError{Err: err}
 		case err != nil:
 			return nil, err
 		case m == nil: // the app is gone
@@ -60,11 +60,11 @@ func (r *run) failAsCrashed() error {
 	r.pool.suspects.forget(r.req.Request)
 	r.pool.crashed.Add(1)
 	r.pool.cfg.Log.Error("a request does not run again: app after app was lost while it ran", "session", r.req.Session, "handler", r.req.Name)
-	return worker.PermanentError{Err: wire.Errorf(wire.Code_APP_CRASHED, "%d apps were lost while they ran %q, so it does not run again; nothing was changed", lossesMax, r.req.Name)}
+	return handler.PermanentError{Err: wire.Errorf(wire.Code_APP_CRASHED, "%d apps were lost while they ran %q, so it does not run again; nothing was changed", lossesMax, r.req.Name)}
 }
 
 // chooseApp returns the app for the request, if the caller may use its handler. A query waits for an app.
-// Other requests fail with a worker.NotRunError instead, because they would block their session.
+// Other requests fail with a handler.NotRunError instead, because they would block their session.
 func (r *run) chooseApp() (app choice, err error) {
 	req := r.req
 	if r.tx == nil {
@@ -79,10 +79,10 @@ func (r *run) chooseApp() (app choice, err error) {
 	case err == errNoHandler && isMethod:
 		return app, wire.Errorf(wire.Code_UNKNOWN_METHOD, "no app that serves this session has the method %q", req.Name)
 	case err == errNoHandler && req.Kind == kindFailure:
-		return app, worker.ErrNoFailureHook
+		return app, handler.ErrNoFailureHook
 	case err != nil && r.tx != nil:
 		r.pool.recordPostponed(req.Session, req.Name, err)
-		return app, worker.NotRunError{Err: err}
+		return app, handler.NotRunError{Err: err}
 	case err != nil:
 		return app, err
 	case isMethod && app.handler.Internal && !r.view.MayCallInternal():
@@ -120,7 +120,7 @@ func (r *run) send(c *conn) (*message, error) {
 }
 
 // readState returns the keys that belong to apps, without their prefix.
-func readState(v *worker.View) map[string]json.RawMessage {
+func readState(v *handler.View) map[string]json.RawMessage {
 	state := map[string]json.RawMessage{}
 	for key, value := range v.Scan(wire.AppPrefix, "") {
 		state[key[len(wire.AppPrefix):]] = value
@@ -129,7 +129,7 @@ func readState(v *worker.View) map[string]json.RawMessage {
 }
 
 // listTasks returns the session's tasks that belong to apps.
-func listTasks(v *worker.View, withCheckpoints bool) (tasks []taskProgress) {
+func listTasks(v *handler.View, withCheckpoints bool) (tasks []taskProgress) {
 	for _, id := range v.Tasks() {
 		if _, name, ok := strings.Cut(id.Name, ":"); ok {
 			p, _ := v.Task(id.Name, id.Key)
@@ -171,14 +171,14 @@ func (c *conn) reportInvalid(r *request, why error) error {
 func (f *failure) asError() (err error) {
 	switch {
 	case f.Code == wire.Code_BAD_PAYLOAD.Label():
-		return worker.PermanentError{Err: &wire.Error{Code: wire.Code_BAD_PAYLOAD, Message: f.Message}}
+		return handler.PermanentError{Err: &wire.Error{Code: wire.Code_BAD_PAYLOAD, Message: f.Message}}
 	case f.Code == wire.Code_HANDLER_ERROR.Label() || !wire.ValidAppCode(f.Code):
 		err = &wire.Error{Code: wire.Code_HANDLER_ERROR, Message: f.Message}
 	default:
 		err = wire.AppError(f.Code, f.Message)
 	}
 	if f.Permanent {
-		return worker.PermanentError{Err: err}
+		return handler.PermanentError{Err: err}
 	}
 	return err
 }

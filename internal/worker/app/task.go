@@ -5,12 +5,12 @@ import (
 
 	"github.com/baton-cluster/baton/internal/observe/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/task"
 )
 
 // TaskPolicy implements task.Apps.
-func (p *Pool) TaskPolicy(session, task string) *worker.TaskPolicy {
+func (p *Pool) TaskPolicy(session, task string) *handler.TaskPolicy {
 	_, name, _ := strings.Cut(task, ":")
 	app, err := p.choose(session, kindTask, name)
 	if err != nil {

@@ -17,18 +17,23 @@ import (
 	"github.com/baton-cluster/baton/internal/observe/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // Worker is the subset of this node's worker.Backend that a Caller uses.
 type Worker interface {
 	Incarnation() uint64
+	Open(ctx context.Context, req *wire.OpenReq, identity string, client *worker.Admission) error
+	Serve(ctx context.Context, from string, req *wire.CallReq) (*wire.CallResp, error)
+}
+
+// Router is the subset of this node's locate.Router that a Caller uses.
+type Router interface {
 	Find(ctx context.Context, session string) (*wire.Location, error)
 	FindInLog(ctx context.Context, session string) (*wire.Location, error)
 	Forget(session string)
-	ChooseID(ctx context.Context, id string) string
+	ChooseID(ctx context.Context, id string, nearby bool) string
 	AwaitOwnerLoss(ctx context.Context, session string, loc *wire.Location)
-	Open(ctx context.Context, req *wire.OpenReq, identity string, client *worker.Admission) error
-	Serve(ctx context.Context, from string, req *wire.CallReq) (*wire.CallResp, error)
 }
 
 // Peers reaches the workers of other nodes.
@@ -41,6 +46,7 @@ type Peers interface {
 type Config struct {
 	ID     string // the node's id
 	Worker Worker
+	Router Router
 	Peers  Peers
 	Clock  env.Clock
 	Rand   io.Reader
@@ -136,7 +142,7 @@ func (c *Caller) OpenSessionFor(ctx context.Context, o SessionOptions, client *w
 	}
 	random = random[wire.IDBytes:]
 	if o.ID == "" {
-		o.ID = c.cfg.Worker.ChooseID(ctx, hex.EncodeToString(random[:wire.IDBytes]))
+		o.ID = c.cfg.Router.ChooseID(ctx, hex.EncodeToString(random[:wire.IDBytes]), true)
 	}
 	if o.Secret == nil {
 		o.Secret = random[wire.IDBytes:]
@@ -162,14 +168,14 @@ func (c *Caller) CloseSession(ctx context.Context, session string) error {
 // CloseLife closes the session that life names, and succeeds if that session has ended already. For the zero
 // Life it closes the session that its first attempt finds.
 func (c *Caller) CloseLife(ctx context.Context, session string, life wire.Life) error {
-	if worker.HoldsSession(ctx) {
+	if handler.HoldsSession(ctx) {
 		return errBlockingCall
 	}
 	if err := wire.CheckSessionID(session); err != nil {
 		return err
 	}
 	return c.retry(ctx, session, func(ctx context.Context) error {
-		loc, err := c.cfg.Worker.FindInLog(ctx, session)
+		loc, err := c.cfg.Router.FindInLog(ctx, session)
 		switch {
 		case life != wire.Life{} && (isGone(err) || err == nil && !loc.Life().IsSameSession(life)):
 			return nil

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/observe/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 const (
@@ -86,7 +86,7 @@ func (c *Caller) Call(ctx context.Context, session, method string, payload []byt
 
 func (c *Caller) call(ctx context.Context, req Request) (Response, error) {
 	session := req.Session
-	if worker.HoldsSession(ctx) {
+	if handler.HoldsSession(ctx) {
 		return Response{}, errBlockingCall
 	}
 	if err := wire.CheckSessionID(session); err != nil {
@@ -267,7 +267,7 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 func (c *Caller) refuseOtherLife(session string, cl *call) ([]*wire.Reply, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, attemptTimeout)
 	defer cancel()
-	if loc, err := c.cfg.Worker.FindInLog(ctx, session); !isGone(err) && (err != nil || loc.Life() == cl.life) {
+	if loc, err := c.cfg.Router.FindInLog(ctx, session); !isGone(err) && (err != nil || loc.Life() == cl.life) {
 		return nil, err // the location may have been old
 	}
 	return []*wire.Reply{errorReply(wire.Errorf(wire.Code_CLIENT_GONE,

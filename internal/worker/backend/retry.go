@@ -55,7 +55,7 @@ func (c *Caller) unfinishedError(session string, last error) error {
 func (c *Caller) find(ctx context.Context, session string) (*wire.Location, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	return c.cfg.Worker.Find(ctx, session)
+	return c.cfg.Router.Find(ctx, session)
 }
 
 // send sends a request to the owner in loc, once. It stops waiting as soon as this node learns
@@ -71,13 +71,13 @@ func (c *Caller) send(ctx context.Context, loc *wire.Location, req *wire.CallReq
 	}
 	defer c.cfg.Clock.AfterFunc(watchAfter, func() {
 		c.jobs.Go(func() {
-			c.cfg.Worker.AwaitOwnerLoss(ctx, req.GetSession(), loc)
+			c.cfg.Router.AwaitOwnerLoss(ctx, req.GetSession(), loc)
 			cancel()
 		})
 	}).Stop()
 	resp, err := c.cfg.Peers.SendToOwner(ctx, loc, req)
 	if err != nil || resp.GetRefusal() != nil {
-		c.cfg.Worker.Forget(req.GetSession())
+		c.cfg.Router.Forget(req.GetSession())
 	}
 	if err != nil && ctx.Err() != nil {
 		return nil, wire.Errorf(wire.Code_RETRY, "the session's owner did not respond")

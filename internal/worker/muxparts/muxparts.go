@@ -3,13 +3,13 @@
 package muxparts
 
 import (
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/task"
 )
 
 // Parts is an application in the form that a worker and a task runner take.
 type Parts struct {
-	App   worker.Application
+	App   handler.Application
 	Tasks map[string]*task.Definition
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/topic"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 const (
@@ -28,7 +28,7 @@ const (
 // superseded, and when the node stops.
 type Attempt struct {
 	context.Context
-	worker.TaskAttempt
+	handler.TaskAttempt
 	reporter *reporter
 }
 
@@ -64,7 +64,7 @@ type reporter struct {
 	ctx    context.Context // ends when the attempt can report no more
 	cancel context.CancelCauseFunc
 	cfg    *Config
-	info   worker.TaskAttempt
+	info   handler.TaskAttempt
 	wake   chan struct{} // signals that queue is not empty
 
 	// sending is held during a report. It is not a mutex, because virtual time stands still while a
@@ -77,7 +77,7 @@ type reporter struct {
 	next  uint64   // index of the next output
 }
 
-func newReporter(ctx context.Context, cancel context.CancelCauseFunc, cfg *Config, info worker.TaskAttempt) *reporter {
+func newReporter(ctx context.Context, cancel context.CancelCauseFunc, cfg *Config, info handler.TaskAttempt) *reporter {
 	return &reporter{ctx: ctx, cancel: cancel, cfg: cfg, info: info, wake: make(chan struct{}, 1), sending: make(chan struct{}, 1), next: info.Outputs}
 }
 
@@ -141,7 +141,7 @@ func (r *reporter) sendResult(result []byte, failure error, retryAfter time.Dura
 		failure = wire.Errorf(wire.Code_VALUE_TOO_LARGE, "the result of a task has at most %d bytes, not %d", wire.ValueBytesMax, len(result))
 	}
 	if failure != nil {
-		reply = worker.ErrorReply(failure)
+		reply = handler.ErrorReply(failure)
 	}
 	err := r.sendAfterOutputs(&wire.TaskReport{Result: reply, RetryUs: uint64(retryAfter.Microseconds())})
 	if wire.CodeOf(err) == wire.Code_STATE_TOO_LARGE {

@@ -18,7 +18,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/observe/meter"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -33,7 +33,7 @@ const (
 
 // Definition is a task of the application.
 type Definition struct {
-	worker.TaskPolicy
+	handler.TaskPolicy
 	// Run returns the encoded result.
 	Run func(*Attempt) ([]byte, error)
 }
@@ -41,7 +41,7 @@ type Definition struct {
 // Apps runs the tasks of apps; see package app.
 type Apps interface {
 	// TaskPolicy returns nil if no connected app has the task.
-	TaskPolicy(session, name string) *worker.TaskPolicy
+	TaskPolicy(session, name string) *handler.TaskPolicy
 	// RunTask is the Run of a Definition.
 	RunTask(*Attempt) ([]byte, error)
 }
@@ -54,8 +54,8 @@ type Config struct {
 	Meter  *meter.Meter
 	// Call runs a method on a session once, with retries, at its current owner.
 	Call func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
-	// HasEnded is worker.Router.HasAttemptEnded. It is called only if there are several cells.
-	HasEnded func(context.Context, worker.TaskAttempt) bool
+	// HasEnded is locate.Router.HasAttemptEnded. It is called only if there are several cells.
+	HasEnded func(ctx context.Context, session string, epoch uint64, attempt *wire.AttemptRef) bool
 	View     func(func(*store.Store))
 	Clock    env.Clock
 	Log      *slog.Logger
@@ -69,7 +69,7 @@ type Stats struct {
 	Postponed uint64
 }
 
-// Runner implements worker.TaskRunner.
+// Runner implements handler.TaskRunner.
 type Runner struct {
 	cfg    Config
 	ctx    context.Context
@@ -91,8 +91,8 @@ func NewRunner(cfg Config) *Runner {
 	return r
 }
 
-// Policy implements worker.TaskRunner.
-func (r *Runner) Policy(session, name string) *worker.TaskPolicy {
+// Policy implements handler.TaskRunner.
+func (r *Runner) Policy(session, name string) *handler.TaskPolicy {
 	if d := r.cfg.Tasks[name]; d != nil {
 		return &d.TaskPolicy
 	}
@@ -102,10 +102,10 @@ func (r *Runner) Policy(session, name string) *worker.TaskPolicy {
 	return nil
 }
 
-// HasTasks implements worker.TaskRunner.
+// HasTasks implements handler.TaskRunner.
 func (r *Runner) HasTasks() bool { return len(r.cfg.Tasks) > 0 }
 
-// HasRoom implements worker.TaskRunner.
+// HasRoom implements handler.TaskRunner.
 func (r *Runner) HasRoom() bool {
 	if r.Stats().Running < RunningMax {
 		return true
@@ -114,8 +114,8 @@ func (r *Runner) HasRoom() bool {
 	return false
 }
 
-// Start implements worker.TaskRunner.
-func (r *Runner) Start(info worker.TaskAttempt) {
+// Start implements handler.TaskRunner.
+func (r *Runner) Start(info handler.TaskAttempt) {
 	r.addRunning(1)
 	go func() {
 		defer r.addRunning(-1)
@@ -173,7 +173,7 @@ var (
 )
 
 // runAttempt runs the task's function and reports its result.
-func (r *Runner) runAttempt(info worker.TaskAttempt, def *Definition) {
+func (r *Runner) runAttempt(info handler.TaskAttempt, def *Definition) {
 	ctx, cancel := context.WithCancelCause(r.ctx)
 	defer cancel(context.Canceled)
 	timed, stop := context.WithTimeoutCause(ctx, def.Timeout, errTimedOut)
@@ -194,8 +194,8 @@ func (r *Runner) runAttempt(info worker.TaskAttempt, def *Definition) {
 	stop()
 	stopWatch() // the result ends the attempt in the log, which must not cancel its report
 	var retryAfter time.Duration
-	if err != nil && info.Number < def.Attempts && !errors.As(err, new(worker.PermanentError)) {
-		retryAfter = max(worker.Backoff(def.Backoff, info.Number, info.Session), time.Microsecond)
+	if err != nil && info.Number < def.Attempts && !errors.As(err, new(handler.PermanentError)) {
+		retryAfter = max(handler.Backoff(def.Backoff, info.Number, info.Session), time.Microsecond)
 	}
 	reportErr := a.reporter.sendResult(result, err, retryAfter)
 	log := r.cfg.Log.With("session", info.Session, "task", info.Name, "key", info.Key, "attempt", info.Number)
@@ -226,7 +226,7 @@ func (r *Runner) beginRun(a *Attempt) (end func(error)) {
 		r.mu.Unlock()
 		run := meter.Run{Session: a.Session, Kind: meter.Task, Method: a.Name, Known: true, Took: r.cfg.Clock.Now() - began}
 		if err != nil {
-			run.Code = worker.ErrorReply(err).GetCode()
+			run.Code = handler.ErrorReply(err).GetCode()
 		}
 		r.cfg.Meter.RecordRun(run)
 	}
@@ -244,7 +244,7 @@ func (r *Runner) callFunction(a *Attempt, def *Definition) (_ []byte, err error)
 }
 
 // watchAttempt cancels an attempt that the log has replaced or removed, even if it reports nothing.
-func (r *Runner) watchAttempt(ctx context.Context, cancel context.CancelCauseFunc, info worker.TaskAttempt) {
+func (r *Runner) watchAttempt(ctx context.Context, cancel context.CancelCauseFunc, info handler.TaskAttempt) {
 	for every := watchEvery; env.Sleep(ctx, r.cfg.Clock, every) == nil; {
 		var here bool
 		r.cfg.View(func(st *store.Store) {
@@ -254,7 +254,7 @@ func (r *Runner) watchAttempt(ctx context.Context, cancel context.CancelCauseFun
 			}
 		})
 		if every = watchEvery; !here {
-			if every = watchForeignEvery; r.cfg.HasEnded(ctx, info) {
+			if every = watchForeignEvery; r.cfg.HasEnded(ctx, info.Session, info.Epoch, info.Ref) {
 				cancel(errSuperseded)
 			}
 		}

@@ -8,12 +8,12 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/baton-cluster/baton/internal/observe/tracing"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // startSpan starts the span of an attempt, as a child of the handler that started the task. It returns a
 // context with the span, and a function that ends it. tracer may be nil.
-func startSpan(ctx context.Context, tracer trace.Tracer, a *worker.TaskAttempt) (context.Context, func(error)) {
+func startSpan(ctx context.Context, tracer trace.Tracer, a *handler.TaskAttempt) (context.Context, func(error)) {
 	if tracer == nil {
 		return ctx, func(error) {}
 	}
@@ -22,7 +22,7 @@ func startSpan(ctx context.Context, tracer trace.Tracer, a *worker.TaskAttempt) 
 	))
 	return ctx, func(err error) {
 		if err != nil {
-			span.SetStatus(codes.Error, worker.ErrorReply(err).GetMessage())
+			span.SetStatus(codes.Error, handler.ErrorReply(err).GetMessage())
 		}
 		span.End()
 	}

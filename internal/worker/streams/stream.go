@@ -1,4 +1,4 @@
-package worker
+package streams
 
 import (
 	"context"
@@ -9,19 +9,20 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/bytestream"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// streamReconnectTimeout is how long a byte stream waits for its client to
+// ReconnectTimeout is how long a byte stream waits for its client to
 // reconnect. The client library gives up opening a stream well before that.
-const streamReconnectTimeout = 30 * time.Second
+const ReconnectTimeout = 30 * time.Second
 
 // errStreamMoved is the cause when a handler is stopped for a move.
 var errStreamMoved = wire.Errorf(wire.Code_STREAM_MOVED, "the session is moved to another node, and the stream's handler does not go along")
 
-// stream is a byte stream at its owner. It outlives connections, and the runs of
+// Stream is a byte stream at its owner. It outlives connections, and the runs of
 // its handler.
-type stream struct {
-	t         *streams
+type Stream struct {
+	t         *Table
 	session   string
 	key       streamKey
 	identity  string // the client's identity
@@ -31,11 +32,11 @@ type stream struct {
 	resumable bool
 
 	mu             sync.Mutex
-	changed        *broadcast
+	changed        chan struct{} // closed and replaced by notify
 	in             bytestream.Receiver
 	out            bytestream.Sender
 	cookie         []byte        // the cookie that the handler passed to its last Ack
-	run            *ServerStream // the handler's present run
+	run            *Run          // the handler's present run
 	again          bool          // the handler has run before, here or on another node
 	link           Link          // the link to the client; nil while disconnected
 	reconnectTimer env.Timer     // removes the stream unless the client reconnects; nil while connected
@@ -50,26 +51,32 @@ type stream struct {
 	message               string
 }
 
+// notify wakes the goroutines that wait for a change of the stream. st.mu is held.
+func (st *Stream) notify() {
+	close(st.changed)
+	st.changed = make(chan struct{})
+}
+
 // startHandler runs the handler. st.mu is held.
-func (st *stream) startHandler() {
-	m := st.t.w.app.Method(st.method)
-	if m.Kind != MethodStream {
+func (st *Stream) startHandler() {
+	m := st.t.cfg.App.Method(st.method)
+	if m.Kind != handler.MethodStream {
 		// The stream came from a node with another release of the application.
 		st.finishWithResult(wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no stream method %q", st.method))
 		return
 	}
-	r := &ServerStream{st: st, done: make(chan struct{}), cookie: st.cookie, again: st.again}
+	r := &Run{st: st, done: make(chan struct{}), cookie: st.cookie, again: st.again}
 	r.ctx, r.cancel = context.WithCancelCause(context.Background())
 	st.run, st.again, st.resumable = r, true, m.Resumable
 	st.t.running.Add(1)
-	st.t.w.spawn(func() {
-		err := st.t.w.app.serveStream(r)
+	st.t.cfg.Spawn(func() {
+		err := st.t.cfg.App.CallStreamHandler(r)
 		st.finishRun(r, err)
 	})
 }
 
 // finishRun handles the return of the handler.
-func (st *stream) finishRun(r *ServerStream, err error) {
+func (st *Stream) finishRun(r *Run, err error) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	defer close(r.done)
@@ -92,7 +99,7 @@ func (st *stream) finishRun(r *ServerStream, err error) {
 
 // restartHandler begins a new run at the acknowledged offset. The client sends again
 // from there, on a new link. st.mu is held.
-func (st *stream) restartHandler() {
+func (st *Stream) restartHandler() {
 	st.disconnectLink(wire.Code_FROZEN, "the stream's handler starts again: retry")
 	st.in = bytestream.NewReceiver(st.in.AckedOffset())
 	st.startHandler()
@@ -100,10 +107,10 @@ func (st *stream) restartHandler() {
 
 // finishWithResult finishes the stream with the handler's result, which is sent after its
 // data. st.mu is held.
-func (st *stream) finishWithResult(err error) {
+func (st *Stream) finishWithResult(err error) {
 	st.ended = true
 	if err != nil {
-		st.code, st.message = classifyError(err)
+		st.code, st.message = handler.ClassifyError(err)
 	}
 	st.out.Finish()
 	st.sendBufferedData()
@@ -111,7 +118,7 @@ func (st *stream) finishWithResult(err error) {
 
 // sendBufferedData sends as much data as the window allows. Nothing blocks: the link's
 // backlog is no longer than the window. st.mu is held.
-func (st *stream) sendBufferedData() {
+func (st *Stream) sendBufferedData() {
 	if st.link == nil {
 		return
 	}
@@ -130,7 +137,7 @@ func (st *stream) sendBufferedData() {
 
 // sendAck acknowledges received bytes if an acknowledgement is due, so that the
 // client may drop them. st.mu is held.
-func (st *stream) sendAck() {
+func (st *Stream) sendAck() {
 	if st.link == nil {
 		return
 	}
@@ -141,7 +148,7 @@ func (st *stream) sendAck() {
 
 // connectLink connects the stream to link, and continues at the offsets in f. st.mu
 // is held.
-func (st *stream) connectLink(link Link, f *wire.StreamReq) error {
+func (st *Stream) connectLink(link Link, f *wire.StreamReq) error {
 	if err := st.out.Ack(f.GetRead()); err != nil {
 		return err
 	}
@@ -156,48 +163,66 @@ func (st *stream) connectLink(link Link, f *wire.StreamReq) error {
 	}}})
 	st.sendBufferedData()
 	st.requestCommit()
-	st.changed.wakeAll()
+	st.notify()
 	return nil
 }
 
 // disconnectLink ends the stream's current link. The client may reconnect on a new link.
 // st.mu is held.
-func (st *stream) disconnectLink(code wire.Code, message string) {
+func (st *Stream) disconnectLink(code wire.Code, message string) {
 	if st.link != nil {
 		st.link.Bye(code, message)
 		st.link = nil
 		st.startReconnectTimer()
-		st.changed.wakeAll()
+		st.notify()
 	}
 }
 
 // startReconnectTimer starts the timer that removes the stream unless the client
 // reconnects. st.mu is held.
-func (st *stream) startReconnectTimer() {
+func (st *Stream) startReconnectTimer() {
 	st.stopReconnectTimer()
 	var t env.Timer
-	t = st.t.w.cfg.Clock.AfterFunc(streamReconnectTimeout, func() {
+	t = st.t.cfg.Clock.AfterFunc(ReconnectTimeout, func() {
 		st.mu.Lock()
 		late := st.reconnectTimer == t && st.link == nil
 		st.mu.Unlock()
 		if late {
-			st.t.removeStream(st, wire.Errorf(wire.Code_STREAM_LOST, "the client was away for more than %v", streamReconnectTimeout))
+			st.t.removeStream(st, wire.Errorf(wire.Code_STREAM_LOST, "the client was away for more than %v", ReconnectTimeout))
 		}
 	})
 	st.reconnectTimer = t
 }
 
-func (st *stream) stopReconnectTimer() {
+func (st *Stream) stopReconnectTimer() {
 	if st.reconnectTimer != nil {
 		st.reconnectTimer.Stop()
 		st.reconnectTimer = nil
 	}
 }
 
+// Serve handles the frames of the link that Connect has connected, until that link ends.
+func (st *Stream) Serve(link Link) {
+	for {
+		frame, err := link.Recv()
+		if err != nil {
+			break
+		}
+		on, over, why := st.handleFrame(link, frame)
+		if over {
+			st.t.removeStream(st, why)
+		}
+		if !on {
+			break
+		}
+	}
+	st.handleLinkEnd(link)
+}
+
 // handleFrame handles a frame from link. on reports whether the link continues.
 // over reports that the stream must be removed: because of why, or because the
 // client has received all of it.
-func (st *stream) handleFrame(link Link, f *wire.ClientFrame) (on, over bool, why error) {
+func (st *Stream) handleFrame(link Link, f *wire.ClientFrame) (on, over bool, why error) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if st.link != link {
@@ -218,13 +243,13 @@ func (st *stream) handleFrame(link Link, f *wire.ClientFrame) (on, over bool, wh
 		why = wire.Errorf(wire.Code_BAD_REQUEST, "a byte stream carries data, acknowledgements and cancel")
 	}
 	over = over || why != nil
-	st.changed.wakeAll()
+	st.notify()
 	return !over, over, why
 }
 
 // handleLinkEnd forgets a link that has ended, and starts the timer for the
 // client's reconnect.
-func (st *stream) handleLinkEnd(link Link) {
+func (st *Stream) handleLinkEnd(link Link) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if st.link == link {
@@ -232,6 +257,6 @@ func (st *stream) handleLinkEnd(link Link) {
 		if !st.gone {
 			st.startReconnectTimer()
 		}
-		st.changed.wakeAll()
+		st.notify()
 	}
 }

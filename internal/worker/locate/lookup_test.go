@@ -1,4 +1,4 @@
-package worker
+package locate
 
 import (
 	"context"
@@ -6,8 +6,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/baton-cluster/baton/internal/env"
 )
 
 // TestGuessersWaitTogether: clients that ask for unknown sessions share a catch-up, but not
@@ -15,15 +13,13 @@ import (
 func TestGuessersWaitTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began, done, gate := 0, atomic.Int32{}, make(chan struct{})
-		w := New(Config{App: newTestApp(), Clock: env.OSClock{}, CatchUp: func(context.Context) error {
+		r := New(t.Context(), Config{Spawn: func(f func()) { go f() }, CatchUp: func(context.Context) error {
 			began++
 			<-gate
 			return nil
 		}})
-		defer w.Wait()
-		defer w.Close()
 		ask := func() {
-			if w.lookups.awaitCatchUp(t.Context()) == nil {
+			if r.CatchUp(t.Context()) == nil {
 				done.Add(1)
 			}
 		}
@@ -44,7 +40,7 @@ func TestGuessersWaitTogether(t *testing.T) {
 			t.Errorf("%d catch-ups for 51 clients", began)
 		}
 	})
-	var l lookups
+	var l lookupCount
 	for i := range lookupsMax + 1 {
 		if many := l.countAndCheckLimit(time.Second); many != (i == lookupsMax) {
 			t.Errorf("lookup %d in a second is one too many: %v", i, many)

@@ -1,4 +1,4 @@
-package worker
+package handler
 
 import (
 	"crypto/sha256"
@@ -17,11 +17,11 @@ import (
 //	cause                        Client               Seq
 //	a client's request           its random instance  the client's number
 //	a node's call                its random instance  the node's first number for the call
-//	a call with a key            a hash of the key    1, or activation.opening for a ticket
+//	a call with a key            a hash of the key    1, or a hash of the Open for a ticket
 //	an alarm, task or result     kind and name        wire.TimerState.Cause
 //	a message or an expiry       kind and peer        wire.Message.Cause
 //	a join or a leave            the member           wire.Member.Cause
-//	an upgrade                   activation.opening   the new state version
+//	an upgrade                   a hash of the Open   the new state version
 type Fence struct {
 	Session string
 	Epoch   uint64
@@ -38,5 +38,5 @@ func (f Fence) IdempotencyKey() string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// newCause returns the number of a new cause, which is not 0. It must be committed before any handler gets it.
-func newCause() uint64 { return max(rand.Uint64(), 1) }
+// NewCause returns the number of a new cause, which is not 0. It must be committed before any handler gets it.
+func NewCause() uint64 { return max(rand.Uint64(), 1) }

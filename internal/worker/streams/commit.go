@@ -1,4 +1,4 @@
-package worker
+package streams
 
 import (
 	"errors"
@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // A stream's handler changes the session's state through a write that the
@@ -16,7 +17,7 @@ import (
 // streamCommit is a change that a stream's handler waits for.
 type streamCommit struct {
 	number  uint64
-	fn      func(*Tx) error
+	fn      func(*handler.Tx) error
 	running bool
 	done    bool
 	err     error
@@ -34,7 +35,7 @@ type streamCommit struct {
 // that has begun, as long as the client is connected. To continue after a crash
 // or an unknown outcome, commit the stream's offset together with its data, and
 // have the next handler read that offset with Commit first.
-func (r *ServerStream) Commit(fn func(*Tx) error) error {
+func (r *Run) Commit(fn func(*handler.Tx) error) error {
 	st := r.st
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -55,7 +56,7 @@ func (r *ServerStream) Commit(fn func(*Tx) error) error {
 		case r.ctx.Err() != nil && !moving && !c.running:
 			return r.stopCause()
 		}
-		changed := st.changed.nextWake()
+		changed := st.changed
 		st.mu.Unlock()
 		select {
 		case <-changed:
@@ -68,7 +69,7 @@ func (r *ServerStream) Commit(fn func(*Tx) error) error {
 
 // requestCommit sends the client the StreamCommit frame for the pending commit.
 // st.mu is held.
-func (st *stream) requestCommit() {
+func (st *Stream) requestCommit() {
 	if st.commit == nil || st.commit.done || st.link == nil {
 		return
 	}
@@ -78,7 +79,7 @@ func (st *stream) requestCommit() {
 }
 
 // findCommit returns the stream that waits for the commit which a call names.
-func (t *streams) findCommit(session, client string, payload []byte) (*stream, *wire.StreamCommit) {
+func (t *Table) findCommit(session, client string, payload []byte) (*Stream, *wire.StreamCommit) {
 	m := &wire.StreamCommit{}
 	if proto.Unmarshal(payload, m) != nil {
 		return nil, nil
@@ -92,16 +93,16 @@ func (t *streams) findCommit(session, client string, payload []byte) (*stream, *
 	return e.byKey[streamKey{client, m.GetStream()}], m
 }
 
-// runCommit is the handler of the commit method.
-func (t *streams) runCommit(tx *Tx, payload []byte) ([]byte, error) {
+// RunCommit is the handler of wire.StreamCommitMethod.
+func (t *Table) RunCommit(tx *handler.Tx, payload []byte) ([]byte, error) {
 	gone := wire.Errorf(wire.Code_STREAM_ENDED, "no handler waits for this commit")
-	st, m := t.findCommit(tx.fence.Session, tx.fence.Client, payload)
+	st, m := t.findCommit(tx.Fence().Session, tx.Fence().Client, payload)
 	if st == nil {
 		return nil, gone
 	}
 	st.mu.Lock()
 	c := st.commit
-	if c == nil || c.number != m.GetNumber() || c.done || st.epoch != tx.fence.Epoch {
+	if c == nil || c.number != m.GetNumber() || c.done || st.epoch != tx.Fence().Epoch {
 		st.mu.Unlock()
 		return nil, gone
 	}
@@ -111,35 +112,13 @@ func (t *streams) runCommit(tx *Tx, payload []byte) ([]byte, error) {
 		st.mu.Lock()
 		defer st.mu.Unlock()
 		c.running = false
-		st.changed.wakeAll()
+		st.notify()
 	}()
 	return nil, c.fn(tx)
 }
 
-// reportStreamCommits passes the results of stream commits to their handlers,
-// even if the activation has ended. Otherwise a handler would not learn that
-// its change was committed, and might repeat it.
-func (b *batch) reportStreamCommits(res []*wire.Result) {
-	for i, r := range b.reqs {
-		if r.method != wire.StreamCommitMethod || i >= len(res) || b.cmds[i].GetWrite() == nil {
-			continue
-		}
-		code, text := res[i].GetReply().GetCode(), res[i].GetReply().GetMessage()
-		switch c := res[i].GetCode(); c {
-		case wire.Code_OK:
-		case wire.Code_SEQ_MISMATCH, wire.Code_REPLY_GONE, wire.Code_NOT_ATTACHED, wire.Code_DISPLACED,
-			wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION, wire.Code_UNKNOWN_SESSION,
-			wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED, wire.Code_OTHER_CELL:
-			continue // no outcome yet: the commit runs again, or the byte stream ends
-		default:
-			code, text = c, refusalMessage(c)
-		}
-		b.s.w.streams.deliverCommit(b.s.id, string(r.client), r.payload, code, text)
-	}
-}
-
-// deliverCommit returns the outcome of a commit to the handler.
-func (t *streams) deliverCommit(session, client string, payload []byte, code wire.Code, message string) {
+// DeliverCommit returns the outcome of a commit to the handler.
+func (t *Table) DeliverCommit(session, client string, payload []byte, code wire.Code, message string) {
 	st, m := t.findCommit(session, client, payload)
 	if st == nil {
 		return
@@ -153,5 +132,5 @@ func (t *streams) deliverCommit(session, client string, payload []byte, code wir
 	if c.done = true; code != wire.Code_OK {
 		c.err = wire.Errorf(code, "%s", message)
 	}
-	st.changed.wakeAll()
+	st.notify()
 }

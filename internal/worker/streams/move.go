@@ -1,4 +1,4 @@
-package worker
+package streams
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/bytestream"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // A planned move and a session's byte streams. Before the session is frozen its
@@ -15,9 +16,9 @@ import (
 // the move is cancelled. Clients reconnect, and both sides exchange their
 // offsets.
 
-// stopHandlers stops the handlers of the migration's session. After an error the handlers
+// StopHandlers stops the handlers of the migration's session. After an error the handlers
 // continue, or another migration has stopped them.
-func (t *streams) stopHandlers(m *wire.Migration) error {
+func (t *Table) StopHandlers(m *wire.Migration) error {
 	t.mu.Lock()
 	e := t.enterEpoch(m.GetSession(), m.GetSourceEpoch(), m.GetId())
 	switch {
@@ -36,17 +37,17 @@ func (t *streams) stopHandlers(m *wire.Migration) error {
 		}
 	}
 	t.mu.Unlock()
-	if err := t.w.awaitStreamHandlers(ends); err != nil {
-		t.restartHandlers(m)
+	if err := t.awaitHandlers(ends); err != nil {
+		t.RestartHandlers(m)
 		return err
 	}
-	t.disconnectLinks(m.GetSession(), "", wire.Code_FROZEN, "the session is moving: retry")
+	t.DisconnectLinks(m.GetSession(), "", wire.Code_FROZEN, "the session is moving: retry")
 	return nil
 }
 
 // stopHandler cancels the handler's context. It returns a channel that is closed when
 // the handler has returned, nil if none runs.
-func (st *stream) stopHandler() chan struct{} {
+func (st *Stream) stopHandler() chan struct{} {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	st.stopping = true
@@ -57,29 +58,28 @@ func (st *stream) stopHandler() chan struct{} {
 	return st.run.done
 }
 
-func (w *Worker) awaitStreamHandlers(ends []chan struct{}) error {
+func (t *Table) awaitHandlers(ends []chan struct{}) error {
 	if len(ends) == 0 {
 		return nil
 	}
 	late := make(chan struct{})
-	t := w.cfg.Clock.AfterFunc(freezeGrace, func() { close(late) })
-	defer t.Stop()
+	defer t.cfg.Clock.AfterFunc(handler.FreezeGrace, func() { close(late) }).Stop()
 	for _, end := range ends {
 		select {
 		case <-end:
 		case <-late:
-			return wire.Errorf(wire.Code_OVERLOADED, "a byte stream's handler held up the move for more than %v", freezeGrace)
-		case <-w.ctx.Done():
+			return wire.Errorf(wire.Code_OVERLOADED, "a byte stream's handler held up the move for more than %v", handler.FreezeGrace)
+		case <-t.ctx.Done():
 			return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 		}
 	}
 	return nil
 }
 
-// restartHandlers starts the handlers again after an aborted move. It then checks
+// RestartHandlers starts the handlers again after an aborted move. It then checks
 // whether the session's epoch ended while they were stopped.
-func (t *streams) restartHandlers(m *wire.Migration) {
-	defer t.endIfEpochOver(m.GetSession(), t.w.cfg.View)
+func (t *Table) RestartHandlers(m *wire.Migration) {
+	defer t.EndIfEpochOver(m.GetSession())
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.of[m.GetSession()]
@@ -98,19 +98,19 @@ func (t *streams) restartHandlers(m *wire.Migration) {
 	t.removeIfEmpty(m.GetSession(), e)
 }
 
-// dropMovedStreams drops a session's streams after another worker has taken them over in
+// DropMovedStreams drops a session's streams after another worker has taken them over in
 // a move. The clients were already redirected.
-func (t *streams) dropMovedStreams(session string) {
+func (t *Table) DropMovedStreams(session string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e := t.of[session]; e != nil {
-		t.endSessionStreams(session, e, errStreamFrozen)
+		t.endSessionStreams(session, e, ErrFrozen)
 	}
 }
 
-// captureStates adds the streams' state to the connection state. All handlers have
+// CaptureStates adds the streams' state to the connection state. All handlers have
 // been stopped for the migration.
-func (t *streams) captureStates(m *wire.Migration, cs *wire.ConnectionState) {
+func (t *Table) CaptureStates(m *wire.Migration, cs *wire.ConnectionState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.of[m.GetSession()]
@@ -139,23 +139,13 @@ func (t *streams) captureStates(m *wire.Migration, cs *wire.ConnectionState) {
 	cs.Streams = states
 }
 
-// IdentityOf returns the identity of a client of the session.
-func IdentityOf(row *wire.SessionRow, client string) string {
-	for _, c := range row.GetClients() {
-		if string(c.GetClient()) == client {
-			return c.GetIdentity()
-		}
-	}
-	return ""
-}
-
-// installMovedStreams takes over the streams that came with the snapshot,
+// InstallMovedStreams takes over the streams that came with the snapshot,
 // before the session is served. If the next move has already begun, their
 // handlers are not started.
-func (t *streams) installMovedStreams(res *wire.Result, states []*wire.StreamState) {
+func (t *Table) InstallMovedStreams(res *wire.Result, states []*wire.StreamState) {
 	row := res.GetRow()
 	inc := row.GetOwner().GetIncarnation()
-	if inc != t.w.Incarnation() {
+	if inc != t.cfg.Incarnation() {
 		return
 	}
 	t.mu.Lock()
@@ -183,7 +173,17 @@ func (t *streams) installMovedStreams(res *wire.Result, states []*wire.StreamSta
 		}
 		st.mu.Unlock()
 	}
-	if t.removeIfEmpty(row.GetId(), e); inc != t.w.Incarnation() || t.w.closed.Load() {
+	if t.removeIfEmpty(row.GetId(), e); inc != t.cfg.Incarnation() || t.ctx.Err() != nil {
 		t.endSessionStreams(row.GetId(), e, errStreamLost)
 	}
+}
+
+// IdentityOf returns the identity of a client of the session.
+func IdentityOf(row *wire.SessionRow, client string) string {
+	for _, c := range row.GetClients() {
+		if string(c.GetClient()) == client {
+			return c.GetIdentity()
+		}
+	}
+	return ""
 }

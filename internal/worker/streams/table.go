@@ -1,12 +1,18 @@
-package worker
+// Package streams serves the byte streams of the sessions that a worker owns: it runs their handlers, reconnects their
+// clients, and carries them through a move. Like live state, streams outlive activations and follow ownership: they
+// are lost when their epoch ends, unless a move carries them.
+//
+// It authenticates nobody, and commits nothing: the worker does both.
+package streams
 
 import (
-	"crypto/subtle"
-	"io"
+	"context"
 	"sync"
 	"sync/atomic"
 
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -15,24 +21,57 @@ import (
 // at most 3 GiB.
 const streamsMax = 4096
 
-// streams are the byte streams of the sessions that this worker owns. Like live
-// state they outlive activations, and they follow ownership: they are lost when
-// their epoch ends, unless a move carries them.
+// Link is one connection of a client to a byte stream. Send and Bye never block.
+type Link interface {
+	Recv() (*wire.ClientFrame, error)
+	Send(*wire.ServerFrame) error
+	// Bye sends the last frame.
+	Bye(code wire.Code, message string)
+}
+
+// Config of a Table. All fields are required.
+type Config struct {
+	App   *handler.Guard
+	View  func(func(*store.Store))
+	Clock env.Clock
+	// Incarnation returns the worker's current incarnation, or 0.
+	Incarnation func() uint64
+	// Spawn runs a function on a goroutine for which the Table's creator waits.
+	Spawn func(func())
+}
+
+// Table holds the byte streams of a worker. It is safe for concurrent use, and calls nothing that locks a session.
 //
-// Lock order: session.mu, streams.mu, stream.mu.
-type streams struct {
-	w       *Worker
-	running atomic.Int64 // number of stream handlers that have not returned
+// Lock order: Table.mu, Stream.mu.
+type Table struct {
+	cfg     Config
+	ctx     context.Context // ends when the node stops
+	running atomic.Int64    // number of stream handlers that have not returned
 
 	mu sync.Mutex
 	of map[string]*sessionStreams
+}
+
+// New returns a Table that starts streams until ctx ends. Its creator then calls EndAllStreams.
+func New(ctx context.Context, cfg Config) *Table {
+	return &Table{cfg: cfg, ctx: ctx, of: map[string]*sessionStreams{}}
+}
+
+// Attachment describes the client that connects, and the epoch in which it is attached.
+type Attachment struct {
+	Epoch uint64
+	First uint64 // log position at which the epoch was first seen here
+	// Since is the earliest epoch since which every change of owner was a move that carried all byte streams.
+	Since    uint64
+	Shared   bool // of the session
+	Identity string
 }
 
 type sessionStreams struct {
 	epoch, first uint64 // first: log position at which the epoch was first seen here
 	// migration, while not 0, has stopped all handlers; none may start.
 	migration uint64
-	byKey     map[streamKey]*stream
+	byKey     map[streamKey]*Stream
 	// lost holds, by client, the highest number of a stream that the server
 	// ended. The client may still try to open that stream, if it never received
 	// the confirmation.
@@ -63,101 +102,36 @@ type streamKey struct {
 	id     uint64
 }
 
-// serveStream serves one QUIC stream of a byte stream.
-func (w *Worker) serveStream(link Link, f *wire.StreamReq) {
-	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
-		endWithError(link, err)
-		return
-	}
-	if f.GetRelay() && f.GetRelayTo() != w.cfg.ID {
-		w.relays.relayStream(link, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: f}}, w.nodeInfo(f.GetRelayTo()))
-		return
-	}
-	if w.refuseIfUnavailable(link) {
-		return
-	}
-	st, err := w.authenticateAndConnectStream(link, f)
-	if err != nil {
-		endWithError(link, err)
-		return
-	}
-	for {
-		frame, err := link.Recv()
-		if err != nil {
-			break
-		}
-		on, over, why := st.handleFrame(link, frame)
-		if over {
-			w.streams.removeStream(st, why)
-		}
-		if !on {
-			break
-		}
-	}
-	st.handleLinkEnd(link)
-}
+// ErrFrozen is the error for a client whose session is moving.
+var ErrFrozen = wire.Errorf(wire.Code_FROZEN, "the session is moving: retry")
 
-// authenticateAndConnectStream finds or begins the byte stream of an attached client. A
-// client without the attachment's token learns nothing, not even whether the session is
-// here.
-func (w *Worker) authenticateAndConnectStream(link Link, f *wire.StreamReq) (*stream, error) {
-	stranger := wire.Errorf(wire.Code_NOT_ATTACHED, "no client is attached here with this token: attach to the session's owner first")
-	s := w.findSession(f.GetSession())
-	if s == nil {
-		return nil, stranger
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q := s.queues[string(f.GetInstance())]
-	switch {
-	case q == nil || s.act == nil || len(f.GetToken()) != wire.StreamTokenBytes,
-		subtle.ConstantTimeCompare(q.att.streamToken, f.GetToken()) != 1:
-		return nil, stranger
-	case s.freeze != nil:
-		return nil, errStreamFrozen
-	}
-	return w.streams.connectOrStartStream(s, link, f)
-}
-
-var errStreamFrozen = wire.Errorf(wire.Code_FROZEN, "the session is moving: retry")
-
-// newStreamToken returns a random token for an attachment's byte streams. If
-// the random source fails it returns nil, and no stream can be opened.
-func (w *Worker) newStreamToken() []byte {
-	b := make([]byte, wire.StreamTokenBytes)
-	if _, err := io.ReadFull(w.cfg.Rand, b); err != nil {
-		return nil
-	}
-	return b
-}
-
-// connectOrStartStream connects a client's link to its stream, and starts a new stream. The
-// session's mutex is held.
-func (t *streams) connectOrStartStream(s *session, link Link, f *wire.StreamReq) (*stream, error) {
+// Connect connects a client's link to its stream, and starts a new stream. The caller
+// has authenticated the client, keeps it attached during the call, and then calls Serve.
+func (t *Table) Connect(link Link, f *wire.StreamReq, att Attachment) (*Stream, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	e := t.enterEpoch(s.id, s.act.epoch, s.act.first)
+	e := t.enterEpoch(f.GetSession(), att.Epoch, att.First)
 	switch {
 	case e == nil:
 		return nil, wire.Errorf(wire.Code_RETRY, "the session begins a later epoch here: retry")
 	case e.migration != 0:
-		return nil, errStreamFrozen
+		return nil, ErrFrozen
 	}
 	key := streamKey{string(f.GetInstance()), f.GetStream()}
 	st := e.byKey[key]
 	fresh := st == nil
 	if fresh {
-		if err := t.checkCanStart(e, s.act, f); err != nil {
-			t.removeIfEmpty(s.id, e)
+		if err := t.checkCanStart(e, att, f); err != nil {
+			t.removeIfEmpty(f.GetSession(), e)
 			return nil, err
 		}
-		st = t.newStream(s.id, e, key, s.act.clientIdentity(key.client))
+		st = t.newStream(f.GetSession(), e, key, att.Identity)
 		st.method, st.argument = f.GetMethod(), f.GetArgument()
 	}
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if err := st.connectLink(link, f); err != nil {
-		t.removeIfEmpty(s.id, e)
+		t.removeIfEmpty(f.GetSession(), e)
 		return nil, err
 	}
 	if fresh {
@@ -169,18 +143,18 @@ func (t *streams) connectOrStartStream(s *session, link Link, f *wire.StreamReq)
 
 // checkCanStart returns an error if an unknown stream must not start. A stream must
 // not start twice, so it is refused if the client saw it start, or if it may
-// have started in an earlier epoch. Epochs from streamsSince on are safe: a
+// have started in an earlier epoch. Epochs from att.Since on are safe: a
 // move would have carried the stream here.
-func (t *streams) checkCanStart(e *sessionStreams, act *activation, f *wire.StreamReq) error {
+func (t *Table) checkCanStart(e *sessionStreams, att Attachment, f *wire.StreamReq) error {
 	client := string(f.GetInstance())
 	switch {
-	case f.GetOpened() || f.GetBorn() < act.streamsSince || f.GetBorn() > e.epoch || f.GetStream() <= e.lost[client]:
+	case f.GetOpened() || f.GetBorn() < att.Since || f.GetBorn() > e.epoch || f.GetStream() <= e.lost[client]:
 		return wire.Errorf(wire.Code_STREAM_LOST, "the stream has ended, or its node has failed and the progress of its handler is unknown: open another stream")
-	case t.w.app.Method(f.GetMethod()).Kind != MethodStream:
+	case t.cfg.App.Method(f.GetMethod()).Kind != handler.MethodStream:
 		return wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no stream method %q", f.GetMethod())
 	case len(e.byKey) >= wire.StreamsPerSessionMax:
 		return wire.Errorf(wire.Code_TOO_MANY, "a session has at most %d byte streams at once: end some first", wire.StreamsPerSessionMax)
-	case act.isShared() && e.countUserStreams(client, act.clientIdentity(client)) >= wire.StreamsPerMemberMax:
+	case att.Shared && e.countUserStreams(client, att.Identity) >= wire.StreamsPerMemberMax:
 		return wire.Errorf(wire.Code_TOO_MANY, "a user has at most %d byte streams in a shared session: end some first", wire.StreamsPerMemberMax)
 	case t.running.Load() >= streamsMax:
 		return wire.Errorf(wire.Code_TOO_MANY, "this node serves %d byte streams already: try again later", streamsMax)
@@ -199,13 +173,13 @@ func (e *sessionStreams) countUserStreams(client, identity string) (n int) {
 	return n
 }
 
-func (t *streams) newStream(session string, e *sessionStreams, key streamKey, identity string) *stream {
-	return &stream{t: t, session: session, key: key, identity: identity, epoch: e.epoch, changed: newBroadcast()}
+func (t *Table) newStream(session string, e *sessionStreams, key streamKey, identity string) *Stream {
+	return &Stream{t: t, session: session, key: key, identity: identity, epoch: e.epoch, changed: make(chan struct{})}
 }
 
 // enterEpoch returns the session's streams of an epoch, and ends the streams of
 // earlier epochs. It returns nil if the epoch is over. t.mu is held.
-func (t *streams) enterEpoch(session string, epoch, first uint64) *sessionStreams {
+func (t *Table) enterEpoch(session string, epoch, first uint64) *sessionStreams {
 	e := t.of[session]
 	switch {
 	case e != nil && e.epoch == epoch:
@@ -215,21 +189,21 @@ func (t *streams) enterEpoch(session string, epoch, first uint64) *sessionStream
 	case e != nil:
 		t.endSessionStreams(session, e, errStreamLost)
 	}
-	e = &sessionStreams{epoch: epoch, first: first, byKey: make(map[streamKey]*stream)}
+	e = &sessionStreams{epoch: epoch, first: first, byKey: make(map[streamKey]*Stream)}
 	t.of[session] = e
 	return e
 }
 
 // removeIfEmpty deletes a session's record if it has no streams, no lost
 // streams and no move. t.mu is held.
-func (t *streams) removeIfEmpty(session string, e *sessionStreams) {
+func (t *Table) removeIfEmpty(session string, e *sessionStreams) {
 	if t.of[session] == e && len(e.byKey) == 0 && len(e.lost) == 0 && e.migration == 0 {
 		delete(t.of, session)
 	}
 }
 
 // removeStream ends a stream permanently; why is nil when everything was delivered.
-func (t *streams) removeStream(st *stream, why error) {
+func (t *Table) removeStream(st *Stream, why error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e := t.of[st.session]; e != nil && e.byKey[st.key] == st {
@@ -242,7 +216,7 @@ func (t *streams) removeStream(st *stream, why error) {
 }
 
 // terminate notifies handler and client that the stream is over.
-func (st *stream) terminate(why error) {
+func (st *Stream) terminate(why error) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	st.gone = true
@@ -251,20 +225,20 @@ func (st *stream) terminate(why error) {
 		st.run.cancel(why)
 	}
 	if st.link != nil {
-		if why == nil {
-			st.link.Bye(wire.Code_OK, "")
-		} else {
-			endWithError(st.link, why)
+		code, message := wire.Code_OK, ""
+		if why != nil {
+			code, message = handler.ClassifyError(why)
 		}
+		st.link.Bye(code, message)
 		st.link = nil
 	}
-	st.changed.wakeAll()
+	st.notify()
 }
 
 var errStreamLost = wire.Errorf(wire.Code_STREAM_LOST, "the session has another owner, and the stream did not come along")
 
 // endSessionStreams ends all streams of a session. t.mu is held.
-func (t *streams) endSessionStreams(session string, e *sessionStreams, why error) {
+func (t *Table) endSessionStreams(session string, e *sessionStreams, why error) {
 	if t.of[session] == e {
 		delete(t.of, session)
 	}
@@ -273,8 +247,8 @@ func (t *streams) endSessionStreams(session string, e *sessionStreams, why error
 	}
 }
 
-// endEarlierEpochs starts an epoch of a session, and ends the streams of earlier epochs.
-func (t *streams) endEarlierEpochs(session string, epoch uint64) {
+// EndEarlierEpochs starts an epoch of a session, and ends the streams of earlier epochs.
+func (t *Table) EndEarlierEpochs(session string, epoch uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e := t.of[session]; e != nil && e.epoch < epoch {
@@ -282,9 +256,9 @@ func (t *streams) endEarlierEpochs(session string, epoch uint64) {
 	}
 }
 
-// disconnectLinks ends the links of a client's streams, or of all streams if client is "".
+// DisconnectLinks ends the links of a client's streams, or of all streams if client is "".
 // The clients may reconnect.
-func (t *streams) disconnectLinks(session, client string, code wire.Code, message string) {
+func (t *Table) DisconnectLinks(session, client string, code wire.Code, message string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.of[session]
@@ -300,9 +274,9 @@ func (t *streams) disconnectLinks(session, client string, code wire.Code, messag
 	}
 }
 
-// endClientStreams ends the streams of a client that has detached, or that was
+// EndClientStreams ends the streams of a client that has detached, or that was
 // displaced and may not know it yet.
-func (t *streams) endClientStreams(session, client string, why error) {
+func (t *Table) EndClientStreams(session, client string, why error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.of[session]
@@ -320,10 +294,10 @@ func (t *streams) endClientStreams(session, client string, why error) {
 	t.removeIfEmpty(session, e)
 }
 
-// handleDeactivation ends a session's streams when its activation ends. After
+// HandleDeactivation ends a session's streams when its activation ends. After
 // NOT_ATTACHED they stay: the epoch is still this worker's, and the client may
 // reconnect.
-func (t *streams) handleDeactivation(session string, code wire.Code, message string) {
+func (t *Table) HandleDeactivation(session string, code wire.Code, message string) {
 	if code == wire.Code_NOT_ATTACHED {
 		return
 	}
@@ -343,8 +317,8 @@ func streamEndError(code wire.Code, message string) error {
 	return errStreamLost
 }
 
-// endAllStreams ends all streams of the worker: its incarnation is over, or it stops.
-func (t *streams) endAllStreams(code wire.Code, message string) {
+// EndAllStreams ends all streams of the worker: its incarnation is over, or it stops.
+func (t *Table) EndAllStreams(code wire.Code, message string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for session, e := range t.of {
@@ -352,14 +326,15 @@ func (t *streams) endAllStreams(code wire.Code, message string) {
 	}
 }
 
-// hasSession reports whether the table has streams of a session, or a record of lost streams.
-func (t *streams) hasSession(id string) bool {
+// HasSession reports whether the table has streams of a session, or a record of lost streams.
+func (t *Table) HasSession(id string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.of[id] != nil
 }
 
-func (t *streams) sessionIDs() []string {
+// SessionIDs returns the sessions for which HasSession holds.
+func (t *Table) SessionIDs() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	ids := make([]string, 0, len(t.of))
@@ -369,10 +344,10 @@ func (t *streams) sessionIDs() []string {
 	return ids
 }
 
-// endIfEpochOver ends a session's streams if their epoch is over in the local
-// state machine (see deactivateIfEpochOver). It leaves streams that are stopped
+// EndIfEpochOver ends a session's streams if their epoch is over in the local
+// state machine. It leaves streams that are stopped
 // for a move: the move ends or restarts them.
-func (t *streams) endIfEpochOver(id string, view func(func(*store.Store))) {
+func (t *Table) EndIfEpochOver(id string) {
 	t.mu.Lock()
 	e := t.of[id]
 	t.mu.Unlock()
@@ -380,7 +355,7 @@ func (t *streams) endIfEpochOver(id string, view func(func(*store.Store))) {
 		return
 	}
 	var why error
-	view(func(st *store.Store) {
+	t.cfg.View(func(st *store.Store) {
 		sum, found := st.Session(id)
 		switch {
 		case found && sum.Epoch > e.epoch:

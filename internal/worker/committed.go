@@ -1,0 +1,99 @@
+package worker
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+
+	"github.com/tidwall/btree"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/store"
+)
+
+// committed is the part of a session's row that handlers read. With AttachedMembers it implements handler.State.
+type committed struct {
+	state   *btree.Map[string, []byte]
+	bytes   int            // total size of state and timers
+	timers  []*wire.Timer  // in no order; copied on change, because queries share it
+	members []*wire.Member // sorted by id; likewise
+}
+
+func (c *committed) Get(key string) ([]byte, bool)           { return c.state.Get(key) }
+func (c *committed) Bytes() int                              { return c.bytes }
+func (c *committed) Timers() iter.Seq[*wire.Timer]           { return slices.Values(c.timers) }
+func (c *committed) RecordedMembers() iter.Seq[*wire.Member] { return slices.Values(c.members) }
+
+func (c *committed) Keys(from string) iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) { c.state.Ascend(from, yield) }
+}
+
+func (c *committed) Timer(id *wire.TimerID) *wire.Timer {
+	if i := c.indexOfTimer(id); i >= 0 {
+		return c.timers[i]
+	}
+	return nil
+}
+
+func (c *committed) indexOfTimer(id *wire.TimerID) int {
+	return slices.IndexFunc(c.timers, func(t *wire.Timer) bool { return t.GetId().Equal(id) })
+}
+
+// applyTimerChanges applies the timer changes of a committed Write, as the store does.
+func (c *committed) applyTimerChanges(w *wire.Write, res *wire.Result) {
+	before := *c
+	c.timers = slices.Clone(c.timers)
+	if ran := w.GetTimer(); ran != nil {
+		c.dropTimer(ran.GetId())
+	}
+	for _, change := range w.GetTimers() {
+		c.dropTimer(change.GetId())
+		if t := store.TimerAfter(change, before.Timer(change.GetId()), res.GetTimeUs(), res.GetPosition()); t != nil {
+			c.bytes += store.TimerBytes(t)
+			c.timers = append(c.timers, t)
+		}
+	}
+}
+
+func (c *committed) dropTimer(id *wire.TimerID) {
+	if i := c.indexOfTimer(id); i >= 0 {
+		c.bytes -= store.TimerBytes(c.timers[i])
+		c.timers = slices.Delete(c.timers, i, i+1)
+	}
+}
+
+func (c *committed) findMember(id string) (int, bool) {
+	return slices.BinarySearchFunc(c.members, id, func(m *wire.Member, id string) int { return cmp.Compare(m.GetId(), id) })
+}
+
+// applyMemberChanges applies the member changes of a Write that was committed at a position.
+func (c *committed) applyMemberChanges(changes []*wire.MemberChange, position uint64) {
+	if len(changes) > 0 {
+		c.members = slices.Clone(c.members)
+	}
+	for _, change := range changes {
+		i, found := c.findMember(change.GetMember().GetId())
+		if found {
+			c.members = slices.Delete(c.members, i, i+1)
+		}
+		if m := store.MemberAfter(change, position); m != nil {
+			c.members = slices.Insert(c.members, i, m)
+		}
+	}
+}
+
+// version is an immutable copy of an activation's state, on which a query runs. It implements handler.State.
+type version struct {
+	committed
+	attached []handler.Member
+}
+
+func (v *version) AttachedMembers() []handler.Member { return v.attached }
+
+// currentVersion returns the activation's present state. The session's mutex is held.
+func (a *activation) currentVersion() version {
+	v := version{a.committed, a.cachedMembers()}
+	v.state = a.stateSnapshot()
+	return v
+}

@@ -1,0 +1,77 @@
+package worker
+
+import (
+	"bytes"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
+)
+
+// checkMethod returns a request's method, or an error if the caller cannot call it.
+func (w *Worker) checkMethod(r *request) (handler.Method, error) {
+	m := w.app.Method(r.method)
+	r.caller.methodExists = m.Kind != 0 && !m.Remote
+	switch {
+	case m.Kind != handler.MethodWrite && m.Kind != handler.MethodRead:
+		return m, wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no method %q", r.method)
+	case m.Internal && !r.internal:
+		return m, wire.Errorf(wire.Code_PERMISSION_DENIED, "method %q is internal: it needs the permission internal and the whole secret, or Node.Call", r.method)
+	}
+	return m, nil
+}
+
+// mayCrashNode reports whether a request runs the application's code in this process.
+func (w *Worker) mayCrashNode(r *request) bool {
+	switch r.origin {
+	case handler.FromClient, handler.FromNode, handler.FromMessage:
+		m := w.app.Method(r.method)
+		return m.Kind != 0 && !m.Remote && !m.Builtin && !m.Quick || r.method == wire.ResolveMethod
+	case handler.FromAlarm, handler.FromAlarmFailure, handler.FromTaskResult:
+		return !r.event.timer.BelongsToApp()
+	}
+	return true
+}
+
+// dispatch runs a call. The worker's own methods do not reach the application.
+func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte, err error) {
+	defer w.app.RecoverPanic(r.method, &err)
+	switch {
+	case r.origin >= handler.FromAlarm:
+	case r.origin == handler.FromClient && r.method == wire.StreamCommitMethod:
+		return w.streams.RunCommit(tx, payload)
+	case r.origin == handler.FromNode && r.method == wire.PushMethod:
+		return nil, tx.Push(payload)
+	case r.origin == handler.FromNode && r.method == wire.TaskReportMethod:
+		return nil, r.applyTaskReport(tx, payload)
+	case r.origin == handler.FromNode && r.method == wire.ResolveMethod:
+		return w.resolveFailure(tx, payload)
+	case r.origin == handler.FromNode && r.method == wire.AckMethod:
+		return nil, nil
+	default:
+		if _, err := w.checkMethod(r); err != nil {
+			return nil, err
+		}
+	}
+	call := handler.Call{Origin: r.origin, Method: r.method, Payload: payload}
+	if e := r.event; e != nil {
+		call.Timer, call.Peer, call.Member, call.Err, call.StateVersion = e.timer, e.peer, e.member, e.err, e.stateVersion
+		if e.timer.IsTask() && r.origin == handler.FromAlarmFailure {
+			call.Task = &handler.EndedTask{
+				TaskID: handler.TaskID{Name: e.timer.GetName(), Key: e.timer.GetKey()}, Result: bytes.Clone(e.result.GetPayload()), Err: handler.ReplyError(e.result),
+			}
+		}
+	}
+	return w.app.Invoke(tx, call)
+}
+
+func (w *Worker) runQuery(v *handler.View, r *request) (_ []byte, err error) {
+	defer w.app.RecoverPanic(r.method, &err)
+	m, err := w.checkMethod(r)
+	switch {
+	case err != nil:
+		return nil, err
+	case m.Kind != handler.MethodRead:
+		return nil, wire.Errorf(wire.Code_NOT_READ_ONLY, "method %q may write: call it instead of querying it", r.method)
+	}
+	return w.app.Query(v, r.method, r.payload)
+}

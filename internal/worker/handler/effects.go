@@ -1,0 +1,73 @@
+package handler
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// The methods in this file are for the code that runs a handler, not for the handler.
+
+// EffectBytesMax bounds the effects of one handler, so that they fit a proposal of the log.
+const EffectBytesMax = 3 << 20
+
+// EffectBytes returns an upper bound for the encoded size of a Write's effects.
+func EffectBytes(w *wire.Write) int {
+	n := wire.EntryOverheadBytes * (len(w.Changes) + len(w.Pushes) + len(w.Timers) + len(w.Sends))
+	for _, c := range w.Changes {
+		n += len(c.GetKey()) + len(c.GetValue())
+	}
+	for _, p := range w.Pushes {
+		n += len(p)
+	}
+	for _, t := range w.Timers {
+		n += proto.Size(t)
+	}
+	for _, m := range w.Sends {
+		n += len(m.GetTo()) + len(m.GetMethod()) + len(m.GetPayload())
+	}
+	return n
+}
+
+// End makes later reads find nothing, and later writes fail. Call it when the handler has returned, and then Keep or Discard.
+func (tx *Tx) End() {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	tx.ended = true
+}
+
+// Keep returns a Write with the handler's effects, and shows them to the overlay's later handlers. If they exceed
+// EffectBytesMax, it discards them and fails with VALUE_TOO_LARGE.
+func (tx *Tx) Keep() (*wire.Write, error) {
+	o := tx.over
+	w := &wire.Write{Pushes: tx.pushes, Timers: tx.timers, Sends: tx.sends, Close: tx.closes}
+	for key, b := range o.own {
+		w.Changes = append(w.Changes, &wire.Change{Key: key, Value: b.value, Delete: b.delete})
+	}
+	if EffectBytes(w) > EffectBytesMax {
+		tx.Discard()
+		return nil, wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a handler's changes, pushes, alarms and messages have at most %d bytes together", EffectBytesMax)
+	}
+	slices.SortFunc(w.Changes, func(a, b *wire.Change) int { return strings.Compare(a.Key, b.Key) })
+	clear(o.own)
+	o.last, o.keptBytes, o.timers, o.closing = w.Changes, o.bytes, append(o.timers, tx.timers...), o.closing || tx.closes
+	if len(w.Changes) > 0 {
+		o.label = cmp.Or(tx.label, NewLabel())
+	}
+	return w, nil
+}
+
+// Discard drops the effects of a handler that has failed.
+func (tx *Tx) Discard() {
+	clear(tx.over.own)
+	tx.over.bytes = tx.over.keptBytes
+}
+
+// SetCause replaces the Client and Seq of the Fence, before a handler runs for another cause than the request's.
+func (tx *Tx) SetCause(client string, seq uint64) {
+	tx.req.Fence.Client, tx.req.Fence.Seq = client, seq
+}

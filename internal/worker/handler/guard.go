@@ -1,0 +1,56 @@
+package handler
+
+import (
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Guard is a node's way into its Application. It turns panics into errors.
+type Guard struct {
+	Application
+	Tasks TaskRunner // nil if the node runs no tasks
+	Log   *slog.Logger
+}
+
+// RecoverPanic, when deferred, logs a panic of the named handler or hook and stores it in err.
+func (g *Guard) RecoverPanic(name string, err *error) {
+	if p := recover(); p != nil {
+		g.Log.Error("a handler panicked", "method", name, "panic", p, "stack", string(debug.Stack()))
+		*err = wire.Errorf(wire.Code_HANDLER_PANIC, "the handler of %q panicked: %s", name, TruncateText(fmt.Sprint(p)))
+	}
+}
+
+// CallStreamHandler calls ServeStream.
+func (g *Guard) CallStreamHandler(st Stream) (err error) {
+	defer g.RecoverPanic(st.Method(), &err)
+	return g.ServeStream(st, st.Method())
+}
+
+// CallFreezeHook calls Freeze.
+func (g *Guard) CallFreezeHook(fence Fence) (live []byte, err error) {
+	defer g.RecoverPanic("OnFreeze", &err)
+	if live, err = g.Freeze(fence.Session, fence); err != nil {
+		code, text := ClassifyError(err)
+		return nil, wire.Errorf(code, "the application's freeze hook refused: %s", text)
+	}
+	return live, nil
+}
+
+// CallResumeHook calls Resume, and reports whether the application has accepted the live state.
+func (g *Guard) CallResumeHook(session string, epoch uint64, live []byte, ok bool) bool {
+	if !g.Hooks().Resume {
+		return false
+	}
+	defer g.RecoverPanic("OnResume", new(error))
+	g.Resume(session, epoch, live, ok)
+	return true
+}
+
+// CallEndHook calls End.
+func (g *Guard) CallEndHook(session string, why EndReason) {
+	defer g.RecoverPanic("OnEnd", new(error))
+	g.End(session, why)
+}

@@ -1,0 +1,118 @@
+// Package handlertest runs handlers on a session in memory, without a worker or a log.
+package handlertest
+
+import (
+	"context"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/store"
+)
+
+// Session is a handler.State in memory. The zero value is an empty session. It is not safe for concurrent use.
+type Session struct {
+	keys   map[string][]byte
+	timers []*wire.Timer
+	// Recorded and Attached are sorted by id.
+	Recorded []*wire.Member
+	Attached []handler.Member
+}
+
+// Get implements handler.State.
+func (s *Session) Get(key string) ([]byte, bool) {
+	value, ok := s.keys[key]
+	return value, ok
+}
+
+// Keys implements handler.State.
+func (s *Session) Keys(from string) iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		for _, key := range slices.Sorted(maps.Keys(s.keys)) {
+			if key >= from && !yield(key, s.keys[key]) {
+				return
+			}
+		}
+	}
+}
+
+// Bytes implements handler.State.
+func (s *Session) Bytes() (n int) {
+	for key, value := range s.keys {
+		n += len(key) + len(value) + wire.EntryOverheadBytes
+	}
+	for _, t := range s.timers {
+		n += store.TimerBytes(t)
+	}
+	return n
+}
+
+// Timer implements handler.State.
+func (s *Session) Timer(id *wire.TimerID) *wire.Timer {
+	for _, t := range s.timers {
+		if t.GetId().Equal(id) {
+			return t
+		}
+	}
+	return nil
+}
+
+// Timers implements handler.State.
+func (s *Session) Timers() iter.Seq[*wire.Timer] { return slices.Values(s.timers) }
+
+// RecordedMembers implements handler.State.
+func (s *Session) RecordedMembers() iter.Seq[*wire.Member] { return slices.Values(s.Recorded) }
+
+// AttachedMembers implements handler.State.
+func (s *Session) AttachedMembers() []handler.Member { return s.Attached }
+
+// Apply applies a Write's changes of keys and timers, at log time 0.
+func (s *Session) Apply(w *wire.Write) {
+	if s.keys == nil {
+		s.keys = map[string][]byte{}
+	}
+	for _, c := range w.GetChanges() {
+		if s.keys[c.GetKey()] = c.GetValue(); c.GetDelete() {
+			delete(s.keys, c.GetKey())
+		}
+	}
+	for _, c := range w.GetTimers() {
+		old := s.Timer(c.GetId())
+		s.timers = slices.DeleteFunc(s.timers, func(t *wire.Timer) bool { return t == old })
+		if t := store.TimerAfter(c, old, 0, 0); t != nil {
+			s.timers = append(s.timers, t)
+		}
+	}
+}
+
+// Invoke runs a call of the guard's application. It applies the effects and returns them, with the reply, unless the
+// handler fails or panics.
+func (s *Session) Invoke(guard *handler.Guard, call handler.Call) (_ *wire.Write, err error) {
+	defer guard.RecoverPanic(call.Method, &err)
+	tx := handler.NewOverlay(guard, s, 0).Begin(Request())
+	defer tx.End()
+	reply, err := guard.Invoke(tx, call)
+	if err != nil {
+		return nil, err
+	}
+	w, err := tx.Keep()
+	if err == nil {
+		w.Reply = &wire.Reply{Payload: reply}
+		s.Apply(w)
+	}
+	return w, err
+}
+
+// Request returns a request of the session "s", whose caller waits for ever.
+func Request() handler.Request {
+	return handler.Request{Fence: handler.Fence{Session: "s", Epoch: 1, Client: "test", Seq: 1}, Caller: patientCaller{}}
+}
+
+type patientCaller struct{}
+
+func (patientCaller) Context() context.Context     { return context.Background() }
+func (patientCaller) Interrupted() <-chan struct{} { return nil }
+func (patientCaller) Traceparent() string          { return "" }
+func (patientCaller) ConfirmMethod()               {}

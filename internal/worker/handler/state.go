@@ -1,0 +1,47 @@
+package handler
+
+import (
+	"context"
+	"iter"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// State is one committed version of a session. A Tx and a View read their session through nothing else. It does not
+// change while a handler uses it, and its callers do not modify the values and messages that it returns.
+type State interface {
+	// Get returns the value at key, and whether there is one.
+	Get(key string) ([]byte, bool)
+	// Keys yields the keys that are not below from, in order, with their values.
+	Keys(from string) iter.Seq2[string, []byte]
+	// Bytes returns the size of keys and timers, as it counts towards wire.StateBytesMax.
+	Bytes() int
+	// Timer returns the timer with an id, or nil.
+	Timer(id *wire.TimerID) *wire.Timer
+	// Timers yields all timers, in any order.
+	Timers() iter.Seq[*wire.Timer]
+	// RecordedMembers yields the members of which the session has a record, sorted by id.
+	RecordedMembers() iter.Seq[*wire.Member]
+	// AttachedMembers returns the members that have an attachment, sorted by ID.
+	AttachedMembers() []Member
+}
+
+// Request is the request for which a handler runs.
+type Request struct {
+	Fence Fence
+	// Internal is set if the caller may call internal methods.
+	Internal bool
+	Caller   Caller
+}
+
+// Caller connects a handler to whoever waits for it. Only the handler's goroutine calls ConfirmMethod.
+type Caller interface {
+	// Context ends when the handler's result is no longer wanted.
+	Context() context.Context
+	// Interrupted returns the channel of Tx.Interrupted, which may be nil.
+	Interrupted() <-chan struct{}
+	// Traceparent returns the parent for the spans of the handler's messages and tasks, or "".
+	Traceparent() string
+	// ConfirmMethod is called by View.ConfirmMethod.
+	ConfirmMethod()
+}

@@ -1,0 +1,146 @@
+package handler
+
+import (
+	"bytes"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// TaskKeyBytesMax bounds the key of a task.
+const TaskKeyBytesMax = 256
+
+// TaskRunner runs the attempts of tasks beside their sessions.
+type TaskRunner interface {
+	// Policy returns nil if the application has no task of that name. The session matters only for
+	// the task of an app.
+	Policy(session, name string) *TaskPolicy
+	// HasTasks reports whether the application has any task.
+	HasTasks() bool
+	// HasRoom reports whether another attempt may begin on this node.
+	HasRoom() bool
+	// Start begins an attempt that the log has recorded. It does not block.
+	Start(TaskAttempt)
+}
+
+// TaskPolicy bounds a task's attempts.
+type TaskPolicy struct {
+	Attempts uint32        // at least 1
+	Timeout  time.Duration // of each attempt
+	Backoff  time.Duration // the delay after the first failure; see Backoff
+}
+
+// TaskAttempt is one run of a task.
+type TaskAttempt struct {
+	Session, Name, Key string
+	Policy             TaskPolicy
+	Traceparent        string // of the handler that started the task, or empty
+	Identity           string // of the client that opened the session
+	Epoch              uint64 // in which the attempt began
+	Cause              uint64 // see wire.TimerState
+	Number             uint32 // from 1
+	Ref                *wire.AttemptRef
+	Runner             *wire.Owner
+	Index              uint64 // of the log entry that began the attempt
+	Input, Checkpoint  []byte // must not be modified
+	Outputs            uint64 // the number of outputs before Checkpoint
+}
+
+// Fence returns the attempt's fence. All attempts of a task have the same idempotency key.
+func (a *TaskAttempt) Fence() Fence {
+	return Fence{Session: a.Session, Epoch: a.Epoch, Client: "task " + a.Ref.GetTask().Label(), Seq: a.Cause, Identity: a.Identity}
+}
+
+// TaskProgress is the committed state of a task whose result handler has not run yet.
+type TaskProgress struct {
+	Attempts   uint32
+	Checkpoint []byte
+	Outputs    uint64 // the number of outputs before Checkpoint
+}
+
+// StartTask starts a task when this handler's Write commits. name contains no slash. It fails with
+// TASK_RUNNING, BAD_KEY or VALUE_TOO_LARGE.
+func (tx *Tx) StartTask(name, key string, input []byte) error {
+	switch {
+	case tx.over.guard.Tasks == nil || !wire.IsAppTask(name) && tx.over.guard.Tasks.Policy(tx.Session(), name) == nil:
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the task %q is registered with another Mux than this node's", name)
+	case len(key) > TaskKeyBytesMax || key != strings.ToValidUTF8(key, ""):
+		return wire.Errorf(wire.Code_BAD_KEY, "the key of a task has at most %d bytes of UTF-8", TaskKeyBytesMax)
+	case len(input) > wire.ValueBytesMax:
+		return ErrValueTooLarge
+	case tx.Timer(wire.TaskTimer(name, key)).KeepsFailure():
+		return wire.Errorf(wire.Code_TASK_RUNNING, "the result handler of the task %q with the key %q has failed, and the result is kept: run baton session retry, or cancel the task", name, key)
+	case tx.Timer(wire.TaskTimer(name, key)) != nil:
+		return wire.Errorf(wire.Code_TASK_RUNNING, "the session already has the task %q with the key %q: wait for its result, or cancel it", name, key)
+	}
+	state := &wire.TimerState{Cause: NewCause(), Traceparent: tx.req.Caller.Traceparent()}
+	return tx.ChangeTimer(&wire.TimerChange{Id: wire.TaskTimer(name, key), Payload: bytes.Clone(input), State: state})
+}
+
+// CancelTask removes a task, and reports whether the session had it. Its result handler does not run.
+func (tx *Tx) CancelTask(name, key string) bool {
+	alarm := wire.TaskTimer(name, key)
+	return tx.Timer(alarm) != nil && tx.ChangeTimer(&wire.TimerChange{Id: alarm, Cancel: true}) == nil
+}
+
+// Task returns the progress of a task, and whether the session has it.
+func (v *View) Task(name, key string) (TaskProgress, bool) {
+	var a *wire.Timer
+	if v.tx != nil {
+		a = v.tx.Timer(wire.TaskTimer(name, key))
+	} else {
+		a = v.state.Timer(wire.TaskTimer(name, key))
+	}
+	state := a.GetState()
+	return TaskProgress{Attempts: state.GetAttempts(), Checkpoint: bytes.Clone(state.GetCheckpoint()), Outputs: state.GetCheckpointOutputs()}, a != nil
+}
+
+// TaskID identifies a task within its session.
+type TaskID struct{ Name, Key string }
+
+// Tasks returns the session's tasks, in no order.
+func (v *View) Tasks() (ids []TaskID) {
+	var timers iter.Seq[*wire.Timer]
+	if v.tx != nil {
+		timers = slices.Values(v.tx.allTimers())
+	} else {
+		timers = v.state.Timers()
+	}
+	for t := range timers {
+		if id := t.GetId(); id.IsTask() {
+			ids = append(ids, TaskID{id.GetName(), id.GetKey()})
+		}
+	}
+	return ids
+}
+
+// ApplyTaskReport applies an attempt's output, checkpoint and result. It does not check the attempt: the log
+// refuses the Write unless the attempt is current.
+func (tx *Tx) ApplyTaskReport(report *wire.TaskReport) error {
+	for _, p := range report.GetPushes() {
+		if err := tx.Push(p); err != nil {
+			return err
+		}
+	}
+	a := tx.Timer(report.GetAttempt().GetTask())
+	if a == nil {
+		return nil
+	}
+	state, next := CloneState(a), &wire.TimerChange{Id: a.GetId(), KeepPayload: true}
+	switch {
+	case report.GetRetryUs() != 0:
+		next.AfterUs = report.GetRetryUs()
+	case report.GetResult() != nil:
+		state.Result, state.Checkpoint, state.CheckpointOutputs = report.GetResult(), nil, 0
+	case report.GetHasCheckpoint():
+		state.Checkpoint, state.CheckpointOutputs = report.GetCheckpoint(), report.GetCheckpointOutputs()
+		next.DueUs, next.Attempt = a.GetDueUs(), a.GetAttempt()
+	default:
+		return nil
+	}
+	next.State = state
+	return tx.ChangeTimer(next)
+}

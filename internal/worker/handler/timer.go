@@ -1,0 +1,143 @@
+package handler
+
+import (
+	"bytes"
+	"encoding/binary"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// AlarmPeriodMin is the shortest period of a recurring alarm.
+const AlarmPeriodMin = 10 * time.Millisecond
+
+// SetAlarm makes the alarm handler run after some time, with name and payload: once, or repeatedly if
+// every is not 0. It replaces the session's alarm of the same name. It fails with BAD_KEY,
+// VALUE_TOO_LARGE or BAD_REQUEST.
+func (tx *Tx) SetAlarm(name string, after, every time.Duration, payload []byte) error {
+	switch {
+	case !isAlarmName(name):
+		return wire.Errorf(wire.Code_BAD_KEY, "the name of an alarm has 1 to %d bytes of UTF-8, and does not begin with %q", wire.KeyBytesMax, wire.ReservedPrefix)
+	case !tx.over.guard.Hooks().Alarm:
+		return wire.Errorf(wire.Code_BAD_REQUEST, "no handler runs alarms: register one with Mux.OnAlarm")
+	}
+	return tx.setAlarm(&wire.TimerID{Name: name}, after, every, payload)
+}
+
+// SetAppAlarm is SetAlarm for an app.
+func (tx *Tx) SetAppAlarm(name string, after, every time.Duration, payload []byte) error {
+	return tx.setAlarm(appAlarm(name), after, every, payload)
+}
+
+// CancelAppAlarm removes an alarm of SetAppAlarm, if the session has it.
+func (tx *Tx) CancelAppAlarm(name string) {
+	_ = tx.ChangeTimer(&wire.TimerChange{Id: appAlarm(name), Cancel: true})
+}
+
+func appAlarm(name string) *wire.TimerID {
+	return &wire.TimerID{Kind: wire.TimerKind_TIMER_KIND_APP_ALARM, Name: name}
+}
+
+func (tx *Tx) setAlarm(id *wire.TimerID, after, every time.Duration, payload []byte) error {
+	switch {
+	case len(payload) > wire.ValueBytesMax:
+		return ErrValueTooLarge
+	case max(after, every) > wire.AlarmDelayMax:
+		return wire.Errorf(wire.Code_BAD_REQUEST, "an alarm is at most ten years away, not %v", max(after, every))
+	case every != 0 && every < AlarmPeriodMin:
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the period of an alarm is at least %v, not %v", AlarmPeriodMin, every)
+	}
+	return tx.ChangeTimer(&wire.TimerChange{
+		Id: id, AfterUs: microseconds(after), Payload: bytes.Clone(payload), State: &wire.TimerState{EveryUs: microseconds(every), Cause: NewCause()},
+	})
+}
+
+func isAlarmName(name string) bool {
+	return name != "" && len(name) <= wire.KeyBytesMax && utf8.ValidString(name) && !strings.HasPrefix(name, wire.ReservedPrefix)
+}
+
+func microseconds(d time.Duration) uint64 { return uint64(max(d, 0).Microseconds()) }
+
+// ChangeTimer sets or cancels a timer of any kind. It does not check the change.
+func (tx *Tx) ChangeTimer(c *wire.TimerChange) error {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.ended {
+		return errEnded
+	}
+	tx.timers = append(tx.timers, c)
+	return nil
+}
+
+// CancelAlarm removes the session's alarm of that name, if there is one.
+func (tx *Tx) CancelAlarm(name string) {
+	if isAlarmName(name) {
+		_ = tx.ChangeTimer(&wire.TimerChange{Id: &wire.TimerID{Name: name}, Cancel: true})
+	}
+}
+
+// Timer returns a timer with the uncommitted changes of this and earlier handlers, or nil.
+func (tx *Tx) Timer(id *wire.TimerID) *wire.Timer {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.ended {
+		return nil
+	}
+	for _, changes := range [...][]*wire.TimerChange{tx.timers, tx.over.timers} {
+		for _, c := range slices.Backward(changes) {
+			if c.GetId().Equal(id) {
+				return uncommittedTimer(tx.over.base, c)
+			}
+		}
+	}
+	return tx.over.base.Timer(id)
+}
+
+// allTimers is Timer for all ids.
+func (tx *Tx) allTimers() []*wire.Timer {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.ended {
+		return nil
+	}
+	return timersAfter(tx.over.base, slices.Concat(tx.over.timers, tx.timers))
+}
+
+// DropKeptFailure removes the kept failure of t, and t itself unless it recurs. The handler may then use its bytes.
+func (tx *Tx) DropKeptFailure(t *wire.Timer) error {
+	change := &wire.TimerChange{Id: t.GetId(), Cancel: true}
+	if state := CloneState(t); state.GetEveryUs() != 0 {
+		state.Kept = nil
+		change = &wire.TimerChange{Id: t.GetId(), KeepPayload: true, DueUs: t.GetDueUs(), State: state}
+	}
+	tx.over.releaseBytes(t)
+	return tx.ChangeTimer(change)
+}
+
+// CloneState returns a copy of a timer's state that the caller may change.
+func CloneState(t *wire.Timer) *wire.TimerState {
+	state := &wire.TimerState{}
+	proto.Merge(state, t.GetState())
+	return state
+}
+
+// backoffMax bounds the delay between the attempts of an alarm or a task.
+const backoffMax = 5 * time.Minute
+
+// Backoff returns the delay after the given number of failures, from 1. It begins at first and
+// doubles up to five minutes. Up to a quarter is subtracted, depending on the session, so that
+// sessions that fail together do not retry together.
+func Backoff(first time.Duration, failures uint32, session string) time.Duration {
+	d := first
+	for i := uint32(1); i < failures && d < backoffMax; i++ {
+		d *= 2
+	}
+	d = min(d, max(first, backoffMax))
+	return d - time.Duration(xxhash.Sum64(binary.BigEndian.AppendUint32([]byte(session), failures))%uint64(d/4+1))
+}

@@ -1,0 +1,241 @@
+package handler
+
+import (
+	"bytes"
+	"context"
+	"iter"
+	"strconv"
+	"sync"
+	"unicode/utf8"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Tx is a write-class handler's view of its session: the committed state with
+// the writes of earlier handlers on top. Its writes commit with
+// the reply or not at all.
+//
+// After the handler has returned, reads find nothing and writes fail with BAD_REQUEST. So a
+// goroutine that still has the Tx by mistake cannot change later calls.
+type Tx struct {
+	mu sync.Mutex
+	// ended is set when the handler has returned. over then belongs to the
+	// next handlers.
+	ended bool
+
+	over   *Overlay
+	req    Request
+	pushes [][]byte
+	pushed int // bytes of pushes
+	timers []*wire.TimerChange
+	sends  []*wire.Message
+	sent   int // bytes of sends
+	closes bool
+	label  uint64 // the last result of NextLabel, or 0
+}
+
+// Session is the session's id.
+func (tx *Tx) Session() string { return tx.req.Fence.Session }
+
+// Fence identifies the request to other systems.
+func (tx *Tx) Fence() Fence { return tx.req.Fence }
+
+// Context ends when the caller gives up, when its deadline passes, when this
+// node stops or loses the session, and when the handler has returned. If it
+// ends first, the handler's result and writes are dropped.
+func (tx *Tx) Context() context.Context {
+	return context.WithValue(tx.req.Caller.Context(), holdsSessionKey{}, true)
+}
+
+// holdsSessionKey marks the contexts of transactions.
+type holdsSessionKey struct{}
+
+// HoldsSession reports whether ctx derives from the context of a transaction, whose session
+// runs no other handler meanwhile.
+func HoldsSession(ctx context.Context) bool { return ctx.Value(holdsSessionKey{}) != nil }
+
+// Interrupted returns a channel that is closed when a move has waited too long for this handler. A handler
+// that only waits for another process should then return a NotRunError: the next owner runs it.
+func (tx *Tx) Interrupted() <-chan struct{} { return tx.req.Caller.Interrupted() }
+
+// Get returns a copy of the value at key, and whether there is one.
+func (tx *Tx) Get(key string) ([]byte, bool) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.ended {
+		return nil, false
+	}
+	v, ok := tx.over.get(key)
+	return copyValue(v, ok), ok
+}
+
+// copyValue returns a copy of a value; nil only if there is none. An empty value may be nil in the
+// state, and CompareAndSet takes nil for a missing key.
+func copyValue(value []byte, ok bool) []byte {
+	if !ok {
+		return nil
+	}
+	return append([]byte{}, value...)
+}
+
+// Scan returns the keys that begin with prefix and are above after, in order, with
+// copies of their values. Keys that are added while the loop runs are not in it.
+func (tx *Tx) Scan(prefix, after string) iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		tx.mu.Lock()
+		defer tx.mu.Unlock()
+		if tx.ended {
+			return
+		}
+		unlocked := func(key string, value []byte) bool {
+			tx.mu.Unlock()
+			defer tx.mu.Lock()
+			return yield(key, value)
+		}
+		scanMerged(tx.over.base, tx.over.bufferedKeys(prefix, after), tx.over.get, prefix, after, func(key string, value []byte) bool {
+			return unlocked(key, value) && !tx.ended
+		})
+	}
+}
+
+// Put sets key, of 1 to wire.KeyBytesMax bytes of UTF-8, to value. It fails with
+// BAD_KEY, VALUE_TOO_LARGE or STATE_TOO_LARGE, and then changes nothing.
+func (tx *Tx) Put(key string, value []byte) error {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	return tx.put(key, value)
+}
+
+func (tx *Tx) put(key string, value []byte) error {
+	if tx.ended {
+		return errEnded
+	}
+	if len(key) == 0 || len(key) > wire.KeyBytesMax || !utf8.ValidString(key) {
+		return ErrBadKey
+	}
+	if len(value) > wire.ValueBytesMax {
+		return ErrValueTooLarge
+	}
+	grown := len(key) + len(value) + wire.EntryOverheadBytes
+	if old, had := tx.over.get(key); had {
+		grown -= len(key) + len(old) + wire.EntryOverheadBytes
+	}
+	if grown > 0 && tx.over.bytes+grown > wire.StateBytesMax {
+		return ErrStateTooLarge
+	}
+	tx.over.set(key, buffered{value: bytes.Clone(value)})
+	return nil
+}
+
+// Delete removes key and reports whether it was there.
+func (tx *Tx) Delete(key string) bool {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	return !tx.ended && tx.delete(key)
+}
+
+func (tx *Tx) delete(key string) bool {
+	_, had := tx.over.get(key)
+	if had {
+		tx.over.set(key, buffered{delete: true})
+	}
+	return had
+}
+
+// Incr adds n to the decimal integer at key (absent counts as 0) and returns
+// the sum. It fails with BAD_REQUEST if the value is not an integer or would
+// overflow.
+func (tx *Tx) Incr(key string, n int64) (int64, error) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.ended {
+		return 0, errEnded
+	}
+	old, had := tx.over.get(key)
+	var v int64
+	if had {
+		var err error
+		if v, err = strconv.ParseInt(string(old), 10, 64); err != nil {
+			return 0, wire.Errorf(wire.Code_BAD_REQUEST, "the value at %q is not an integer", key)
+		}
+	}
+	sum := v + n
+	if (sum > v) != (n > 0) && n != 0 {
+		return 0, wire.Errorf(wire.Code_BAD_REQUEST, "the value at %q would overflow", key)
+	}
+	return sum, tx.put(key, strconv.AppendInt(nil, sum, 10))
+}
+
+// CompareAndSet sets key to value if it holds old; nil stands for absent on
+// both sides. It reports whether it did.
+func (tx *Tx) CompareAndSet(key string, old, value []byte) (bool, error) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.ended {
+		return false, errEnded
+	}
+	cur, had := tx.over.get(key)
+	if had != (old != nil) || !bytes.Equal(cur, old) {
+		return false, nil
+	}
+	if value == nil {
+		tx.delete(key)
+		return true, nil
+	}
+	return true, tx.put(key, value)
+}
+
+// Push sends the session's clients a durable message: it commits with the
+// state, arrives in order, once, and survives moves and crashes. It fails with
+// VALUE_TOO_LARGE, or OUTBOX_FULL if the request's pushes alone are more than
+// the session can hold for its clients.
+func (tx *Tx) Push(payload []byte) error {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.ended {
+		return errEnded
+	}
+	if len(payload) > wire.ValueBytesMax {
+		return ErrValueTooLarge
+	}
+	if len(tx.pushes) >= wire.OutboxMax || tx.pushed+len(payload) > wire.OutboxBytesMax {
+		return wire.Errorf(wire.Code_OUTBOX_FULL, "a request makes at most %d pushes of %d bytes together", wire.OutboxMax, wire.OutboxBytesMax)
+	}
+	tx.pushed += len(payload)
+	tx.pushes = append(tx.pushes, bytes.Clone(payload))
+	return nil
+}
+
+// Send sends a message to a session when this handler's Write commits. It fails with BAD_SESSION_ID,
+// BAD_REQUEST, VALUE_TOO_LARGE, or INBOX_FULL if this handler's messages alone exceed the limits.
+func (tx *Tx) Send(to, method string, payload []byte) error {
+	if err := wire.CheckSessionID(to); err != nil {
+		return err
+	}
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	switch {
+	case tx.ended:
+		return errEnded
+	case method == "" || len(method) > wire.MethodBytesMax || !utf8.ValidString(method) || wire.IsReservedMethod(method):
+		return wire.Errorf(wire.Code_BAD_REQUEST, "a method's name has 1 to %d bytes of UTF-8, and is not one of Baton's own", wire.MethodBytesMax)
+	case len(payload) > wire.ValueBytesMax:
+		return ErrValueTooLarge
+	case len(tx.sends) >= wire.SendsMax || tx.sent+len(payload) > wire.SendBytesMax:
+		return wire.Errorf(wire.Code_INBOX_FULL, "a handler sends at most %d messages of %d bytes together", wire.SendsMax, wire.SendBytesMax)
+	}
+	tx.sent += len(payload)
+	tx.sends = append(tx.sends, &wire.Message{To: to, Method: method, Payload: bytes.Clone(payload), Traceparent: tx.req.Caller.Traceparent()})
+	return nil
+}
+
+// Close ends the session after this handler's commit.
+func (tx *Tx) Close() error {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.ended {
+		return errEnded
+	}
+	tx.closes = true
+	return nil
+}

@@ -1,0 +1,143 @@
+package locate
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// cacheLife and cacheMax bound the age and the number of cached locations.
+const (
+	cacheLife = 5 * time.Second
+	cacheMax  = 1 << 15
+)
+
+// LocalLocation reads the session's location from the local state machine, which may
+// lag.
+func (r *Router) LocalLocation(id string) (loc *wire.Location) {
+	r.cfg.View(func(st *store.Store) { loc = st.Location(id) })
+	return loc
+}
+
+// Find returns where a session is served, in any cell. The local state machine may not know a new session
+// yet, so a missing session is looked up in the log. The location of a session in another cell, with its
+// secret's hash, may be as old as cacheLife. The caller must not modify it.
+func (r *Router) Find(ctx context.Context, session string) (*wire.Location, error) {
+	if loc := r.LocalLocation(session); loc.GetFound() {
+		return r.EnsureOwner(ctx, session, loc)
+	}
+	loc, wrong := r.cache.get(r.cfg.Clock.Now(), session)
+	if loc != nil && !r.hasEnded(loc.GetOwner()) {
+		return loc, nil
+	}
+	return r.findRemotely(ctx, &wire.LocateReq{Session: session, InLog: wrong})
+}
+
+// FindInLog is Find for a caller that must not get an earlier session of the same id.
+func (r *Router) FindInLog(ctx context.Context, session string) (*wire.Location, error) {
+	return r.findRemotely(ctx, &wire.LocateReq{Session: session, InLog: true})
+}
+
+func (r *Router) findRemotely(ctx context.Context, req *wire.LocateReq) (*wire.Location, error) {
+	session := req.GetSession()
+	resp, err := r.Locate(ctx, req)
+	loc := resp.GetLocation()
+	switch {
+	case wire.CodeOf(err) == wire.Code_RETRY:
+		return nil, err
+	case err != nil:
+		return nil, wire.Errorf(wire.Code_RETRY, "the log does not answer: %v", err)
+	case !loc.GetFound():
+		r.cache.forget(session)
+		return nil, wire.Errorf(loc.GetGone(), "there is no session %q", session)
+	}
+	if loc, err = r.EnsureOwner(ctx, session, loc); err == nil && loc.GetCell() != r.OwnCell() {
+		r.cache.put(r.cfg.Clock.Now(), session, loc)
+	}
+	return loc, err
+}
+
+// Forget makes the next Find of a session in another cell consult that cell's log. Call it when the owner that Find
+// has returned does not serve the session.
+func (r *Router) Forget(session string) { r.cache.forget(session) }
+
+// AwaitOwnerLoss returns when the local state machine shows that the owner in loc is fenced or
+// has been replaced, or when ctx ends.
+func (r *Router) AwaitOwnerLoss(ctx context.Context, session string, loc *wire.Location) {
+	for {
+		changed := r.cfg.Changed()
+		now := r.LocalLocation(session)
+		if now.GetEpoch() > loc.GetEpoch() || now.GetEpoch() == loc.GetEpoch() && !now.GetValid() ||
+			now.GetGone() == wire.Code_OTHER_CELL && r.hasEnded(loc.GetOwner()) {
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// EnsureOwner returns loc if its owner is valid. Otherwise it has the leader
+// of the session's cell assign an owner.
+func (r *Router) EnsureOwner(ctx context.Context, session string, loc *wire.Location) (*wire.Location, error) {
+	if loc.GetValid() {
+		return loc, nil
+	}
+	if loc.GetCell() != r.OwnCell() {
+		resp, err := r.Locate(ctx, &wire.LocateReq{Session: session, Epoch: loc.GetEpoch(), Assign: true})
+		if err == nil && !resp.GetLocation().GetFound() {
+			err = wire.Errorf(wire.Code_RETRY, "the session has ended in the meantime: retry")
+		}
+		return resp.GetLocation(), err
+	}
+	assigned, err := r.cfg.Assign(ctx, session)
+	if wire.CodeOf(err) == wire.Code_STATE_TOO_NEW {
+		return nil, err
+	}
+	if err != nil {
+		return nil, wire.Errorf(wire.Code_RETRY, "the session has no owner at the moment: retry (%v)", err)
+	}
+	return assigned, nil
+}
+
+// locationCache holds the locations of the sessions in other cells that this node has called recently. It is
+// emptied when it is old or full. A wrong entry costs a retry, because owners check all requests.
+type locationCache struct {
+	mu    sync.Mutex
+	since time.Duration
+	of    map[string]*wire.Location // a nil entry has proved wrong
+}
+
+// get returns a session's location, or nil. wrong is set if the last location has proved wrong.
+func (c *locationCache) get(now time.Duration, session string) (loc *wire.Location, wrong bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if now-c.since >= cacheLife {
+		c.of = nil
+	}
+	loc, known := c.of[session]
+	return loc, known && loc == nil
+}
+
+func (c *locationCache) put(now time.Duration, session string, loc *wire.Location) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.of == nil || len(c.of) >= cacheMax || now-c.since >= cacheLife {
+		c.of, c.since = map[string]*wire.Location{}, now
+	}
+	c.of[session] = loc
+}
+
+// forget marks a session's entry, if it has one, as wrong.
+func (c *locationCache) forget(session string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.of[session] != nil {
+		c.of[session] = nil
+	}
+}
