@@ -14,7 +14,7 @@ var alarms = []Mutant{
 	},
 	{
 		Name: "alarm-lost-at-move", Fault: "the next owner does not know the alarms", Package: "internal/worker", Tests: "TestAlarms",
-		Edits: []Edit{{"internal/worker/wakeup.go", "s.detachClientsWithoutStream()\n\t\t},", "s.detachClientsWithoutStream()\n\t\t\ts.act.alarms = nil\n\t\t},"}},
+		Edits: []Edit{{"internal/worker/wakeup.go", "s.detachClientsWithoutStream()\n\t\t},", "s.detachClientsWithoutStream()\n\t\t\ts.act.timers = nil\n\t\t},"}},
 	},
 	{
 		Name: "handler-ends-all", Fault: "a handler that ends its process runs again at node after node", Package: "internal/worker", Tests: "TestHandlerThatEndsNodes",
