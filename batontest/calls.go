@@ -49,34 +49,32 @@ func (c ownerCalls) SendToOwner(ctx context.Context, owner *wire.Location, req *
 	return resp, err
 }
 
-// directorCalls implements director.Caller.
-type directorCalls struct{ w *world }
-
-func (c directorCalls) Prepare(_ context.Context, to *wire.WorkerRow, req *wire.PrepareReq) error {
-	return c.w.workerNamed(to.GetId()).Target().Prepare(req)
+// directorCalls returns the director's calls to the workers.
+func (w *world) directorCalls() director.Calls {
+	return director.Calls{
+		Prepare: func(_ context.Context, to *wire.WorkerRow, req *wire.PrepareReq) (*wire.PrepareResp, error) {
+			return &wire.PrepareResp{}, w.workerNamed(to.GetId()).Target().Prepare(req)
+		},
+		Invite: func(_ context.Context, to *wire.WorkerRow, req *wire.InviteReq) (*wire.InviteResp, error) {
+			return w.workerNamed(to.GetId()).Source().Invite(req)
+		},
+		AwaitWarm: func(ctx context.Context, to *wire.WorkerRow, req *wire.WarmReq) (*wire.WarmResp, error) {
+			return w.workerNamed(to.GetId()).Target().AwaitWarm(ctx, req)
+		},
+		SendSession: func(ctx context.Context, to *wire.WorkerRow, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
+			return w.workerNamed(to.GetId()).Source().SendSession(ctx, req)
+		},
+		MoveIdle: func(ctx context.Context, to *wire.WorkerRow, req *wire.MoveIdleReq) (*wire.MoveIdleResp, error) {
+			return w.workerNamed(to.GetId()).Source().MoveIdle(ctx, req)
+		},
+		Order: func(context.Context, *wire.WorkerRow, *wire.OrderReq) (*wire.OrderResp, error) {
+			return &wire.OrderResp{}, nil
+		},
+		Confirm: acceptMoves,
+	}
 }
 
-func (c directorCalls) Invite(_ context.Context, to *wire.WorkerRow, req *wire.InviteReq) (*wire.InviteResp, error) {
-	return c.w.workerNamed(to.GetId()).Source().Invite(req)
-}
-
-func (c directorCalls) AwaitWarm(ctx context.Context, to *wire.WorkerRow, req *wire.WarmReq) (*wire.WarmResp, error) {
-	return c.w.workerNamed(to.GetId()).Target().AwaitWarm(ctx, req)
-}
-
-func (c directorCalls) SendSession(ctx context.Context, to *wire.WorkerRow, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
-	return c.w.workerNamed(to.GetId()).Source().SendSession(ctx, req)
-}
-
-func (c directorCalls) MoveIdle(ctx context.Context, to *wire.WorkerRow, req *wire.MoveIdleReq) (*wire.MoveIdleResp, error) {
-	return c.w.workerNamed(to.GetId()).Source().MoveIdle(ctx, req)
-}
-
-func (directorCalls) Order(context.Context, *wire.WorkerRow, *wire.OrderReq) (*wire.OrderResp, error) {
-	return &wire.OrderResp{}, nil
-}
-
-func (directorCalls) Confirm(_ context.Context, _ *wire.WorkerRow, req *wire.ConfirmReq) (*wire.ConfirmResp, error) {
+func acceptMoves(_ context.Context, _ *wire.WorkerRow, req *wire.ConfirmReq) (*wire.ConfirmResp, error) {
 	resp := &wire.ConfirmResp{}
 	for range req.GetOffers() {
 		resp.Answers = append(resp.Answers, director.Accept().Proto())

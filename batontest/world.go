@@ -44,7 +44,7 @@ func newWorld(newMux func() *server.Mux, output io.Writer) *world {
 	w.director = director.NewDirector(director.DirectorConfig{
 		View: w.log.View, Propose: w.log.Propose, NowUS: w.clock.logTimeUS, Clock: w.clock, Rand: rand.Reader, ClusterID: w.clusterID, Self: "director",
 		Alive: func(id string) (alive, known bool) { return !w.hasCrashed(id), true },
-		Call:  directorCalls{w}, Fencing: fencing{w}, ExpiryHook: muxparts.Of(newMux()).App.Hooks().Expiry,
+		Call:  w.directorCalls(), Fencing: fencing{w}, ExpiryHook: muxparts.Of(newMux()).App.Hooks().Expiry,
 	})
 	w.log.Subscribe(func(events []store.Event) {
 		if len(events) > 0 {

@@ -14,7 +14,7 @@ import (
 )
 
 // methodAddCell enters a new cell into the first cell's list.
-const methodAddCell = "cell.add"
+var methodAddCell = peer.Method[*wire.AddCell, *wire.AddCellResp]{Name: "cell.add", ServedBy: peer.AnyNode}
 
 // cellFinder is the part of discovery that concerns cells. Only nodes with the same cell name form or join a
 // Raft group together. Nodes of other cells provide addresses, and show that the cluster exists.
@@ -238,8 +238,7 @@ func (f *cellFinder) addCell() (_ []*wire.Command, err error) {
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, c.cfg.Timings.Call)
 	defer cancel()
-	resp := &wire.AddCellResp{}
-	err = peer.Invoke(ctx, c.cfg.Peers, first.GetAddr(), methodAddCell, &wire.AddCell{Name: f.name, LogId: logIDOf(servers)}, resp)
+	resp, err := methodAddCell.Call(ctx, c.cfg.Peers, first.GetAddr(), &wire.AddCell{Name: f.name, LogId: logIDOf(servers)})
 	return resp.GetCommands(), err
 }
 

@@ -15,7 +15,6 @@ import (
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gateway/redis/service"
-	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -68,7 +67,6 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	cfg.Services = cfg.Services.WithinCell()
 	c := &Cluster{cfg: cfg, fsm: fsm.New(cfg.Log)}
 	if c.record = cfg.Record; c.record == nil {
 		if c.record, err = OpenRecord(cfg.Dir); err != nil {
@@ -102,9 +100,9 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 		_ = c.Close()
 		return nil, err
 	}
-	c.registerPeerCalls(config.Services)
-	peer.RegisterFunc(cfg.Services, methodWallClock, c.timeKeeper.serveWallClock)
-	peer.RegisterFunc(cfg.Services, methodLevel, c.Levels.serveLevel)
+	c.registerPeerCalls(cfg.Services)
+	methodWallClock.Register(cfg.Services, c.timeKeeper.serveWallClock)
+	methodLevel.Register(cfg.Services, c.Levels.serveLevel)
 	if probeLevel != nil {
 		c.group.Go(func() { probeLevel(c) })
 	}

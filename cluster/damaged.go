@@ -86,7 +86,7 @@ func (d *Damaged) Describe() string {
 
 // RegisterPeerCalls lets other nodes learn of the damage.
 func (d *Damaged) RegisterPeerCalls(services *peer.Services) {
-	peer.RegisterFunc(services, methodFind, func(_ context.Context, req *wire.FindReq) (*wire.FindResp, error) {
+	methodFind.Register(services, func(_ context.Context, req *wire.FindReq) (*wire.FindResp, error) {
 		d.addAddrs(req.GetAddr())
 		return &wire.FindResp{Node: d.ID, Name: d.cfg.Name, Addr: d.cfg.Advertise, Cell: d.cell(), Damaged: true}, nil
 	})
@@ -139,9 +139,9 @@ func (d *Damaged) findLeader(ctx context.Context, peers *peer.Peers) *wire.FindR
 	for i, name := range known {
 		wg.Go(func() {
 			for _, addr := range env.ResolveAll(ctx, d.cfg.Network, name) {
-				resp := &wire.FindResp{}
 				req := &wire.FindReq{Node: d.formerID, Name: d.cfg.Name, Cell: d.cell()}
-				switch err := peer.Invoke(ctx, peers, addr, methodFind, req, resp); {
+				resp, err := methodFind.Call(ctx, peers, addr, req)
+				switch {
 				case err != nil:
 					problems[i] = fmt.Sprintf("%s (%s)", addr, shortCause(err))
 				case resp.GetDamaged() && resp.GetNode() != d.ID:

@@ -15,7 +15,6 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -290,10 +289,9 @@ func isPermanentRefusal(err error) bool {
 }
 
 func (c *Cluster) queryPeer(ctx context.Context, addr string) (*wire.FindResp, error) {
-	resp := &wire.FindResp{}
-	err := peer.Invoke(ctx, c.cfg.Peers, addr, methodFind, &wire.FindReq{
+	resp, err := methodFind.Call(ctx, c.cfg.Peers, addr, &wire.FindReq{
 		Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, Expect: uint32(c.cfg.Expect), Empty: c.knowsNoCluster(), Cell: c.cell.name,
-	}, resp)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -390,8 +388,7 @@ func (c *Cluster) bootstrap(ctx context.Context, servers []raft.Server) error {
 			continue
 		}
 		asked = append(asked, s)
-		resp := &wire.PledgeResp{}
-		err := peer.Invoke(ctx, c.cfg.Peers, string(s.Address), methodBootstrapVote, &wire.PledgeReq{Node: c.cfg.ID, Servers: ids}, resp)
+		resp, err := methodBootstrapVote.Call(ctx, c.cfg.Peers, string(s.Address), &wire.PledgeReq{Node: c.cfg.ID, Servers: ids})
 		if err == nil && !resp.GetGranted() {
 			err = wire.Errorf(wire.Code_UNAVAILABLE, "node %s has given its bootstrap vote to node %s", s.ID, resp.GetPledged())
 		}
@@ -418,7 +415,7 @@ func (c *Cluster) releaseBootstrapVotes(ctx context.Context, asked []raft.Server
 	for _, s := range asked {
 		// If this request is lost, the voter finds out by querying this node (see
 		// bootstrapVoteLapsed).
-		_ = peer.Invoke(ctx, c.cfg.Peers, string(s.Address), methodBootstrapVote, &wire.PledgeReq{Node: c.cfg.ID}, &wire.PledgeResp{})
+		_, _ = methodBootstrapVote.Call(ctx, c.cfg.Peers, string(s.Address), &wire.PledgeReq{Node: c.cfg.ID})
 	}
 	if err := c.record.releaseBootstrapVote(c.cfg.ID); err != nil {
 		c.group.StopOnFatalError(err)
@@ -434,11 +431,10 @@ func (c *Cluster) join(ctx context.Context, found *wire.FindResp) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
 	defer cancel()
 	req := &wire.JoinReq{Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, Voter: c.cfg.Voter, Fresh: !c.hadState && !c.record.isMember(), Level: wire.FeatureLevel}
-	resp := &wire.JoinResp{}
-	err := peer.Invoke(ctx, c.cfg.Peers, addr, methodJoin, req, resp)
+	resp, err := methodJoin.Call(ctx, c.cfg.Peers, addr, req)
 	var refusal *wire.Error
 	if errors.As(err, &refusal) && refusal.Code == wire.Code_NOT_LEADER && refusal.Leader != "" {
-		err = peer.Invoke(ctx, c.cfg.Peers, refusal.Leader, methodJoin, req, resp)
+		resp, err = methodJoin.Call(ctx, c.cfg.Peers, refusal.Leader, req)
 	}
 	if errors.As(err, &refusal) && refusal.Code == wire.Code_NOT_LEADER && refusal.Leader == "" {
 		return wire.Errorf(wire.Code_NOT_LEADER, "the cluster at %s has no leader, and waits for a majority of intact voters: start those that are down", addr)

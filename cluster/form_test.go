@@ -9,7 +9,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/cluster/group"
-	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -75,7 +74,7 @@ func TestBootstrapVote(t *testing.T) {
 		var resp *wire.PledgeResp
 		eventually(t, "an answer", func() bool {
 			var err error
-			resp, err = c.c.serveBootstrapVote(ctx, peer.Caller{Node: who.id.ID}, &wire.PledgeReq{Node: who.id.ID, Servers: servers})
+			resp, err = c.c.serveBootstrapVote(ctx, &wire.PledgeReq{Node: who.id.ID, Servers: servers})
 			return err == nil
 		})
 		return resp
@@ -109,7 +108,7 @@ func TestBootstrapVote(t *testing.T) {
 	if to, _ := c.c.record.bootstrapVote(); to != "" {
 		t.Errorf("still voting for %s", to)
 	}
-	if _, err := c.c.serveBootstrapVote(ctx, peer.Caller{}, &wire.PledgeReq{Node: b.id.ID, Servers: []string{b.id.ID}}); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
+	if _, err := c.c.serveBootstrapVote(ctx, &wire.PledgeReq{Node: b.id.ID, Servers: []string{b.id.ID}}); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 		t.Errorf("a vote for servers without us: %v", err)
 	}
 }
@@ -124,7 +123,7 @@ func TestFirstNodeFormsItsClusterItself(t *testing.T) {
 		must(t, err)
 		c := &Cluster{cfg: Config{ID: "0000000000000002", Advertise: "h:1", Expect: 1, Join: join}, record: record}
 		c.group = group.New(group.Config{}, machine{})
-		resp, err := c.serveBootstrapVote(t.Context(), peer.Caller{}, &wire.PledgeReq{Node: other, Servers: []string{other, c.cfg.ID}})
+		resp, err := c.serveBootstrapVote(t.Context(), &wire.PledgeReq{Node: other, Servers: []string{other, c.cfg.ID}})
 		if err != nil || resp.GetGranted() != (len(join) > 0) {
 			t.Errorf("with %v to join: %v, %v", join, resp, err)
 		}

@@ -14,11 +14,10 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-const (
-	methodLevel = "node.level"
-	// levelTimeout bounds the request to one server.
-	levelTimeout = 5 * time.Second
-)
+// levelTimeout bounds the request to one server.
+const levelTimeout = 5 * time.Second
+
+var methodLevel = peer.Method[*wire.LevelReq, *wire.LevelResp]{Name: "node.level", ServedBy: peer.NodeOfOwnCell}
 
 // probeLevel runs on each node of a build with the tag baton_nextlevel. It is nil in other builds.
 var probeLevel func(*Cluster)
@@ -122,8 +121,7 @@ func (l *Levels) callServers(ctx context.Context, prepare uint32) error {
 		name := s.ID
 		l.view(func(st *store.Store) { name = cmp.Or(st.Worker(s.ID).GetName(), name) })
 		ctx, cancel := context.WithTimeout(ctx, levelTimeout)
-		resp := &wire.LevelResp{}
-		err := peer.Invoke(ctx, l.cfg.Peers, s.Addr, methodLevel, &wire.LevelReq{Prepare: prepare}, resp)
+		resp, err := methodLevel.Call(ctx, l.cfg.Peers, s.Addr, &wire.LevelReq{Prepare: prepare})
 		cancel()
 		if err != nil || resp.GetNode() != s.ID {
 			return wire.Errorf(wire.Code_UNAVAILABLE, "node %s does not respond, and might return with an older build: start it, or take it out with `baton raft remove %[1]s`", name)

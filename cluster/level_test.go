@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -20,7 +19,7 @@ func TestLevels(t *testing.T) {
 	req := &wire.JoinReq{Node: joiner.id.ID, Name: joiner.name, Addr: joiner.addr, Level: wire.FeatureLevel - 1}
 	var err error
 	eventually(t, "no other change of the servers", func() bool {
-		_, err = leader.c.serveJoin(ctx, peer.Caller{}, req)
+		_, err = leader.c.serveJoin(ctx, req)
 		return !wire.CodeOf(err).Retryable()
 	})
 	if wire.CodeOf(err) != wire.Code_WRONG_VERSION {

@@ -10,7 +10,7 @@ import (
 )
 
 // methodMarker sends a read marker to the leader.
-const methodMarker = "marker"
+var methodMarker = peer.Method[*wire.MarkerReq, *wire.MarkerResp]{Name: "marker", ServedBy: peer.NodeOfOwnCell}
 
 // Propose is group.Group.Propose, except that a read marker by itself is answered without
 // a log entry where possible, and that commands above the cluster's feature level fail with
@@ -63,17 +63,17 @@ func (c *Cluster) requestMarkerResult(m *wire.ReadMarker) *wire.Result {
 	if addr == "" {
 		return nil
 	}
-	resp := &wire.MarkerResp{}
 	req := &wire.MarkerReq{Marker: m, Term: c.group.Raft().CurrentTerm()}
-	if err := peer.Invoke(ctx, c.cfg.Peers, addr, methodMarker, req, resp); err != nil {
+	resp, err := methodMarker.Call(ctx, c.cfg.Peers, addr, req)
+	if err != nil {
 		return nil
 	}
 	return resp.GetResult()
 }
 
-func (c *Cluster) serveMarker(ctx context.Context, from peer.Caller, req *wire.MarkerReq) (*wire.MarkerResp, error) {
+func (c *Cluster) serveMarker(ctx context.Context, req *wire.MarkerReq) (*wire.MarkerResp, error) {
 	c.group.Transport().Expedite() // the caller may wait until it has applied the result's position
-	return &wire.MarkerResp{Result: c.answerMarker(ctx, c.group.LeaderTerm(), req.GetMarker(), from.Node, req.GetTerm())}, nil
+	return &wire.MarkerResp{Result: c.answerMarker(ctx, c.group.LeaderTerm(), req.GetMarker(), peer.CallerOf(ctx).Node, req.GetTerm())}, nil
 }
 
 // answerMarker returns the marker's result as the leader of term r, or nil if

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/raft/lease"
@@ -18,9 +19,9 @@ import (
 )
 
 // The peer calls that renew leases and agree on fences.
-const (
-	methodRenew   = "lease.renew"
-	methodPromise = "lease.promise"
+var (
+	methodRenew   = peer.Method[*wire.RenewReq, *wire.RenewResp]{Name: "lease.renew", ServedBy: peer.NodeOfOwnCell}
+	methodPromise = peer.Method[*wire.PromiseReq, *wire.PromiseResp]{Name: "lease.promise", ServedBy: peer.NodeOfOwnCell}
 )
 
 // withdrawnKey is the stable store's key for the withdrawn promises. Like
@@ -239,14 +240,14 @@ func (c *Cluster) FenceElectorate() lease.Electorate {
 	return lease.Electorate{Config: v.Applied.Index, Voters: v.Applied.Voters, Earlier: earlier, MayFence: v.NoChangePending() && complete}
 }
 
-func (c *Cluster) serveRenew(_ context.Context, _ peer.Caller, req *wire.RenewReq) (*wire.RenewResp, error) {
+func (c *Cluster) serveRenew(_ context.Context, req *wire.RenewReq) (*wire.RenewResp, error) {
 	g := c.GrantRenewal(req.GetWorker(), lease.Renewal{
 		Server: c.cfg.ID, Incarnation: req.GetIncarnation(), Nonce: req.GetNonce(), T: durationOf(req.GetLeaseUs()), Config: req.GetVoterConfig(),
 	})
 	return &wire.RenewResp{Nonce: g.Nonce, Code: g.Code, LeaseUs: req.GetLeaseUs(), Leads: g.Leads}, nil
 }
 
-func (c *Cluster) servePromise(_ context.Context, _ peer.Caller, req *wire.PromiseReq) (*wire.PromiseResp, error) {
+func (c *Cluster) servePromise(_ context.Context, req *wire.PromiseReq) (*wire.PromiseResp, error) {
 	p, err := c.ReportOrWithdrawPromise(req.GetIncarnation(), req.GetWithdraw())
 	if err != nil {
 		return nil, err
@@ -260,10 +261,9 @@ func (c *Cluster) SendRenewal(ctx context.Context, worker string, r lease.Renewa
 	if r.Server == c.cfg.ID {
 		return c.GrantRenewal(worker, r), nil
 	}
-	resp := &wire.RenewResp{}
-	err := c.group.CallServer(ctx, r.Server, methodRenew, &wire.RenewReq{
+	resp, err := group.CallServer(ctx, c.group, r.Server, methodRenew, &wire.RenewReq{
 		Worker: worker, Incarnation: r.Incarnation, Nonce: r.Nonce, LeaseUs: uint64(r.T / time.Microsecond), VoterConfig: r.Config,
-	}, resp)
+	})
 	return lease.Grant{Server: r.Server, Nonce: resp.GetNonce(), T: durationOf(resp.GetLeaseUs()), Code: resp.GetCode(), Leads: resp.GetLeads()}, err
 }
 
@@ -272,8 +272,7 @@ func (c *Cluster) SendPromiseRequest(ctx context.Context, a lease.Request) (leas
 	if a.Server == c.cfg.ID {
 		return c.ReportOrWithdrawPromise(a.Incarnation, a.Withdraw)
 	}
-	resp := &wire.PromiseResp{}
-	err := c.group.CallServer(ctx, a.Server, methodPromise, &wire.PromiseReq{Incarnation: a.Incarnation, Withdraw: a.Withdraw}, resp)
+	resp, err := group.CallServer(ctx, c.group, a.Server, methodPromise, &wire.PromiseReq{Incarnation: a.Incarnation, Withdraw: a.Withdraw})
 	return lease.Promise{Left: durationOf(resp.GetLeftUs()), Withdrawn: resp.GetWithdrawn(), Quiet: resp.GetQuiet()}, err
 }
 

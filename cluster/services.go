@@ -14,31 +14,30 @@ import (
 )
 
 // The calls that nodes make to find, form and join a cluster.
-const (
-	methodFind          = "find"
-	methodBootstrapVote = "pledge"
-	methodJoin          = "join"
+var (
+	methodFind          = peer.Method[*wire.FindReq, *wire.FindResp]{Name: "find", ServedBy: peer.AnyNode}
+	methodBootstrapVote = peer.Method[*wire.PledgeReq, *wire.PledgeResp]{Name: "pledge", ServedBy: peer.NodeOfOwnCell}
+	methodJoin          = peer.Method[*wire.JoinReq, *wire.JoinResp]{Name: "join", ServedBy: peer.NodeOfOwnCell}
 )
 
 // serversMax bounds the servers that a bootstrap vote may name.
 const serversMax = 64
 
-// registerPeerCalls registers the handlers of this package's peer calls. Those in anyCell also serve
-// the nodes of other cells.
-func (c *Cluster) registerPeerCalls(anyCell *peer.Services) {
-	peer.Register(anyCell, methodFind, func() *wire.FindReq { return &wire.FindReq{} }, c.serveFind)
-	peer.RegisterFunc(anyCell, methodAddCell, c.cell.serveAddCell)
-	peer.Register(c.cfg.Services, methodBootstrapVote, func() *wire.PledgeReq { return &wire.PledgeReq{} }, c.serveBootstrapVote)
-	peer.Register(c.cfg.Services, methodRenew, func() *wire.RenewReq { return &wire.RenewReq{} }, c.serveRenew)
-	peer.Register(c.cfg.Services, methodPromise, func() *wire.PromiseReq { return &wire.PromiseReq{} }, c.servePromise)
-	peer.Register(c.cfg.Services, methodMarker, func() *wire.MarkerReq { return &wire.MarkerReq{} }, c.serveMarker)
-	peer.Register(c.cfg.Services, methodVotes, func() *wire.VotesReq { return &wire.VotesReq{} }, c.serveVotes)
-	peer.Register(c.cfg.Services, methodJoin, func() *wire.JoinReq { return &wire.JoinReq{} }, c.serveJoin)
+// registerPeerCalls registers the handlers of this package's peer calls.
+func (c *Cluster) registerPeerCalls(s *peer.Services) {
+	methodFind.Register(s, c.serveFind)
+	methodAddCell.Register(s, c.cell.serveAddCell)
+	methodBootstrapVote.Register(s, c.serveBootstrapVote)
+	methodRenew.Register(s, c.serveRenew)
+	methodPromise.Register(s, c.servePromise)
+	methodMarker.Register(s, c.serveMarker)
+	methodVotes.Register(s, c.serveVotes)
+	methodJoin.Register(s, c.serveJoin)
 }
 
 // serveFind returns this node's identity and its view of the cluster.
-func (c *Cluster) serveFind(_ context.Context, from peer.Caller, req *wire.FindReq) (*wire.FindResp, error) {
-	if from.Node == req.GetNode() {
+func (c *Cluster) serveFind(ctx context.Context, req *wire.FindReq) (*wire.FindResp, error) {
+	if peer.CallerOf(ctx).Node == req.GetNode() {
 		c.recordAddress(req.GetNode(), req.GetAddr())
 	}
 	_, leader := c.Leader()
@@ -65,7 +64,7 @@ func (c *Cluster) isRemoved(id string) bool {
 // serveBootstrapVote grants this node's bootstrap vote to at most one node. The
 // vote is synced before it is granted, and goes to another node only when its
 // holder can no longer use it. A request without servers releases the vote.
-func (c *Cluster) serveBootstrapVote(ctx context.Context, _ peer.Caller, req *wire.PledgeReq) (*wire.PledgeResp, error) {
+func (c *Cluster) serveBootstrapVote(ctx context.Context, req *wire.PledgeReq) (*wire.PledgeResp, error) {
 	node, servers := req.GetNode(), req.GetServers()
 	if !idPattern.MatchString(node) || len(servers) > serversMax {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a bootstrap vote names a node and at most %d servers", serversMax)
@@ -123,7 +122,7 @@ func (c *Cluster) bootstrapVoteLapsed(ctx context.Context, holder string) bool {
 }
 
 // serveJoin adds a node to the raft configuration, or notes its new address.
-func (c *Cluster) serveJoin(ctx context.Context, _ peer.Caller, req *wire.JoinReq) (*wire.JoinResp, error) {
+func (c *Cluster) serveJoin(ctx context.Context, req *wire.JoinReq) (*wire.JoinResp, error) {
 	if !idPattern.MatchString(req.GetNode()) || req.GetName() == "" || req.GetAddr() == "" {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a node that joins names its id, name and address")
 	}

@@ -9,13 +9,12 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
 
 const (
-	// methodWallClock reads a voter's wall clock.
-	methodWallClock = "wall-clock"
 	// clocksAgreeWithin is the largest difference between wall clocks that agree.
 	clocksAgreeWithin = 2 * time.Second
 	// wallDriftMax is the difference from the recorded offset at which a new offset is committed. It is
@@ -29,6 +28,9 @@ const (
 	wallReadTimeout        = 2 * time.Second
 	wallReadTimeoutElected = 250 * time.Millisecond
 )
+
+// methodWallClock reads a voter's wall clock.
+var methodWallClock = peer.Method[*wire.WallClockReq, *wire.WallClockResp]{Name: "wall-clock", ServedBy: peer.NodeOfOwnCell}
 
 // timeKeeper runs on the leader, and commits the time on which a majority of the voters' wall clocks
 // agree. The store derives the jumps of log time from it (S12).
@@ -186,8 +188,11 @@ func (k *timeKeeper) readClocks(ctx context.Context, r *group.Term, voters []str
 func (k *timeKeeper) readClock(ctx context.Context, r *group.Term, voter string) *wallOffset {
 	sent := int64(r.LogTimeUS(k.clock))
 	resp := &wire.WallClockResp{UnixUs: k.clock.Wall().UnixMicro()}
-	if voter != k.self && k.group.CallServer(ctx, voter, methodWallClock, &wire.WallClockReq{}, resp) != nil {
-		return nil
+	if voter != k.self {
+		var err error
+		if resp, err = group.CallServer(ctx, k.group, voter, methodWallClock, &wire.WallClockReq{}); err != nil {
+			return nil
+		}
 	}
 	return &wallOffset{low: resp.GetUnixUs() - int64(r.LogTimeUS(k.clock)), high: resp.GetUnixUs() - sent}
 }

@@ -11,7 +11,7 @@ import (
 
 // methodVotes requests the number of pending and missing voters from the
 // leader.
-const methodVotes = "votes"
+var methodVotes = peer.Method[*wire.VotesReq, *wire.VotesResp]{Name: "votes", ServedBy: peer.NodeOfOwnCell}
 
 // Votes counts the voters that the cluster lacks.
 type Votes struct {
@@ -49,12 +49,10 @@ func (c *Cluster) requestVotes(ctx context.Context) (*wire.VotesResp, error) {
 	if addr == "" || addr == c.cfg.Advertise {
 		return nil, group.ErrNotLeader("")
 	}
-	resp := &wire.VotesResp{}
-	err := peer.Invoke(ctx, c.cfg.Peers, addr, methodVotes, &wire.VotesReq{}, resp)
-	return resp, err
+	return methodVotes.Call(ctx, c.cfg.Peers, addr, &wire.VotesReq{})
 }
 
-func (c *Cluster) serveVotes(ctx context.Context, _ peer.Caller, _ *wire.VotesReq) (*wire.VotesResp, error) {
+func (c *Cluster) serveVotes(ctx context.Context, _ *wire.VotesReq) (*wire.VotesResp, error) {
 	if c.group.LeaderTerm() == nil {
 		_, leader := c.Leader()
 		return nil, group.ErrNotLeader(leader)

@@ -182,8 +182,9 @@ func (a *Access) Revocations(ctx context.Context, after admin.RevocationKey) ([]
 	}
 	all := own.Revocations
 	for _, m := range members {
-		if page := (&wire.RevocationPage{}); m.GetId() != a.cells.ID() {
-			if err := a.cells.Call(ctx, m.GetId(), callRevocations, start, page); err != nil {
+		if m.GetId() != a.cells.ID() {
+			page, err := cells.Call(ctx, a.cells, m.GetId(), callRevocations, start)
+			if err != nil {
 				return nil, err
 			}
 			all = append(all, page.Revocations...)
@@ -330,10 +331,10 @@ func firstClients(list []admin.ClientInfo, limit int) []admin.ClientInfo {
 func (n *Node) Access() *Access { return n.access }
 
 // callClients carries a clientsRequest to another node.
-const callClients peer.JSONMethod[clientsRequest, clientsResponse] = "node.clients"
+var callClients = peer.Method[clientsRequest, clientsResponse]{Name: "node.clients", ServedBy: peer.AnyNode}
 
 // callRevocations requests a page of revocations from another cell.
-const callRevocations = "cell.revocations"
+var callRevocations = peer.Method[*wire.Revocation, *wire.RevocationPage]{Name: "cell.revocations", ServedBy: peer.NodeOfCell}
 
 // accessLog commits each command in the cell of its session, or in the first cell if it names no session.
 type accessLog struct{ cells *cells.Client }
@@ -360,9 +361,8 @@ func (a *Access) cellsServing(ctx context.Context, session string) func(cell uin
 
 func newAccess(node string, c *cluster.Cluster, client *cells.Client, w *worker.Worker, nodes *roster.Roster, catchUp func(context.Context) error, wall func() time.Time, log *slog.Logger) *Access {
 	a := &Access{node: node, worker: w, view: c.FSM().View, cells: client, catchUp: catchUp, wall: wall, log: log}
-	cells.Register(client, callRevocations, a.serveRevocations)
 	a.broadcast = func(ctx context.Context, req clientsRequest) (map[string]clientsResponse, []string) {
-		return roster.CallWorkers(ctx, nodes, nodes.UnfencedWorkersOf(a.cellsServing(ctx, req.Session)), callClients, req, a.serve)
+		return roster.CallWorkers(ctx, nodes, nodes.UnfencedWorkersOf(a.cellsServing(ctx, req.Session)), callClients, req)
 	}
 	return a
 }

@@ -27,6 +27,7 @@ func (n *Node) Connections() []admin.ConnectionInfo { return n.operator.Connecti
 func (n *Node) openOperator(context.Context) error {
 	n.access = newAccess(n.cfg.Name, n.cluster, n.cells, n.worker, n.roster, n.catchUpBriefly, n.wall, n.cfg.Log)
 	callClients.Register(n.services, n.access.serve)
+	callRevocations.Register(n.services, n.access.serveRevocations)
 	client := peer.NewHTTPClient(n.cfg.Network, n.cfg.Clock, n.identity.PeerClient(rpcnet.ALPNAdmin))
 	n.onClose.add(client.Close)
 	n.operator = operator.New(operator.Config{

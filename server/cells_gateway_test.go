@@ -170,6 +170,7 @@ func TestGatewaysAcrossCells(t *testing.T) {
 	t.Run("limits", g.testLimits)
 	t.Run("apps", func(t *testing.T) { g.testApps(t, appToken) })
 	t.Run("redis", g.testRedis)
+	t.Run("first cell looks down", g.testFirstCellLooksDown)
 	if !testing.Short() {
 		t.Run("redis through a restart", g.testRedisRestart)
 		t.Run("first cell stopped", g.testFirstCellStopped)
@@ -396,6 +397,36 @@ func (g *gatewayTest) testRedis(t *testing.T) {
 	deleted.expectLines("k")
 	first.expect("*2", "PUBSUB NUMSUB news")
 	first.expectLines(":1")
+}
+
+// testFirstCellLooksDown changes one node's table of the health of cells. All of its ports then refuse the first cell.
+func (g *gatewayTest) testFirstCellLooksDown(t *testing.T) {
+	const node = 5
+	ctx, down, up, b := testContext(t), g.ids[0]+"looks", g.ids[1]+"looks", g.backend(t, node)
+	b.expect("201", "PUT "+down)
+	g.backend(t, 0).expect("201", "PUT "+down+"2")
+	b.expect("201", "PUT "+up)
+	operator, err := admin.Dial(ctx, admin.Config{Addrs: g.mgmt[node:], PKI: g.pki})
+	must(t, err)
+	defer operator.Close()
+	redis := dialRedis(t, g.nodes[node].RedisAddr())
+	undo := g.nodes[node].ForceCellDown(wire.FirstCell)
+
+	b.expect("503 retry", "POST "+down+"/calls/count")
+	redis.expect("-CLUSTERDOWN", "GET k")
+	if _, _, err := operator.CreateAPIToken(ctx, admin.APITokenRequest{Name: "never"}); wire.CodeOf(err) != wire.Code_RETRY {
+		t.Errorf("the management port returned %v", err)
+	}
+	if loc := g.nodes[node].Find(ctx, down+"2"); loc != nil { // as the user port and node calls do
+		t.Errorf("a lookup returned %v", loc)
+	}
+	b.expect("200 1", "POST "+up+"/calls/count")
+	g.backend(t, node-1).expect("200 1", "POST "+down+"/calls/count")
+
+	undo()
+	for ; b.do("GET "+down+"/queries/cell").status != "200" || redis.do("EXISTS never") != ":0"; time.Sleep(10 * time.Millisecond) {
+		must(t, ctx.Err())
+	}
 }
 
 // testRedisRestart restarts each node of the first cell under writes and subscribers at the second.

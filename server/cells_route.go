@@ -3,21 +3,10 @@ package server
 import (
 	"sync/atomic"
 
-	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
-	"github.com/baton-cluster/baton/internal/worker/locate"
 	"github.com/baton-cluster/baton/store"
 )
-
-// serveRouter serves the lookups and Opens of other cells' nodes. Clients cause them, so they are limited like calls
-// of sessions, whose connection they share.
-func (n *Node) serveRouter() {
-	n.services.SetLimit(locate.LocateMethod, sessionCallLimit)
-	n.services.SetLimit(locate.OpenMethod, sessionCallLimit)
-	cells.Register(n.cells, locate.LocateMethod, n.worker.Router().ServeLocate)
-	cells.Register(n.cells, locate.OpenMethod, n.worker.Router().ServeOpen)
-}
 
 // foreignNodesMax bounds the nodes of other cells in a response to Hello.
 const foreignNodesMax = 32

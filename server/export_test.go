@@ -46,3 +46,6 @@ func (n *Node) Find(ctx context.Context, session string) *wire.Location {
 	loc, _ := n.worker.Router().Find(ctx, session)
 	return loc
 }
+
+// ForceCellDown makes a cell look down to this node.
+func (n *Node) ForceCellDown(cell uint32) (undo func()) { return n.cells.Health().ForceDown(cell) }

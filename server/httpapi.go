@@ -6,22 +6,21 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
-	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/store"
 )
 
-// openGateways connects the HTTP API and the Redis port to other cells.
+// openGateways connects the HTTP API to other cells.
 func (n *Node) openGateways(context.Context) error {
-	n.lane = cells.NewLane(n.cells, n.lanePeers, n.id)
 	n.web.views = httpapi.NewViews(httpapi.Replica{
 		View: n.cluster.FSM().View, WatchSession: n.cluster.FSM().WatchSession, CatchUp: n.worker.Router().CatchUp,
 		HasLeader: func() bool {
 			id, _ := n.cluster.Leader()
 			return id != ""
 		},
-	}, n.lane, n.cluster.FSM().Subscribe)
+	}, n.cells, n.cluster.FSM().Subscribe)
+	n.web.views.RegisterPeerCalls(n.services)
 	return nil
 }
 

@@ -76,12 +76,12 @@ func (f fencing) Refused(ctx context.Context, w *wire.WorkerRow) bool {
 	if w.GetId() == f.self {
 		return false
 	}
-	c, err := f.network.Dial(ctx, mgmtAddr(w))
+	c, err := f.network.Dial(ctx, w.GetEndpoint().MgmtAddr())
 	if err != nil {
 		return errors.Is(err, syscall.ECONNREFUSED)
 	}
 	_ = c.Close()
-	there, err := f.locator.Locate(ctx, mgmtAddr(w), w.GetId(), roster.CallTimeout)
+	there, err := f.locator.Locate(ctx, w.GetEndpoint().MgmtAddr(), w.GetId(), roster.CallTimeout)
 	return err == nil && there.GetSelf() && there.GetIncarnation() != w.GetIncarnation()
 }
 

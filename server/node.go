@@ -61,8 +61,6 @@ type Node struct {
 	mgmt       *peer.Mgmt
 	services   *peer.Services // the calls that other nodes can make
 	peers      *peer.Peers
-	callPeers  *peer.Peers // only for the methods with sessionCallLimit
-	lanePeers  *peer.Peers // only for lane
 	locator    *incarnation.Locator
 	liveness   *liveness
 	deaths     *incarnation.Deaths
@@ -70,7 +68,6 @@ type Node struct {
 	cluster    *cluster.Cluster
 	roster     *roster.Roster
 	cells      *cells.Client
-	lane       *cells.Lane
 	keys       *keyring.Keyring
 	meter      *meter.Meter
 	journal    *journal.Journal
@@ -243,16 +240,13 @@ func (n *Node) openManagement(context.Context) (err error) {
 	}
 	n.onClose.add(func() { _ = n.mgmt.Close() })
 	n.mgmtAddr = advertisedAddr(n.cfg.AdvertiseMgmt, n.cfg.AdvertiseHost, n.mgmt.Addr())
-	peers := peer.Config{
+	n.peers = peer.New(peer.Config{
 		Self: n.id, ClusterID: n.record.ClusterID, Cell: n.record.Cell(), LogID: n.record.LogID,
 		Services: n.services, Network: n.cfg.Network, Clock: n.cfg.Clock,
 		TLS: n.identity.PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer, Identify: pki.Identify, Log: n.cfg.Log,
-	}
-	n.peers, n.callPeers, n.lanePeers = peer.New(peers), peer.New(peers), peer.New(peers)
+	})
 	n.mgmt.Handle(rpcnet.ALPNPeer, n.peers.Serve)
 	n.onClose.add(n.peers.Close)
-	n.onClose.add(n.callPeers.Close)
-	n.onClose.add(n.lanePeers.Close)
 	return nil
 }
 
@@ -362,7 +356,7 @@ func (n *Node) openKeyring(context.Context) (err error) {
 
 func (n *Node) openWorker(context.Context) error {
 	calls := workerCalls{
-		cluster: n.cluster, peers: n.peers, callPeers: n.callPeers, identity: n.identity,
+		cluster: n.cluster, peers: n.peers, identity: n.identity,
 		director: func() *director.Director { return n.director }, server: func() *rpcnet.Server { return n.server },
 	}
 	timings, err := cluster.Profile(n.cfg.profile()).Timings()
@@ -383,7 +377,7 @@ func (n *Node) openWorker(context.Context) error {
 	n.worker = worker.New(worker.Config{
 		Tasks: n.tasks, SourceCells: n.cells, HandlerTimeout: n.cfg.HandlerTimeout, Meter: n.meter, Tracer: n.cfg.tracer(),
 		ID: n.id, Self: n.nodeInfo, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
-		Cells: n.cells.WithPeers(n.callPeers, n.id), App: handlers, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
+		Cells: n.cells, App: handlers, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, Alive: n.liveness.alive,
 		CatchUp: n.catchUpBriefly, WaitApplied: n.cluster.WaitApplied, LogTime: n.cluster.LogTimeUS,
 		SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
@@ -404,7 +398,10 @@ func (n *Node) openDirector(context.Context) error {
 	n.director = director.NewDirector(director.DirectorConfig{
 		View: n.cluster.FSM().View, Propose: n.cluster.Propose, NowUS: n.cluster.LogTimeUS,
 		Clock: n.cfg.Clock, Rand: rand.Reader, ClusterID: n.record.ClusterID, Self: n.id, Alive: n.liveness.alive, Log: n.cfg.Log,
-		Call:     directorCalls{self: n.id, peers: n.peers, worker: n.worker, confirmer: n.confirmer, order: n.serveOrder},
+		Call: director.Calls{
+			Prepare: callPrepare.Via(n.peers), Invite: callInvite.Via(n.peers), AwaitWarm: callWarm.Via(n.peers), SendSession: callSendSession.Via(n.peers),
+			Order: callOrder.Via(n.peers), MoveIdle: callMoveIdle.Via(n.peers), Confirm: callConfirm.Via(n.peers),
+		},
 		Fencing:  fencing{self: n.id, cluster: n.cluster, deaths: n.deaths, locator: n.locator, network: n.cfg.Network},
 		Tunables: director.Tunables{Placement: placement}, ExpiryHook: n.cfg.Mux.onExpiry != nil, Meter: n.meter,
 		FormerLeader: func() (string, time.Duration) {
@@ -413,6 +410,8 @@ func (n *Node) openDirector(context.Context) error {
 		},
 	})
 	n.liveness.onChange(n.director.RequestScan)
+	n.serveWorker(n.services) // the director also calls this node
+	callAssign.Register(n.services, n.serveAssign)
 	n.cluster.WhileLeader(n.director.Run)
 	n.cellLeader = cells.NewLeader(n.cells, n.director)
 	n.cluster.WhileLeader(n.cellLeader.Run)
@@ -432,8 +431,8 @@ func (n *Node) openKeeper(context.Context) error {
 		id: n.id, name: n.cfg.Name, ctx: n.ctx, cluster: n.cluster, worker: n.worker, keeper: n.keeper, members: n.members,
 		peers: n.peers, alive: n.liveness.alive, propose: n.proposeWithRetry, clock: n.cfg.Clock, log: n.cfg.Log,
 	}
-	n.keeper.RegisterPeerCalls(n.services.WithinCell())
-	n.locator.RegisterPeerCalls(n.services.WithinCell(), n.worker, n.members)
+	n.keeper.RegisterPeerCalls(n.services)
+	n.locator.RegisterPeerCalls(n.services, n.worker, n.members)
 	return nil
 }
 
@@ -451,10 +450,10 @@ func (n *Node) followLog(context.Context) error {
 // serveManagement registers the remaining calls between nodes, and begins to accept connections.
 func (n *Node) serveManagement(context.Context) error {
 	n.redis = &redisPort{
-		ctx: n.ctx, roster: n.roster, lane: n.lane, barrier: n.cluster.Barrier, ready: n.checkReady, departing: n.departure.underWay,
+		ctx: n.ctx, roster: n.roster, cells: n.cells, barrier: n.cluster.Barrier, ready: n.checkReady, departing: n.departure.underWay,
 		tls: n.cfg.RedisTLS, network: n.cfg.Network, clock: n.cfg.Clock, log: n.cfg.Log,
 	}
-	n.servePeers(n.services)
+	n.redis.registerPeerCalls(n.services)
 	n.spawn(func() {
 		if err := n.mgmt.Serve(); err != nil && n.ctx.Err() == nil {
 			n.fail(err)

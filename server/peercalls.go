@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -15,127 +16,54 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The names of the calls between nodes.
-const (
-	callPrepare     = "migrate.prepare"
-	callInvite      = "migrate.invite"
-	callWarm        = "migrate.warm"
-	callSendSession = "migrate.send_session"
-	callConfirm     = "migrate.confirm"
-	callTransfer    = "migrate.transfer"
-	callOrder       = "migrate.order"
-	callMoveIdle    = "migrate.idle"
-	callAssign      = "assign"
-	callSession     = "session.call"
+// The calls between nodes that reach the worker or the director.
+var (
+	callPrepare     = peer.Method[*wire.PrepareReq, *wire.PrepareResp]{Name: "migrate.prepare", ServedBy: peer.AnyNode}
+	callInvite      = peer.Method[*wire.InviteReq, *wire.InviteResp]{Name: "migrate.invite", ServedBy: peer.AnyNode}
+	callWarm        = peer.Method[*wire.WarmReq, *wire.WarmResp]{Name: "migrate.warm", ServedBy: peer.AnyNode}
+	callSendSession = peer.Method[*wire.SendSessionReq, *wire.SendSessionResp]{Name: "migrate.send_session", ServedBy: peer.AnyNode}
+	callConfirm     = peer.Method[*wire.ConfirmReq, *wire.ConfirmResp]{Name: "migrate.confirm", ServedBy: peer.AnyNode}
+	callTransfer    = peer.Method[*wire.TransferReq, *wire.TransferResp]{Name: "migrate.transfer", ServedBy: peer.AnyNode}
+	callOrder       = peer.Method[*wire.OrderReq, *wire.OrderResp]{Name: "migrate.order", ServedBy: peer.AnyNode}
+	callMoveIdle    = peer.Method[*wire.MoveIdleReq, *wire.MoveIdleResp]{Name: "migrate.idle", ServedBy: peer.AnyNode}
+	callAssign      = peer.Method[*wire.AssignReq, *wire.Location]{Name: "assign", ServedBy: peer.NodeOfOwnCell}
+	callSession     = peer.Method[*wire.CallReq, *wire.CallResp]{Name: "session.call", ServedBy: peer.AnyNode, Lane: peer.SessionLane}
 )
 
-// sessionCallLimit exceeds the HTTP API's limits for all callers of a node, so that one caller's slow
-// requests cannot use it up (P9). Calls and queries of sessions also have their own connection: they
-// must not displace proposals and lease renewals.
-var sessionCallLimit = peer.Limit{Calls: 1 << 15, Bytes: 512 << 20}
-
-// servePeers registers the calls between nodes that no part registers itself.
-func (n *Node) servePeers(s *peer.Services) {
-	peer.RegisterFunc(s, callPrepare, func(_ context.Context, req *wire.PrepareReq) (*wire.PrepareResp, error) {
+// serveWorker registers the calls that the director and the workers of all nodes make to this node's worker.
+func (n *Node) serveWorker(s *peer.Services) {
+	callPrepare.Register(s, func(_ context.Context, req *wire.PrepareReq) (*wire.PrepareResp, error) {
 		return &wire.PrepareResp{}, n.worker.Target().Prepare(req)
 	})
-	peer.RegisterFunc(s, callInvite, func(_ context.Context, req *wire.InviteReq) (*wire.InviteResp, error) {
+	callInvite.Register(s, func(_ context.Context, req *wire.InviteReq) (*wire.InviteResp, error) {
 		return n.worker.Source().Invite(req)
 	})
-	peer.RegisterFunc(s, callWarm, n.worker.Target().AwaitWarm)
-	peer.RegisterFunc(s, callSendSession, n.worker.Source().SendSession)
-	peer.RegisterFunc(s, callConfirm, n.confirmer.confirmMoves)
-	peer.RegisterFunc(s, callTransfer, n.worker.Target().Transfer)
-	peer.RegisterFunc(s, callOrder, n.serveOrder)
-	peer.RegisterFunc(s, callMoveIdle, n.worker.Source().MoveIdle)
-	peer.RegisterFunc(s.WithinCell(), callAssign, func(ctx context.Context, req *wire.AssignReq) (*wire.Location, error) {
-		if !n.cluster.IsLeader() {
-			_, addr := n.cluster.Leader()
-			return nil, &wire.Error{Code: wire.Code_NOT_LEADER, Message: "this node is not the leader", Leader: addr}
-		}
-		return n.director.AssignNow(ctx, req.GetSession())
+	callWarm.Register(s, n.worker.Target().AwaitWarm)
+	callSendSession.Register(s, n.worker.Source().SendSession)
+	callConfirm.Register(s, n.confirmer.confirmMoves)
+	callTransfer.Register(s, n.worker.Target().Transfer)
+	callOrder.Register(s, n.serveOrder)
+	callMoveIdle.Register(s, n.worker.Source().MoveIdle)
+	callSession.Register(s, func(ctx context.Context, req *wire.CallReq) (*wire.CallResp, error) {
+		return n.worker.Backend().Serve(ctx, peer.CallerOf(ctx).Node, req)
 	})
-	s.SetLimit(callSession, sessionCallLimit)
-	peer.Register(s, callSession, func() *wire.CallReq { return &wire.CallReq{} }, func(ctx context.Context, from peer.Caller, req *wire.CallReq) (*wire.CallResp, error) {
-		return n.worker.Backend().Serve(ctx, from.Node, req)
-	})
-	n.serveRouter()
-	n.redis.registerPeerCalls(s)
+	cells.MethodLocate.Register(s, n.worker.Router().ServeLocate)
+	cells.MethodOpen.Register(s, n.worker.Router().ServeOpen)
 }
 
-func mgmtAddr(w *wire.WorkerRow) string {
-	return w.GetEndpoint().MgmtAddr()
-}
-
-// directorCalls sends the director's calls to workers. It calls this node's worker directly.
-type directorCalls struct {
-	self      string // this node's id
-	peers     *peer.Peers
-	worker    *worker.Worker
-	confirmer *moveConfirmer
-	order     func(context.Context, *wire.OrderReq) (*wire.OrderResp, error)
-}
-
-func (c directorCalls) Prepare(ctx context.Context, w *wire.WorkerRow, req *wire.PrepareReq) error {
-	if w.GetId() == c.self {
-		return c.worker.Target().Prepare(req)
+func (n *Node) serveAssign(ctx context.Context, req *wire.AssignReq) (*wire.Location, error) {
+	if !n.cluster.IsLeader() {
+		_, addr := n.cluster.Leader()
+		return nil, &wire.Error{Code: wire.Code_NOT_LEADER, Message: "this node is not the leader", Leader: addr}
 	}
-	return peer.Invoke(ctx, c.peers, mgmtAddr(w), callPrepare, req, &wire.PrepareResp{})
-}
-
-func (c directorCalls) Invite(ctx context.Context, w *wire.WorkerRow, req *wire.InviteReq) (*wire.InviteResp, error) {
-	if w.GetId() == c.self {
-		return c.worker.Source().Invite(req)
-	}
-	resp := &wire.InviteResp{}
-	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callInvite, req, resp)
-}
-
-func (c directorCalls) AwaitWarm(ctx context.Context, w *wire.WorkerRow, req *wire.WarmReq) (*wire.WarmResp, error) {
-	if w.GetId() == c.self {
-		return c.worker.Target().AwaitWarm(ctx, req)
-	}
-	resp := &wire.WarmResp{}
-	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callWarm, req, resp)
-}
-
-func (c directorCalls) SendSession(ctx context.Context, w *wire.WorkerRow, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
-	if w.GetId() == c.self {
-		return c.worker.Source().SendSession(ctx, req)
-	}
-	resp := &wire.SendSessionResp{}
-	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callSendSession, req, resp)
-}
-
-func (c directorCalls) Confirm(ctx context.Context, w *wire.WorkerRow, req *wire.ConfirmReq) (*wire.ConfirmResp, error) {
-	if w.GetId() == c.self {
-		return c.confirmer.confirmMoves(ctx, req)
-	}
-	resp := &wire.ConfirmResp{}
-	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callConfirm, req, resp)
-}
-
-func (c directorCalls) Order(ctx context.Context, w *wire.WorkerRow, req *wire.OrderReq) (*wire.OrderResp, error) {
-	if w.GetId() == c.self {
-		return c.order(ctx, req)
-	}
-	resp := &wire.OrderResp{}
-	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callOrder, req, resp)
-}
-
-func (c directorCalls) MoveIdle(ctx context.Context, w *wire.WorkerRow, req *wire.MoveIdleReq) (*wire.MoveIdleResp, error) {
-	if w.GetId() == c.self {
-		return c.worker.Source().MoveIdle(ctx, req)
-	}
-	resp := &wire.MoveIdleResp{}
-	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callMoveIdle, req, resp)
+	return n.director.AssignNow(ctx, req.GetSession())
 }
 
 // workerCalls sends the worker's calls to the leader and to other workers.
 type workerCalls struct {
-	cluster          *cluster.Cluster
-	peers, callPeers *peer.Peers
-	identity         *pki.Identity
+	cluster  *cluster.Cluster
+	peers    *peer.Peers
+	identity *pki.Identity
 	// The director and the user port are constructed after the worker, and before its first call.
 	director func() *director.Director
 	server   func() *rpcnet.Server
@@ -149,18 +77,15 @@ func (c workerCalls) Assign(ctx context.Context, session string) (*wire.Location
 	if addr == "" {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the cluster has no leader at the moment")
 	}
-	loc := &wire.Location{}
-	return loc, peer.Invoke(ctx, c.peers, addr, callAssign, &wire.AssignReq{Session: session}, loc)
+	return callAssign.Call(ctx, c.peers, addr, &wire.AssignReq{Session: session})
 }
 
 func (c workerCalls) Transfer(ctx context.Context, addr string, req *wire.TransferReq) (*wire.TransferResp, error) {
-	resp := &wire.TransferResp{}
-	return resp, peer.Invoke(ctx, c.peers, addr, callTransfer, req, resp)
+	return callTransfer.Call(ctx, c.peers, addr, req)
 }
 
 func (c workerCalls) SendToOwner(ctx context.Context, owner *wire.Location, req *wire.CallReq) (*wire.CallResp, error) {
-	resp := &wire.CallResp{}
-	return resp, peer.Invoke(ctx, c.callPeers, owner.GetEndpoint().MgmtAddr(), callSession, req, resp)
+	return callSession.Call(ctx, c.peers, owner.GetEndpoint().MgmtAddr(), req)
 }
 
 func (c workerCalls) Relay(link worker.Link, first *wire.ClientFrame, to *wire.NodeInfo) error {

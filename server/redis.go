@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"strings"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/gateway/redis"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -33,7 +34,7 @@ func (n *Node) openRedis(context.Context) error {
 	}
 	var forwarder *redis.Forwarder
 	if n.cells.ID() != wire.FirstCell {
-		forwarder = redis.NewForwarder(n.ctx, n.redis.sendToFirstCell)
+		forwarder = redis.NewForwarder(n.ctx, n.redis.sendToFirstCell, func() time.Duration { return n.cells.Health().Silence(wire.FirstCell) })
 		config.Backend, config.Applied = forwarder, forwarder.Applied
 		config.Contended = func(string) bool { return true } // this node does not see the first cell's other writers
 	}

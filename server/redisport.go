@@ -35,7 +35,7 @@ const (
 type redisPort struct {
 	ctx       context.Context // ends when the node stops
 	roster    *roster.Roster
-	lane      *cells.Lane
+	cells     *cells.Client
 	barrier   func(context.Context) error
 	ready     func() error // see Node.checkReady
 	departing func() bool
@@ -70,11 +70,11 @@ func (p *redisPort) addr() string {
 }
 
 // Calls between the Redis ports of different nodes.
-const (
-	callSubscribers peer.JSONMethod[[]string, []int]  = "node.subscribers"
-	callChannels    peer.JSONMethod[string, []string] = "node.channels"
-	callRedis       peer.JSONMethod[struct{}, string] = "node.redis"
-	callKeys                                          = "cell.keys"
+var (
+	callSubscribers = peer.Method[[]string, []int]{Name: "node.subscribers", ServedBy: peer.AnyNode}
+	callChannels    = peer.Method[string, []string]{Name: "node.channels", ServedBy: peer.AnyNode}
+	callRedis       = peer.Method[struct{}, string]{Name: "node.redis", ServedBy: peer.AnyNode}
+	callKeys        = peer.Method[*wire.KeyForwardReq, *wire.KeyForwardResp]{Name: "cell.keys", ServedBy: peer.NodeOfCell, Lane: peer.GatewayLane}
 )
 
 func (p *redisPort) registerPeerCalls(s *peer.Services) {
@@ -88,7 +88,7 @@ func (p *redisPort) registerPeerCalls(s *peer.Services) {
 		}
 		return p.addr(), nil
 	})
-	cells.RegisterOnLane(p.lane, callKeys, func(ctx context.Context, req *wire.KeyForwardReq) (*wire.KeyForwardResp, error) {
+	callKeys.Register(s, func(ctx context.Context, req *wire.KeyForwardReq) (*wire.KeyForwardResp, error) {
 		if p.server() == nil {
 			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "this node has no Redis port: start the nodes of the first cell with --redis")
 		}
@@ -98,11 +98,7 @@ func (p *redisPort) registerPeerCalls(s *peer.Services) {
 
 // sendToFirstCell is a redis.SendFunc.
 func (p *redisPort) sendToFirstCell(ctx context.Context, wait time.Duration, req *wire.KeyForwardReq) (*wire.KeyForwardResp, error) {
-	resp := &wire.KeyForwardResp{}
-	if err := p.lane.Try(ctx, wire.FirstCell, callKeys, wait, req, resp); err != nil {
-		return nil, err
-	}
-	return resp, nil
+	return cells.Try(ctx, p.cells, wire.FirstCell, callKeys, wait, req)
 }
 
 // localSubscribers returns how many clients of the Redis protocol at this node have subscribed to each
@@ -125,7 +121,7 @@ func (p *redisPort) localChannels(prefix string) []string {
 // subscribers returns how many clients of all nodes have subscribed to each channel.
 func (p *redisPort) subscribers(channels []string) []int {
 	counts := make([]int, len(channels))
-	for _, counted := range gatherSubscribers(p, callSubscribers, channels, p.localSubscribers) {
+	for _, counted := range gatherSubscribers(p, callSubscribers, channels) {
 		for i := range min(len(counted), len(counts)) {
 			counts[i] += counted[i]
 		}
@@ -135,7 +131,7 @@ func (p *redisPort) subscribers(channels []string) []int {
 
 // allChannels returns the channels that begin with prefix and have subscribers at any node.
 func (p *redisPort) allChannels(prefix string) []string {
-	names := slices.Concat(slices.Collect(maps.Values(gatherSubscribers(p, callChannels, prefix, p.localChannels)))...)
+	names := slices.Concat(slices.Collect(maps.Values(gatherSubscribers(p, callChannels, prefix)))...)
 	slices.Sort(names)
 	return slices.Compact(names)
 }
@@ -143,13 +139,13 @@ func (p *redisPort) allChannels(prefix string) []string {
 // gatherSubscribers sends a request about subscribers to all nodes that are not fenced. The
 // subscribers of a dead node reconnect to other nodes, so it retries for a few seconds until
 // all nodes respond. It does not wait for another cell of which no node responds.
-func gatherSubscribers[Q, A any](p *redisPort, call peer.JSONMethod[Q, A], req Q, local func(Q) A) map[string]A {
+func gatherSubscribers[Q, A any](p *redisPort, call peer.Method[Q, A], req Q) map[string]A {
 	ctx, cancel := context.WithTimeout(p.ctx, roster.CallTimeout)
 	defer cancel()
 	_ = p.barrier(ctx) // a node that has just joined may have subscribers; without a majority, count the reachable nodes
 	for end := p.clock.Now() + 3*roster.CallTimeout; ; {
 		byCell := p.listUnfencedWorkers()
-		responses, _ := roster.CallWorkers(p.ctx, p.roster, slices.Concat(byCell...), call, req, func(_ context.Context, q Q) (A, error) { return local(q), nil })
+		responses, _ := roster.CallWorkers(p.ctx, p.roster, slices.Concat(byCell...), call, req)
 		responded := func(w *wire.WorkerRow) bool {
 			_, ok := responses[w.GetId()]
 			return ok
@@ -207,7 +203,7 @@ func (p *redisPort) findRedirectTarget(ctx context.Context) string {
 	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	for _, w := range others {
 		probe, cancel := context.WithTimeout(ctx, redisProbeTimeout)
-		addr, err := callRedis.Call(probe, p.roster.Peers, mgmtAddr(w), struct{}{})
+		addr, err := callRedis.Call(probe, p.roster.Peers, w.GetEndpoint().MgmtAddr(), struct{}{})
 		if err == nil && addr != "" && p.acceptsClients(probe, addr) {
 			cancel()
 			return addr

@@ -21,13 +21,13 @@ import (
 //     of earlier rounds, and lets a batch wait for those that it has accepted before.
 
 // methodPropose forwards a follower's batch to the leader.
-const methodPropose = "propose"
+var methodPropose = peer.Method[*wire.ProposeReq, *wire.ProposeResp]{Name: "propose", ServedBy: peer.NodeOfOwnCell}
 
 // forwardBatch sends a batch to the leader at addr.
 func (g *Group) forwardBatch(ctx context.Context, addr string, b *batch) ([]*wire.Result, error) {
 	req := &wire.ProposeReq{Commands: b.commandList(), Term: g.raft.CurrentTerm(), Sender: g.prop.id, Round: b.round}
-	resp := &wire.ProposeResp{}
-	if err := peer.Invoke(ctx, g.cfg.Peers, addr, methodPropose, req, resp); err != nil {
+	resp, err := methodPropose.Call(ctx, g.cfg.Peers, addr, req)
+	if err != nil {
 		return nil, err
 	}
 	g.logTime.addSample(resp.GetTerm(), resp.GetTimeUs())
@@ -35,7 +35,7 @@ func (g *Group) forwardBatch(ctx context.Context, addr string, b *batch) ([]*wir
 }
 
 // servePropose returns the results of a follower's batch. After NOT_LEADER or RETRY the follower proposes it again.
-func (g *Group) servePropose(ctx context.Context, _ peer.Caller, req *wire.ProposeReq) (*wire.ProposeResp, error) {
+func (g *Group) servePropose(ctx context.Context, req *wire.ProposeReq) (*wire.ProposeResp, error) {
 	r := g.LeaderTerm()
 	if r == nil || r.term != req.GetTerm() {
 		_, leader := g.Leader()

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -26,7 +25,7 @@ func TestLateCopiesStayOutOfTheLog(t *testing.T) {
 		{"former term", term - 1, 7, 1, wire.Code_NOT_LEADER},
 	} {
 		req := &wire.ProposeReq{Commands: []*wire.Command{toyCommand(c.word)}, Term: c.term, Sender: c.sender, Round: c.round}
-		if _, err := leader.servePropose(testCtx(t), peer.Caller{}, req); wire.CodeOf(err) != c.want {
+		if _, err := leader.servePropose(testCtx(t), req); wire.CodeOf(err) != c.want {
 			t.Errorf("%s: %v, want %v", c.word, err, c.want)
 		}
 	}

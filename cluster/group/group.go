@@ -11,7 +11,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/env/gopool"
-	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/raft/transport"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -78,9 +77,9 @@ func (g *Group) Open() error {
 		_ = g.closer.Close()
 		return err
 	}
-	peer.Register(g.cfg.Services, methodPropose, func() *wire.ProposeReq { return &wire.ProposeReq{} }, g.servePropose)
-	peer.Register(g.cfg.Services, methodTerm, func() *wire.TermReq { return &wire.TermReq{} }, g.serveTerm)
-	peer.RegisterFunc(g.cfg.Services, methodSecureQuorum, g.voters.serveSecureQuorum)
+	methodPropose.Register(g.cfg.Services, g.servePropose)
+	methodTerm.Register(g.cfg.Services, g.serveTerm)
+	methodSecureQuorum.Register(g.cfg.Services, g.voters.serveSecureQuorum)
 	g.compacts.Go(func() { g.compactLoop(g.ctx) })
 	return nil
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"sync"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -155,12 +153,12 @@ func (a *applied) wakeWaitersUpTo(index uint64) {
 	}
 }
 
-// CallServer calls a server by its id.
-func (g *Group) CallServer(ctx context.Context, server, method string, req, resp proto.Message) error {
+// CallServer calls a server of g by its id.
+func CallServer[Req, Resp any](ctx context.Context, g *Group, server string, m peer.Method[Req, Resp], req Req) (resp Resp, err error) {
 	for _, s := range g.Servers() {
 		if s.ID == server {
-			return peer.Invoke(ctx, g.cfg.Peers, s.Addr, method, req, resp)
+			return m.Call(ctx, g.cfg.Peers, s.Addr, req)
 		}
 	}
-	return wire.Errorf(wire.Code_UNAVAILABLE, "server %s is not in this node's configuration", server)
+	return resp, wire.Errorf(wire.Code_UNAVAILABLE, "server %s is not in this node's configuration", server)
 }

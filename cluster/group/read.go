@@ -12,7 +12,7 @@ import (
 )
 
 // methodTerm requests a voter's current term.
-const methodTerm = "term"
+var methodTerm = peer.Method[*wire.TermReq, *wire.TermResp]{Name: "term", ServedBy: peer.NodeOfOwnCell}
 
 // catchUpWait is how long a read waits for the state machine before it proposes a barrier.
 const catchUpWait = 10 * time.Millisecond
@@ -100,7 +100,7 @@ func (g *Group) ConfirmRead(ctx context.Context, r *Term, asker string, theirs u
 	return true
 }
 
-func (g *Group) serveTerm(context.Context, peer.Caller, *wire.TermReq) (*wire.TermResp, error) {
+func (g *Group) serveTerm(context.Context, *wire.TermReq) (*wire.TermResp, error) {
 	return &wire.TermResp{Node: g.cfg.ID, Term: g.raft.CurrentTerm()}, nil
 }
 
@@ -156,8 +156,7 @@ func (g *Group) ConfirmTermWithQuorum(ctx context.Context, term uint64, asker st
 func (g *Group) confirmServerTerm(server string, term uint64) bool {
 	ctx, cancel := context.WithTimeout(g.ctx, g.cfg.Timings.Call)
 	defer cancel()
-	resp := &wire.TermResp{}
-	err := g.CallServer(ctx, server, methodTerm, &wire.TermReq{}, resp)
+	resp, err := CallServer(ctx, g, server, methodTerm, &wire.TermReq{})
 	return err == nil && resp.GetNode() == server && resp.GetTerm() == term
 }
 

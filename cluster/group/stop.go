@@ -15,7 +15,7 @@ import (
 // that a majority of the voters stays, and give votes to spares if it does not.
 
 // methodSecureQuorum requests that check from the leader.
-const methodSecureQuorum = "secure_quorum"
+var methodSecureQuorum = peer.Method[*wire.VotesReq, *wire.VotesResp]{Name: "secure_quorum", ServedBy: peer.NodeOfOwnCell}
 
 // SecureQuorum returns when a majority of the voters is running and not stopping, or when no spare can
 // make up for the missing voters. Call it once Config.Stopping reports true. Of two servers that stop
@@ -36,7 +36,8 @@ func (v *Voters) SecureQuorum(ctx context.Context) error {
 
 func (v *Voters) requestSecureQuorum(ctx context.Context) error {
 	if id, addr := v.g.Leader(); id != "" && id != v.g.cfg.ID {
-		return peer.Invoke(ctx, v.g.cfg.Peers, addr, methodSecureQuorum, &wire.VotesReq{}, &wire.VotesResp{})
+		_, err := methodSecureQuorum.Call(ctx, v.g.cfg.Peers, addr, &wire.VotesReq{})
+		return err
 	}
 	_, err := v.serveSecureQuorum(ctx, nil)
 	return err

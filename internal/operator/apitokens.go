@@ -90,7 +90,7 @@ func (a apiTokens) commit(ctx context.Context, cmd *wire.Command) (unreachable, 
 	}
 	lagging := a.cfg.Cells.SpreadSettings(ctx)
 	workers := a.cfg.Roster.UnfencedWorkersOf(func(cell uint32) bool { return !slices.Contains(lagging, cell) })
-	_, unreachable = roster.CallWorkers(ctx, a.cfg.Roster, workers, callCatchUp, struct{}{}, a.catchUp)
+	_, unreachable = roster.CallWorkers(ctx, a.cfg.Roster, workers, callCatchUp, struct{}{})
 	slices.Sort(unreachable)
 	cells = a.cfg.Cells.Labels(lagging)
 	return append(unreachable, cells...), cells, nil

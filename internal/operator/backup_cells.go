@@ -123,7 +123,7 @@ func (c cellBackups) fetch(ctx context.Context, cell uint32) (f cellFile, err er
 		}
 		return f, err
 	}
-	addr, _, err := c.o.cells.findNode(ctx, cell)
+	addr, _, err := c.o.cfg.Cells.Health().FindNode(ctx, cell)
 	if err != nil {
 		return f, err
 	}

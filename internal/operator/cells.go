@@ -19,11 +19,10 @@ type cellAdmin struct {
 }
 
 // callCellStatus returns a leader's report on its own cell. The first cell's leader also lists the other cells.
-const callCellStatus peer.JSONMethod[struct{}, admin.CellsStatus] = "node.cell-status"
+var callCellStatus = peer.Method[struct{}, admin.CellsStatus]{Name: "node.cell-status", ServedBy: peer.AnyNode}
 
 func (o *Operator) addCellRoutes() {
 	c := cellAdmin{cfg: &o.cfg, dir: o.cells}
-	callLeads.Register(o.cfg.Services, whenReady(o, o.cells.serveLeads))
 	callCellStatus.Register(o.cfg.Services, whenReady(o, c.reportAsLeader))
 	addCellMethod(o, methodNextCell, func(_ context.Context, ref admin.SessionRef) (uint32, error) {
 		cell, _ := o.cells.ofSession(ref.ID)
@@ -62,7 +61,7 @@ func (c cellAdmin) list(ctx context.Context) admin.CellsStatus {
 }
 
 func (c cellAdmin) fetchReport(ctx context.Context, cell uint32) (admin.CellsStatus, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*findTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*cells.FindTimeout)
 	defer cancel()
 	addr, err := c.findLeader(ctx, cell)
 	if err != nil {
@@ -73,7 +72,7 @@ func (c cellAdmin) fetchReport(ctx context.Context, cell uint32) (admin.CellsSta
 
 // findLeader returns the address of a cell's leader. It does not wait for an election.
 func (c cellAdmin) findLeader(ctx context.Context, cell uint32) (string, error) {
-	addr, leads, err := c.dir.findNode(ctx, cell)
+	addr, leads, err := c.dir.cfg.Cells.Health().FindNode(ctx, cell)
 	if err == nil && !leads {
 		err = errNoLeader
 	}

@@ -48,7 +48,7 @@ func (o *Operator) listConnectionsOf(ctx context.Context, workers []*wire.Worker
 		}
 		only = w.GetId()
 	}
-	all, unreachable := roster.CallWorkers(ctx, o.cfg.Roster, workers, callConns, f, o.localConnections)
+	all, unreachable := roster.CallWorkers(ctx, o.cfg.Roster, workers, callConns, f)
 	if _, answered := all[only]; only != "" && !answered {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "node %s is unreachable: its connections are not known", f.Node)
 	}

@@ -23,8 +23,8 @@ const (
 var errNoLeader = wire.Errorf(wire.Code_NOT_LEADER, "no leader is known")
 
 // ForwardingMethod returns the call between nodes that makes the receiver execute m itself.
-func ForwardingMethod[Req, Resp any](m admin.Method[Req, Resp]) peer.JSONMethod[Req, Resp] {
-	return peer.JSONMethod[Req, Resp]("admin.forward" + m.Path)
+func ForwardingMethod[Req, Resp any](m admin.Method[Req, Resp]) peer.Method[Req, Resp] {
+	return peer.Method[Req, Resp]{Name: "admin.forward" + m.Path, ServedBy: peer.AnyNode}
 }
 
 // viaLeader returns a handler that calls local if this node leads, and otherwise forwards the

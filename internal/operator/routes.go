@@ -86,16 +86,15 @@ func sessionOfRef(r admin.SessionRef) string { return r.ID }
 func nodeOfRef(r admin.NodeRef) string       { return r.Node }
 
 // Calls between the Operators of different nodes. See also ForwardingMethod.
-const (
-	callReport    peer.JSONMethod[struct{}, nodeReport]                           = "node.local"
-	callIntervals peer.JSONMethod[intervalsReq, []admin.OwnershipInterval]        = "node.servings"
-	callConns     peer.JSONMethod[admin.ConnectionFilter, []admin.ConnectionInfo] = "node.conns"
-	callMoveConn  peer.JSONMethod[admin.ConnMoveReq, []admin.MigrationInfo]       = "node.move-connection"
-	callKill      peer.JSONMethod[killReq, struct{}]                              = "node.kill"
-	callLeave     peer.JSONMethod[admin.NodeRef, admin.ServerChange]              = "node.leave"
-	callCatchUp   peer.JSONMethod[struct{}, struct{}]                             = "node.catch-up"
-
-	callHash = "node.hash"
+var (
+	callReport    = peer.Method[struct{}, nodeReport]{Name: "node.local", ServedBy: peer.AnyNode}
+	callIntervals = peer.Method[intervalsReq, []admin.OwnershipInterval]{Name: "node.servings", ServedBy: peer.AnyNode}
+	callConns     = peer.Method[admin.ConnectionFilter, []admin.ConnectionInfo]{Name: "node.conns", ServedBy: peer.AnyNode}
+	callMoveConn  = peer.Method[admin.ConnMoveReq, []admin.MigrationInfo]{Name: "node.move-connection", ServedBy: peer.AnyNode}
+	callKill      = peer.Method[killReq, struct{}]{Name: "node.kill", ServedBy: peer.AnyNode}
+	callLeave     = peer.Method[admin.NodeRef, admin.ServerChange]{Name: "node.leave", ServedBy: peer.AnyNode}
+	callCatchUp   = peer.Method[struct{}, struct{}]{Name: "node.catch-up", ServedBy: peer.AnyNode}
+	callHash      = peer.Method[*wire.StateHashReq, *wire.StateHashResp]{Name: "node.hash", ServedBy: peer.AnyNode}
 )
 
 func (o *Operator) registerPeerCalls() {
@@ -108,7 +107,7 @@ func (o *Operator) registerPeerCalls() {
 	callMoveConn.Register(s, whenReady(o, o.moveConnection))
 	callKill.Register(s, o.serveKill)
 	callLeave.Register(s, whenReady(o, o.makeNodeLeave))
-	peer.RegisterFunc(s, callHash, func(_ context.Context, req *wire.StateHashReq) (*wire.StateHashResp, error) {
+	callHash.Register(s, func(_ context.Context, req *wire.StateHashReq) (*wire.StateHashResp, error) {
 		return o.stateHash(req.GetIndex())
 	})
 }

@@ -1,13 +1,10 @@
 package operator
 
 import (
-	"cmp"
 	"context"
 	"sync"
-	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -106,7 +103,7 @@ func callCell[Req, Resp any](ctx context.Context, o *Operator, cell uint32, m ad
 		return o.cellHandlers[m.Path].(handler[Req, Resp])(ctx, req)
 	}
 	resp, err := retryWhileNotLeader(ctx, o.cfg.Clock, func(ctx context.Context) (resp Resp, err error) {
-		addr, leads, err := o.cells.findNode(ctx, cell)
+		addr, leads, err := o.cfg.Cells.Health().FindNode(ctx, cell)
 		if err != nil {
 			return resp, err
 		}
@@ -263,51 +260,4 @@ func (d cellDirectory) findWorker(node string) (found *wire.WorkerRow, cell uint
 		}
 	})
 	return found, cell, err
-}
-
-// callLeads returns whether a node leads the given cell. It fails on a node of any other cell.
-const callLeads peer.JSONMethod[uint32, bool] = "node.leads"
-
-func (d cellDirectory) serveLeads(_ context.Context, cell uint32) (bool, error) {
-	if cell != d.id() {
-		return false, wire.Errorf(wire.Code_UNAVAILABLE, "this node does not serve cell %d", cell)
-	}
-	return d.cfg.Group.IsLeader(), nil
-}
-
-// findTimeout bounds the search for a node of a cell.
-const findTimeout = 2 * time.Second
-
-// findNode returns the management address of a cell's leader, or else of any of its nodes that responds. It
-// returns RETRY if none does. It queries all nodes at once, so that a node that is cut off causes no delay.
-func (d cellDirectory) findNode(ctx context.Context, cell uint32) (addr string, leads bool, err error) {
-	var workers []*wire.WorkerRow
-	d.read(func(cells store.Cells) { workers = cells.Record(cell).GetWorkers() })
-	ctx, cancel := context.WithTimeout(ctx, findTimeout)
-	defer cancel()
-	type response struct {
-		addr  string // empty after an error
-		leads bool
-	}
-	responses := make(chan response, len(workers))
-	for _, w := range workers {
-		go func() {
-			var r response
-			if leads, err := callLeads.Call(ctx, d.cfg.Roster.Peers, mgmtAddr(w), cell); err == nil {
-				r = response{mgmtAddr(w), leads}
-			}
-			responses <- r
-		}()
-	}
-	for range workers {
-		r := <-responses
-		if r.leads {
-			return r.addr, true, nil
-		}
-		addr = cmp.Or(addr, r.addr)
-	}
-	if addr == "" {
-		return "", false, wire.Errorf(wire.Code_RETRY, "cell %s is unavailable, because none of its nodes responds: retry", d.cfg.Cells.Name(cell))
-	}
-	return addr, false, nil
 }

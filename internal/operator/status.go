@@ -54,7 +54,7 @@ func (o *Operator) localReport(context.Context, struct{}) (nodeReport, error) {
 
 // Status describes this node's cell. It combines the replicated state with a report from each node.
 func (o *Operator) Status(ctx context.Context) admin.Status {
-	reports, _ := roster.CallWorkers(ctx, o.cfg.Roster, o.cfg.Roster.Workers(), callReport, struct{}{}, o.localReport)
+	reports, _ := roster.CallWorkers(ctx, o.cfg.Roster, o.cfg.Roster.Workers(), callReport, struct{}{})
 	votes := o.countVotes(ctx)
 	leaderID, leaderAddr := o.cfg.Group.Leader()
 	stats := o.cfg.Group.Stats()

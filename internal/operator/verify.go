@@ -12,7 +12,6 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -227,9 +226,9 @@ func (o *Operator) fetchHash(ctx context.Context, w *wire.WorkerRow, index uint6
 	}
 	var err error
 	for range hashAttempts {
-		resp := &wire.StateHashResp{}
+		var resp *wire.StateHashResp
 		call, cancel := context.WithTimeout(ctx, roster.CallTimeout)
-		err = peer.Invoke(call, o.cfg.Roster.Peers, mgmtAddr(w), callHash, &wire.StateHashReq{Index: index}, resp)
+		resp, err = callHash.Call(call, o.cfg.Roster.Peers, mgmtAddr(w), &wire.StateHashReq{Index: index})
 		cancel()
 		if wire.CodeOf(err) != wire.Code_RETRY {
 			return resp, err

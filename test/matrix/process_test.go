@@ -73,9 +73,13 @@ func newProcess(w *world, id string) *process {
 			}
 		},
 	})
+	c := calls{p}
 	p.dir = director.NewDirector(director.DirectorConfig{
 		View: p.view, Propose: p.Propose, NowUS: p.nowUS, Clock: clock{p}, Rand: crand.Reader,
-		ClusterID: func() []byte { return clusterID }, Self: id, Call: calls{p},
+		ClusterID: func() []byte { return clusterID }, Self: id,
+		Call: director.Calls{
+			Prepare: c.Prepare, Invite: c.Invite, AwaitWarm: c.AwaitWarm, SendSession: c.SendSession, Order: c.Order, MoveIdle: c.MoveIdle, Confirm: c.Confirm,
+		},
 		Alive:   func(other string) (alive, known bool) { return w.alive(id, other), true },
 		Fencing: fencing{p},
 	})
@@ -324,8 +328,8 @@ func (p *process) serveCall(ctx context.Context, before, after string, do func(c
 // calls are a director's calls to workers.
 type calls struct{ p *process }
 
-func (c calls) Prepare(ctx context.Context, to *wire.WorkerRow, req *wire.PrepareReq) error {
-	return c.p.call(ctx, to.GetId(), "3-told", "", func(_ context.Context, q *process) error {
+func (c calls) Prepare(ctx context.Context, to *wire.WorkerRow, req *wire.PrepareReq) (*wire.PrepareResp, error) {
+	return &wire.PrepareResp{}, c.p.call(ctx, to.GetId(), "3-told", "", func(_ context.Context, q *process) error {
 		return q.wk.Target().Prepare(clone(req))
 	})
 }

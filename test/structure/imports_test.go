@@ -71,7 +71,7 @@ var importTable = map[string]string{
 	"cluster":                             "cluster/group internal/gateway/redis/service internal/raft/raftlog internal/raft/transport fsm internal/env internal/raft/lease internal/wire rpcnet internal/net/peer store",
 	"":                                    "internal/client internal/wire/codec internal/wire/topic internal/env internal/wire/kv internal/wire pki",
 	"internal/gateway/web":                "internal/net/httphost internal/net/httppace internal/env/livefile js rpcnet",
-	"internal/gateway/httpapi":            "internal/worker/backend internal/leader/cells internal/wire/kv internal/wire/topic internal/observe/tracing internal/wire internal/worker store",
+	"internal/gateway/httpapi":            "internal/worker/backend internal/leader/cells internal/net/peer internal/wire/kv internal/wire/topic internal/observe/tracing internal/wire internal/worker store",
 	"js":                                  "",
 	"admin":                               "internal/env internal/net/peer internal/wire pki rpcnet",
 	"internal/observe/dashboard":          "admin internal/net/httppace internal/net/peer internal/wire",

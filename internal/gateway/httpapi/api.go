@@ -92,7 +92,6 @@ func New(cfg Config) *API {
 	a.strangers = a.limits.newStrangerLimiter()
 	a.polls = polls{views: cfg.Views, budget: &a.streams.budget, byKey: map[pollKey]*poll{}}
 	a.cells.views, a.cells.limits = cfg.Views, &a.limits
-	a.cells.ctx, a.cells.stop = context.WithCancel(context.Background())
 	return a
 }
 
@@ -101,7 +100,6 @@ func (a *API) Observe(events []store.Event) { a.streams.observe(events) }
 
 // Run ends the streams whenever the node has lost contact with its cluster. It returns when ctx ends.
 func (a *API) Run(ctx context.Context) {
-	defer a.cells.stop()
 	a.streams.watchLeader(ctx, a.cfg.Views.local.HasLeader)
 }
 

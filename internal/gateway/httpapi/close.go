@@ -32,7 +32,7 @@ func (x *exchange) bindClose(found wire.Life, gone error) (wire.Life, error) {
 	bind := &wire.BindClose{Session: x.session, FirstEpoch: found.FirstEpoch, Key: wire.NewKeyedClose(x.session, x.who.external(), x.key)}
 	var res *wire.Result
 	err := retryWhileDown(x.ctx, func() (err error) {
-		res, err = x.api.cfg.Views.lane.ProposeForSession(x.ctx, &wire.Command{Kind: &wire.Command_BindClose{BindClose: bind}})
+		res, err = x.api.cfg.Views.cells.ProposeForSession(x.ctx, &wire.Command{Kind: &wire.Command_BindClose{BindClose: bind}})
 		return err
 	})
 	switch {

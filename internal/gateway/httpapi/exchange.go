@@ -31,9 +31,9 @@ type exchange struct {
 	cancel context.CancelFunc
 	who    caller
 	body   []byte
-	// cell is the session's cell and uptime its state when the request began. They are nil for this node's cell.
+	// cell is the session's cell, and uptime ends when that is down. They are nil for this node's cell.
 	cell   *foreignCell
-	uptime *uptime
+	uptime context.Context
 	// reserved is the request's part of API.pending, and of the cell's budget.
 	reserved usage
 	// streaming is set once the header of an event stream has been sent.
@@ -58,11 +58,12 @@ func (x *exchange) serve() (err error) {
 	if x.cell = x.api.cells.find(x.session); x.cell == nil {
 		return x.serveWithCredentials()
 	}
-	if x.uptime = x.cell.uptime.Load(); x.uptime.Err() != nil {
+	health := x.api.cfg.Views.cells.Health()
+	if x.uptime = health.Uptime(x.cell.id); x.uptime.Err() != nil {
 		x.paceStranger()
 		return context.Cause(x.uptime)
 	}
-	x.ctx = x.api.cells.watch(x.ctx, x.cell, x.uptime)
+	x.ctx = health.Watch(x.ctx, x.cell.id)
 	if err = x.serveWithCredentials(); err != nil && !x.streaming && x.uptime.Err() != nil {
 		return context.Cause(x.uptime)
 	}

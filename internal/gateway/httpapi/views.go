@@ -11,18 +11,20 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/baton-cluster/baton/internal/leader/cells"
+	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
 
 const (
-	methodView = "cell.view"
 	// pollTime is how long a poll waits for a change of its session.
 	pollTime = 5 * time.Second
 	// viewPauseMin and viewPauseMax bound the backoff between attempts to read a view.
 	viewPauseMin = 5 * time.Millisecond
 	viewPauseMax = 200 * time.Millisecond
 )
+
+var methodView = peer.Method[*wire.SessionViewReq, *wire.SessionView]{Name: "cell.view", ServedBy: peer.NodeOfCell, Lane: peer.GatewayLane}
 
 // state is the subset of store.Store that the API reads.
 type state interface {
@@ -81,22 +83,23 @@ type Replica struct {
 // has one, also without a web port.
 type Views struct {
 	local Replica
-	lane  *cells.Lane
+	cells *cells.Client
 	// accessChanges has, for each slot, the index of the last entry that revoked access to one of its sessions or
 	// replaced a secret. Changes up to the index loaded came with a snapshot, and are unknown.
 	accessChanges [wire.Slots]atomic.Uint64
 	loaded        atomic.Uint64
 }
 
-// NewViews returns Views, and serves the requests of other cells. It calls subscribe, which is
-// fsm.FSM.Subscribe, once.
-func NewViews(local Replica, lane *cells.Lane, subscribe func(func(uint64, []store.Event))) *Views {
-	v := &Views{local: local, lane: lane}
+// NewViews returns Views. It calls subscribe, which is fsm.FSM.Subscribe, once.
+func NewViews(local Replica, client *cells.Client, subscribe func(func(uint64, []store.Event))) *Views {
+	v := &Views{local: local, cells: client}
 	subscribe(v.observe)
 	local.View(func(st *store.Store) { v.loaded.Store(st.Index()) })
-	cells.RegisterOnLane(lane, methodView, v.serve)
 	return v
 }
+
+// RegisterPeerCalls serves the requests of other cells.
+func (v *Views) RegisterPeerCalls(s *peer.Services) { methodView.Register(s, v.serve) }
 
 func (v *Views) observe(index uint64, events []store.Event) {
 	for _, e := range events {
@@ -114,12 +117,11 @@ func (v *Views) read(ctx context.Context, req *wire.SessionViewReq) (view *wire.
 	if req.GetPoll() != nil {
 		wait = pollTime
 	}
-	err = v.lane.Follow(req.GetSession(), func(cell uint32) (next uint32, elsewhere bool, err error) {
-		if cell == v.lane.ID() {
+	err = v.cells.Follow(req.GetSession(), func(cell uint32) (next uint32, elsewhere bool, err error) {
+		if cell == v.cells.ID() {
 			view, err = v.serve(ctx, req)
 		} else {
-			view = &wire.SessionView{}
-			err = v.lane.Try(ctx, cell, methodView, wait, req, view)
+			view, err = cells.Try(ctx, v.cells, cell, methodView, wait, req)
 		}
 		return view.GetLocation().GetCell(), view.GetLocation().GetGone() == wire.Code_OTHER_CELL, err
 	})
@@ -135,10 +137,10 @@ func (v *Views) readWithRetries(ctx context.Context, req *wire.SessionViewReq) (
 	return view, err
 }
 
-// retryWhileDown repeats a request to a cell until ctx ends, or until it has failed for downAfter. Its error is RETRY.
+// retryWhileDown repeats a request to a cell until ctx ends, or until it has failed for cells.DownAfter. Its error is RETRY.
 func retryWhileDown(ctx context.Context, attempt func() error) error {
 	err := attempt()
-	for end, pause := time.Now().Add(downAfter), viewPauseMin; err != nil; pause = min(2*pause, viewPauseMax) {
+	for end, pause := time.Now().Add(cells.DownAfter), viewPauseMin; err != nil; pause = min(2*pause, viewPauseMax) {
 		if time.Now().After(end) || !sleep(ctx, pause) {
 			return wire.Errorf(wire.Code_RETRY, "%s", wire.AsError(err).Message)
 		}

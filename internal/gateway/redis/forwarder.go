@@ -18,7 +18,8 @@ const (
 	// forwardPauseMin and forwardPauseMax bound the backoff between attempts.
 	forwardPauseMin = 5 * time.Millisecond
 	forwardPauseMax = 250 * time.Millisecond
-	// outageAfter is how long polls must fail before commands fail too. It is longer than an election.
+	// outageAfter is how long the first cell must be silent, or all polls of its feed must fail, before commands
+	// fail. It is longer than an election.
 	outageAfter = 10 * time.Second
 )
 
@@ -34,14 +35,17 @@ type SendFunc func(ctx context.Context, wait time.Duration, req *wire.KeyForward
 type Forwarder struct {
 	ctx  context.Context
 	send SendFunc
+	// silence returns for how long the node has suspected the first cell, whichever port has noticed it.
+	silence func() time.Duration
 	// position is the log position up to which the Server has the feed. It is 0 until the first response.
 	position atomic.Uint64
 	outage   atomic.Bool
 }
 
-// NewForwarder returns a Forwarder that works until ctx ends. The caller must call Run.
-func NewForwarder(ctx context.Context, send SendFunc) *Forwarder {
-	return &Forwarder{ctx: ctx, send: send}
+// NewForwarder returns a Forwarder that works until ctx ends. silence is cells.Health.Silence for the first cell.
+// The caller must call Run.
+func NewForwarder(ctx context.Context, send SendFunc, silence func() time.Duration) *Forwarder {
+	return &Forwarder{ctx: ctx, send: send, silence: silence}
 }
 
 // Read implements Backend. It returns nil.
@@ -84,7 +88,7 @@ func (f *Forwarder) forward(req *wire.KeyForwardReq) (*wire.KeyAnswer, error) {
 
 // retry runs attempt until it reports success. It fails with errOutage, errLate or SHUTTING_DOWN.
 func (f *Forwarder) retry(attempt func() bool) error {
-	for end, pause := time.Now().Add(callTimeout), forwardPauseMin; !f.outage.Load(); pause = min(2*pause, forwardPauseMax) {
+	for end, pause := time.Now().Add(callTimeout), forwardPauseMin; !f.outage.Load() && f.silence() < outageAfter; pause = min(2*pause, forwardPauseMax) {
 		switch {
 		case attempt():
 			return nil

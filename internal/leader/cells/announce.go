@@ -4,16 +4,16 @@ import (
 	"context"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
 
-const (
-	methodAnnounce = "cell.announce"
-	// announceTimeout bounds the wait for a cell that does not respond. It is below the time after which a client
-	// avoids a node.
-	announceTimeout = 500 * time.Millisecond
-)
+// announceTimeout bounds the wait for a cell that does not respond. It is below the time after which a client
+// avoids a node.
+const announceTimeout = 500 * time.Millisecond
+
+var methodAnnounce = peer.Method[*wire.CellVersion, *wire.Tick]{Name: "cell.announce", ServedBy: peer.LeaderOfCell}
 
 // AwaitAnnounced returns when the other cells have a version of this cell's record, so that their messages reach the
 // sessions that were opened under it (C11). It does not wait for a cell that fails, and returns at once for a version
@@ -24,7 +24,7 @@ func (c *Client) AwaitAnnounced(ctx context.Context, version uint64) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, announceTimeout+announceTimeout/4)
 	defer cancel()
-	if c.Call(ctx, c.ID(), methodAnnounce, &wire.CellVersion{Version: version}, &wire.Tick{}) == nil {
+	if _, err := Call(ctx, c, c.ID(), methodAnnounce, &wire.CellVersion{Version: version}); err == nil {
 		c.announced.Store(version) // a race may store a lower version, which only costs another call
 	}
 }

@@ -12,12 +12,12 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
 
 const (
-	methodRoster = "cell.roster"
 	// compareEvery is the interval at which a leader compares its roster with one other cell's, and at which it sends
 	// its record again to a cell that has not accepted it.
 	compareEvery = time.Second
@@ -27,6 +27,8 @@ const (
 	// issued on the clock of one cell, and expires on that of another.
 	clockLagUSMax = 500_000
 )
+
+var methodRoster = peer.Method[*wire.RosterReq, *wire.RosterResp]{Name: "cell.roster", ServedBy: peer.LeaderOfCell}
 
 // exchange keeps the rosters of all cells up to date. It sends this cell's record to all cells when it changes,
 // and repairs losses by anti-entropy (Demers et al., "Epidemic algorithms for replicated database maintenance", 1987).
@@ -55,8 +57,8 @@ const failuresToWarn = 2
 
 func newExchange(c *Client) *exchange {
 	e := &exchange{client: c, wake: newSignal(), visited: make(chan struct{})}
-	RegisterOnLeader(c, methodRoster, e.serve)
-	RegisterOnLeader(c, methodAnnounce, e.serveAnnounce)
+	methodRoster.Register(c.cfg.Services, e.serve)
+	methodAnnounce.Register(c.cfg.Services, e.serveAnnounce)
 	return e
 }
 
@@ -164,7 +166,7 @@ func (e *exchange) compare(ctx context.Context, cell uint32) error {
 	return e.sync(ctx, cell)
 }
 
-// sync implements Leader.Sync.
+// sync exchanges records with a cell's leader. Afterwards both cells have committed all records that either had before.
 func (e *exchange) sync(ctx context.Context, cell uint32) error {
 	resp, err := e.call(ctx, cell, &wire.RosterReq{Versions: e.versions()})
 	if err != nil {
@@ -180,8 +182,7 @@ func (e *exchange) sync(ctx context.Context, cell uint32) error {
 }
 
 func (e *exchange) call(ctx context.Context, cell uint32, req *wire.RosterReq) (*wire.RosterResp, error) {
-	resp := &wire.RosterResp{}
-	err := e.client.Call(ctx, cell, methodRoster, req, resp)
+	resp, err := Call(ctx, e.client, cell, methodRoster, req)
 	e.requests.Add(1)
 	e.bytes.Add(uint64(proto.Size(req) + proto.Size(resp)))
 	return resp, err

@@ -6,17 +6,19 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
 
-const (
-	methodExport    = "cell.export"
-	methodMigration = "cell.migration"
-	methodMissing   = "cell.missing"
-	// pageBytes is the size from which an ImportSessions gets no further content. With one more record it
-	// still leaves room for the largest parcel.
-	pageBytes = 128 << 10
+// pageBytes is the size from which an ImportSessions gets no further content. With one more record it
+// still leaves room for the largest parcel.
+const pageBytes = 128 << 10
+
+var (
+	methodExport    = peer.Method[*wire.ExportReq, *wire.ExportResp]{Name: "cell.export", ServedBy: peer.LeaderOfCell}
+	methodMigration = peer.Method[*wire.MigrationReq, *wire.Migration]{Name: "cell.migration", ServedBy: peer.NodeOfCell}
+	methodMissing   = peer.Method[*wire.MissingImports, *wire.MissingImports]{Name: "cell.missing", ServedBy: peer.LeaderOfCell}
 )
 
 // importPages collects the content of ImportSessions commands, and commits them one after the other.
@@ -136,8 +138,7 @@ func (m *mover) sendRecordsWithoutRow(ctx context.Context, h *wire.Handoff) erro
 
 // findMissing returns the sessions that the target of h has not imported, as far as its leader has applied.
 func (m *mover) findMissing(ctx context.Context, h *wire.Handoff, sessions []string) ([]string, error) {
-	resp := &wire.MissingImports{}
-	err := m.client.Call(ctx, h.GetTarget(), methodMissing, &wire.MissingImports{Handoff: h, Sessions: sessions}, resp)
+	resp, err := Call(ctx, m.client, h.GetTarget(), methodMissing, &wire.MissingImports{Handoff: h, Sessions: sessions})
 	return resp.GetSessions(), err
 }
 
@@ -153,9 +154,9 @@ func (m *mover) serveMissing(_ context.Context, req *wire.MissingImports) (*wire
 // Export commits the pivot of a move from another cell in that cell's log. If it succeeds, the response has the
 // import, which this cell's roster is new enough for. A repeat gets the same outcome.
 func (c *Client) Export(ctx context.Context, source uint32, pivot *wire.CommitPivot) (*wire.ExportResp, error) {
-	req, resp := &wire.ExportReq{Pivot: pivot}, &wire.ExportResp{}
+	req := &wire.ExportReq{Pivot: pivot}
 	c.read(func(cells store.Cells) { req.Roster = cells.Versions() })
-	return resp, c.Call(ctx, source, methodExport, req, resp)
+	return Call(ctx, c, source, methodExport, req)
 }
 
 func (m *mover) serveExport(ctx context.Context, req *wire.ExportReq) (*wire.ExportResp, error) {
@@ -188,8 +189,7 @@ func (m *mover) serveExport(ctx context.Context, req *wire.ExportReq) (*wire.Exp
 // Migration returns a migration of another cell, as one of its nodes has applied it. It fails with UNKNOWN_MIGRATION
 // if the migration ended long ago.
 func (c *Client) Migration(ctx context.Context, source uint32, id uint64) (*wire.Migration, error) {
-	resp := &wire.Migration{}
-	return resp, c.Call(ctx, source, methodMigration, &wire.MigrationReq{Migration: id}, resp)
+	return Call(ctx, c, source, methodMigration, &wire.MigrationReq{Migration: id})
 }
 
 func (m *mover) serveMigration(_ context.Context, req *wire.MigrationReq) (found *wire.Migration, err error) {

@@ -90,10 +90,6 @@ func (l *Leader) Stats() Stats {
 	}
 }
 
-// Sync exchanges roster records with a cell's leader. Afterwards both cells have committed all records that
-// either had before. Call it on the leader.
-func (l *Leader) Sync(ctx context.Context, cell uint32) error { return l.exchange.sync(ctx, cell) }
-
 // signal wakes one goroutine. Notifications coalesce.
 type signal chan struct{}
 

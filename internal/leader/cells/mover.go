@@ -32,9 +32,9 @@ type mover struct {
 func newMover(c *Client, e *exchange, d Director) *mover {
 	m := &mover{client: c, exchange: e, director: d, wake: newSignal()}
 	m.obstacle.Store(new(string))
-	Register(c, methodMigration, m.serveMigration)
-	RegisterOnLeader(c, methodExport, m.serveExport)
-	RegisterOnLeader(c, methodMissing, m.serveMissing)
+	methodMigration.Register(c.cfg.Services, m.serveMigration)
+	methodExport.Register(c.cfg.Services, m.serveExport)
+	methodMissing.Register(c.cfg.Services, m.serveMissing)
 	return m
 }
 

@@ -3,7 +3,6 @@ package cells
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -16,13 +15,12 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-const (
-	methodFind   = "cell.find"
-	methodSurvey = "cell.survey"
-	// foundMax bounds the addresses that a node remembers for a cell, besides those of the roster.
-	foundMax = 8
-	// revocationsPage is the number of revocations in one response.
-	revocationsPage = 256
+// revocationsPage is the number of revocations in one response.
+const revocationsPage = 256
+
+var (
+	methodFind   = peer.Method[*wire.CellAddress, *wire.CellAddresses]{Name: "cell.find", ServedBy: peer.AnyNode}
+	methodSurvey = peer.Method[*wire.SurveyReq, *wire.SurveyResp]{Name: "cell.survey", ServedBy: peer.LeaderOfCell, DuringRecovery: true}
 )
 
 // reconciler drives the recovery of this cell, and serves the recovery of other cells. See "Recovery" in DESIGN.md.
@@ -33,8 +31,8 @@ type reconciler struct {
 
 func newReconciler(m *mover, settings *settingsCopier) reconciler {
 	r := reconciler{m, settings}
-	peer.RegisterFunc(m.client.cfg.Services, methodFind, r.serveFind)
-	RegisterOnLeader(m.client, methodSurvey, r.serveSurvey)
+	methodFind.Register(m.client.cfg.Services, r.serveFind)
+	methodSurvey.Register(m.client.cfg.Services, r.serveSurvey)
 	return r
 }
 
@@ -79,8 +77,8 @@ func (r reconciler) run(ctx context.Context) {
 // present keys, tokens and revocations (P7).
 func (r reconciler) purge(ctx context.Context) error {
 	if r.client.ID() != wire.FirstCell {
-		first := &wire.CellRecord{}
-		if err := r.client.Call(ctx, wire.FirstCell, methodReadSettings, &wire.Tick{}, first); err != nil {
+		first, err := Call(ctx, r.client, wire.FirstCell, methodReadSettings, &wire.Tick{})
+		if err != nil {
 			r.findCells(ctx) // the first cell may be recovering too
 			return err
 		}
@@ -144,7 +142,7 @@ func (r reconciler) surveyAll(ctx context.Context, found []uint32, former *wire.
 		}
 		slices.Sort(ids)
 		ids = slices.DeleteFunc(slices.Compact(ids), func(id uint32) bool { return id == own || list.HasRemoved(id) })
-		next := slices.DeleteFunc(slices.Clone(ids), func(id uint32) bool { return responses[id] != nil })
+		next := slices.DeleteFunc(slices.Clone(ids), func(id uint32) bool { return responses[id] != nil || failures[id] != nil })
 		if len(next) == 0 {
 			cmd := &wire.ReconcileCell{Former: former}
 			for _, id := range ids {
@@ -181,8 +179,7 @@ func (r reconciler) survey(ctx context.Context, cell uint32, req *wire.SurveyReq
 	r.client.read(func(cells store.Cells) {
 		req.Fence = &wire.FenceCell{Cell: cells.ID(), RecoveredUs: cells.RecoveredUS(cells.ID())}
 	})
-	resp := &wire.SurveyResp{}
-	return resp, r.client.Call(ctx, cell, methodSurvey, req, resp)
+	return Call(ctx, r.client, cell, methodSurvey, req)
 }
 
 func (r reconciler) serveSurvey(ctx context.Context, req *wire.SurveyReq) (*wire.SurveyResp, error) {
@@ -283,18 +280,19 @@ func (r reconciler) findCells(ctx context.Context) []uint32 {
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 			defer cancel()
-			resp := &wire.CellAddresses{}
-			if peer.Invoke(ctx, r.client.cfg.Peers, addr, methodFind, req, resp) == nil {
+			if resp, err := methodFind.Call(ctx, r.client.cfg.Peers, addr, req); err == nil {
 				for _, a := range resp.GetFound() {
-					r.client.addFound(a.GetCell(), cmp.Or(a.GetAddr(), addr))
+					r.client.health.addFound(a.GetCell(), cmp.Or(a.GetAddr(), addr))
 				}
 			}
 		})
 	}
 	wg.Wait()
-	r.client.mu.Lock()
-	defer r.client.mu.Unlock()
-	return slices.Sorted(maps.Keys(r.client.found))
+	var cells []uint32
+	for _, a := range r.client.health.listFound() {
+		cells = append(cells, a.GetCell())
+	}
+	return slices.Compact(cells)
 }
 
 func (r reconciler) serveFind(_ context.Context, req *wire.CellAddress) (*wire.CellAddresses, error) {
@@ -304,36 +302,7 @@ func (r reconciler) serveFind(_ context.Context, req *wire.CellAddress) (*wire.C
 			resp.Found = append(resp.Found, &wire.CellAddress{Cell: cells.ID()})
 		}
 	})
-	r.client.addFound(req.GetCell(), req.GetAddr())
-	r.client.mu.Lock()
-	defer r.client.mu.Unlock()
-	for _, cell := range slices.Sorted(maps.Keys(r.client.found)) {
-		for _, addr := range r.client.found[cell] {
-			resp.Found = append(resp.Found, &wire.CellAddress{Cell: cell, Addr: addr})
-		}
-	}
+	r.client.health.addFound(req.GetCell(), req.GetAddr())
+	resp.Found = append(resp.Found, r.client.health.listFound()...)
 	return resp, nil
-}
-
-// addFound remembers an address of a cell, for calls during a recovery.
-func (c *Client) addFound(cell uint32, addr string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if known := c.found[cell]; addr != "" && !slices.Contains(known, addr) {
-		c.found[cell] = append([]string{addr}, known[:min(len(known), foundMax-1)]...)
-	}
-}
-
-// checkCall returns an error unless this node may serve a call.
-func checkCall(cells store.Cells, call *wire.CellCall, method string) error {
-	switch own, known := cells.ID(), cells.RecoveredUS(call.GetFrom()); {
-	case !cells.Enabled() || own != call.GetCell() || cells.RecoveredUS(own) < call.GetRecoveredUs():
-		return wire.Errorf(wire.Code_UNAVAILABLE, "this node does not serve cell %d", call.GetCell())
-	case call.GetFromRecoveredUs() < known:
-		return wire.Errorf(wire.Code_NOT_AUTHORISED, "the calling node's cell has been recovered from another log: remove the node's data directory, "+
-			"or, if this recovery is the later one, repeat it with an --epoch-floor above %d", known)
-	case cells.Recovering() && call.GetFrom() != own && method != methodSurvey && method != methodPropose:
-		return wire.Errorf(wire.Code_UNAVAILABLE, "it is recovering")
-	}
-	return nil
 }

@@ -7,16 +7,18 @@ import (
 	"sync"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
 
-const (
-	methodReadSettings  = "cell.read-settings"
-	methodAdoptSettings = "cell.adopt-settings"
-	methodRevocations   = "cell.revocation-ranges"
-	// spreadTimeout bounds SpreadSettings. It allows for one node that is cut off.
-	spreadTimeout = attemptTimeout + 2*time.Second
+// spreadTimeout bounds SpreadSettings. It allows for one node that is cut off.
+const spreadTimeout = attemptTimeout + 2*time.Second
+
+var (
+	methodReadSettings  = peer.Method[*wire.Tick, *wire.CellRecord]{Name: "cell.read-settings", ServedBy: peer.LeaderOfCell}
+	methodAdoptSettings = peer.Method[*wire.CellRecord, *wire.Tick]{Name: "cell.adopt-settings", ServedBy: peer.LeaderOfCell}
+	methodRevocations   = peer.Method[*wire.RevocationRangesReq, *wire.CopyRoster]{Name: "cell.revocation-ranges", ServedBy: peer.LeaderOfCell}
 )
 
 // SpreadSettings makes all other cells commit the first cell's present settings now, instead of in the background.
@@ -29,8 +31,7 @@ func (c *Client) SpreadSettings(ctx context.Context) (lagging []uint32) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, spreadTimeout)
 	defer cancel()
-	first := &wire.CellRecord{}
-	readErr := c.Call(ctx, wire.FirstCell, methodReadSettings, &wire.Tick{}, first)
+	first, readErr := Call(ctx, c, wire.FirstCell, methodReadSettings, &wire.Tick{})
 	if readErr == nil {
 		members = first.GetCells().GetMembers()
 	}
@@ -38,7 +39,11 @@ func (c *Client) SpreadSettings(ctx context.Context) (lagging []uint32) {
 	var wg sync.WaitGroup
 	for _, m := range members[1:] {
 		wg.Go(func() {
-			if readErr != nil || c.Call(ctx, m.GetId(), methodAdoptSettings, first, &wire.Tick{}) != nil {
+			err := readErr
+			if err == nil {
+				_, err = Call(ctx, c, m.GetId(), methodAdoptSettings, first)
+			}
+			if err != nil {
 				mu.Lock()
 				defer mu.Unlock()
 				lagging = append(lagging, m.GetId())
@@ -67,9 +72,9 @@ type settingsCopier struct {
 
 func newSettingsCopier(c *Client) *settingsCopier {
 	s := &settingsCopier{client: c, wake: newSignal()}
-	RegisterOnLeader(c, methodReadSettings, s.serveRead)
-	RegisterOnLeader(c, methodAdoptSettings, s.serveAdopt)
-	RegisterOnLeader(c, methodRevocations, s.serveRevocations)
+	methodReadSettings.Register(c.cfg.Services, s.serveRead)
+	methodAdoptSettings.Register(c.cfg.Services, s.serveAdopt)
+	methodRevocations.Register(c.cfg.Services, s.serveRevocations)
 	return s
 }
 
@@ -139,8 +144,8 @@ func (s *settingsCopier) copyRevocations(ctx context.Context, source uint32) err
 		s.client.read(func(cells store.Cells) {
 			req.Sums, req.Version = cells.RevocationSums(), max(cells.Row().GetRevocationsVersion(), cells.Record(wire.FirstCell).GetVersion())
 		})
-		page := &wire.CopyRoster{}
-		if err := s.client.Call(ctx, source, methodRevocations, req, page); err != nil || len(page.GetRevocations()) == 0 {
+		page, err := Call(ctx, s.client, source, methodRevocations, req)
+		if err != nil || len(page.GetRevocations()) == 0 {
 			return err
 		}
 		res, err := s.client.commit(ctx, s.client.ID(), copyCommand(page))

@@ -15,26 +15,29 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Caller makes the director's calls to workers. A call ends with its context, and a
+// Call sends a request to a worker, which may be this node's.
+type Call[Req, Resp any] = func(ctx context.Context, worker *wire.WorkerRow, req Req) (Resp, error)
+
+// Calls are the director's calls to workers. A call ends with its context, and a
 // response after the deadline is useless. A *wire.Error is the worker's refusal. After
 // any other error the outcome is unknown.
-type Caller interface {
+type Calls struct {
 	// Prepare announces a migration to its target.
-	Prepare(ctx context.Context, worker *wire.WorkerRow, req *wire.PrepareReq) error
+	Prepare Call[*wire.PrepareReq, *wire.PrepareResp]
 	// Invite makes the source send the target's address and the token to the attached
 	// clients.
-	Invite(ctx context.Context, worker *wire.WorkerRow, req *wire.InviteReq) (*wire.InviteResp, error)
+	Invite Call[*wire.InviteReq, *wire.InviteResp]
 	// AwaitWarm waits for the invited clients to connect to the target, and returns the
 	// clients that did.
-	AwaitWarm(ctx context.Context, worker *wire.WorkerRow, req *wire.WarmReq) (*wire.WarmResp, error)
+	AwaitWarm Call[*wire.WarmReq, *wire.WarmResp]
 	// SendSession makes the source freeze the session and transfer it to the target.
-	SendSession(ctx context.Context, worker *wire.WorkerRow, req *wire.SendSessionReq) (*wire.SendSessionResp, error)
+	SendSession Call[*wire.SendSessionReq, *wire.SendSessionResp]
 	// Order returns the order in which a worker's sessions are best moved away.
-	Order(ctx context.Context, worker *wire.WorkerRow, req *wire.OrderReq) (*wire.OrderResp, error)
+	Order Call[*wire.OrderReq, *wire.OrderResp]
 	// MoveIdle makes the source move the sessions of a batch that are idle.
-	MoveIdle(ctx context.Context, worker *wire.WorkerRow, req *wire.MoveIdleReq) (*wire.MoveIdleResp, error)
+	MoveIdle Call[*wire.MoveIdleReq, *wire.MoveIdleResp]
 	// Confirm offers moves to their source or target, which returns a verdict for each.
-	Confirm(ctx context.Context, worker *wire.WorkerRow, req *wire.ConfirmReq) (*wire.ConfirmResp, error)
+	Confirm Call[*wire.ConfirmReq, *wire.ConfirmResp]
 }
 
 // Tunables are the director's limits and intervals. A zero field means the default.
@@ -118,7 +121,7 @@ type DirectorConfig struct {
 	Self string
 	// Alive is gossip's view of a worker. It must not block.
 	Alive func(workerID string) (alive, known bool)
-	Call  Caller
+	Call  Calls
 	// Fencing gives access to the voters, whose promises must expire before a fence.
 	Fencing Fencing
 	// FormerLeader, if set, returns the id of the node that led before this node, and the time since

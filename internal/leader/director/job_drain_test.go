@@ -121,7 +121,7 @@ func TestDrainDeadTarget(t *testing.T) {
 		const sessions = 200
 		w := drainWorld(t, sessions)
 		w.hear("n3", true)
-		_, end := w.director(func(c *DirectorConfig) { c.Call = deadTarget{w, "n3"} })
+		_, end := w.director(func(c *DirectorConfig) { c.Call.Prepare = deadTarget{w, "n3"}.Prepare })
 		defer end()
 		w.must(stateCommand("n1", wire.WorkerState_WORKER_STATE_DRAINING))
 		time.Sleep(20 * time.Second)
@@ -143,9 +143,9 @@ type deadTarget struct {
 	id string
 }
 
-func (d deadTarget) Prepare(ctx context.Context, to *wire.WorkerRow, req *wire.PrepareReq) error {
+func (d deadTarget) Prepare(ctx context.Context, to *wire.WorkerRow, req *wire.PrepareReq) (*wire.PrepareResp, error) {
 	if to.GetId() == d.id {
-		return errors.New("connection refused")
+		return nil, errors.New("connection refused")
 	}
 	return d.world.Prepare(ctx, to, req)
 }

@@ -143,7 +143,8 @@ func TestDrainJobTargetDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const sessions = 200
 		w := drainWorld(t, sessions)
-		_, end := w.director(func(c *DirectorConfig) { c.Call = &deadWorker{world: w, id: "n3"} })
+		dead := &deadWorker{world: w, id: "n3"}
+		_, end := w.director(func(c *DirectorConfig) { c.Call.Prepare, c.Call.Confirm = dead.Prepare, dead.Confirm })
 		defer end()
 		j := w.startDrain("n1")
 		for w.owned()["n3"] < 20 {
@@ -167,9 +168,9 @@ type deadWorker struct {
 	id string
 }
 
-func (d *deadWorker) Prepare(ctx context.Context, to *wire.WorkerRow, req *wire.PrepareReq) error {
+func (d *deadWorker) Prepare(ctx context.Context, to *wire.WorkerRow, req *wire.PrepareReq) (*wire.PrepareResp, error) {
 	if up, _ := d.alive(d.id); to.GetId() == d.id && !up {
-		return hang(ctx)
+		return nil, hang(ctx)
 	}
 	return d.world.Prepare(ctx, to, req)
 }

@@ -260,7 +260,7 @@ func (r *run) callWorkerAsync(m *move, a migrate.Action) {
 	r.runAsync(func() func() {
 		switch a.Kind {
 		case migrate.ActPrepare:
-			in.Err = r.cfg.Call.Prepare(ctx, target, &wire.PrepareReq{Migration: mig, Attached: attached, SourceCell: sourceCell})
+			_, in.Err = r.cfg.Call.Prepare(ctx, target, &wire.PrepareReq{Migration: mig, Attached: attached, SourceCell: sourceCell})
 		case migrate.ActInvite:
 			var resp *wire.InviteResp
 			resp, in.Err = r.cfg.Call.Invite(ctx, source, &wire.InviteReq{

@@ -374,8 +374,8 @@ func (w *world) call(ctx context.Context, name string, do func() error) error {
 	return w.hook(ctx, name+"+")
 }
 
-func (w *world) Prepare(ctx context.Context, to *wire.WorkerRow, req *wire.PrepareReq) error {
-	return w.call(ctx, "prepare", func() error {
+func (w *world) Prepare(ctx context.Context, to *wire.WorkerRow, req *wire.PrepareReq) (*wire.PrepareResp, error) {
+	return &wire.PrepareResp{}, w.call(ctx, "prepare", func() error {
 		if to.GetId() != req.GetMigration().GetTarget().GetWorker() {
 			return errors.New("prepare went to another than the target")
 		}
@@ -520,8 +520,11 @@ func hang(ctx context.Context) error {
 func (w *world) director(change ...func(*DirectorConfig)) (d *Director, end func()) {
 	cfg := DirectorConfig{
 		View: w.view, Propose: w.propose, NowUS: w.logTimeUS, Clock: w, Rand: rand.Reader,
-		ClusterID: func() []byte { return testCluster }, Self: "n1", Call: w, Fencing: promises{w},
+		ClusterID: func() []byte { return testCluster }, Self: "n1", Fencing: promises{w},
 		Alive: w.alive,
+		Call: Calls{
+			Prepare: w.Prepare, Invite: w.Invite, AwaitWarm: w.AwaitWarm, SendSession: w.SendSession, Order: w.Order, MoveIdle: w.MoveIdle, Confirm: w.Confirm,
+		},
 	}
 	for _, f := range change {
 		f(&cfg)

@@ -15,7 +15,7 @@ func BenchmarkPeerCall(b *testing.B) {
 			b.SetParallelism(callers)
 			if callers == 1 {
 				for b.Loop() {
-					if _, err := p.client.Call(b.Context(), p.addr, "echo", body); err != nil {
+					if _, err := p.client.call(b.Context(), route{addr: p.addr}, "echo", body); err != nil {
 						b.Fatal(err)
 					}
 				}
@@ -23,7 +23,7 @@ func BenchmarkPeerCall(b *testing.B) {
 			}
 			b.RunParallel(func(pb *testing.PB) {
 				for pb.Next() {
-					if _, err := p.client.Call(b.Context(), p.addr, "echo", body); err != nil {
+					if _, err := p.client.call(b.Context(), route{addr: p.addr}, "echo", body); err != nil {
 						b.Error(err)
 						return
 					}

@@ -167,7 +167,7 @@ func (c *clientConn) retireIfUnresponsive() {
 			return
 		}
 		c.peers.mu.Lock()
-		c.peers.dropSlot(c.addr, c.slot)
+		c.peers.dropSlot(c.slot)
 		c.peers.mu.Unlock()
 		c.retire()
 	})
@@ -209,7 +209,7 @@ func (c *clientConn) fail(err error) {
 	c.writer.close()
 	closeSocket(c.conn)
 	c.peers.mu.Lock()
-	c.peers.dropSlot(c.addr, c.slot)
+	c.peers.dropSlot(c.slot)
 	c.peers.mu.Unlock()
 }
 

@@ -1,6 +1,6 @@
 // Package peer is the management port: TLS over TCP, for nodes and operators.
 //
 // Mgmt accepts connections and dispatches them by protocol: raft, gossip,
-// calls, enrolment. Peers carries calls between nodes, and from an operator to
-// a node, multiplexed over one connection.
+// calls, enrolment. A Method declares a call between nodes, and Peers carries
+// such calls, multiplexed over a few connections.
 package peer

@@ -108,7 +108,7 @@ func (c *HTTPClient) CheckReachable(ctx context.Context, addr string) error {
 }
 
 // Post sends a JSON body to path at addr, and copies the body of a successful response to
-// out. It returns the errors of [Peers.Call] or of out; [WasNeverSent] applies to them.
+// out. It returns the errors of [Method.Call] or of out; [WasNeverSent] applies to them.
 func (c *HTTPClient) Post(ctx context.Context, addr, path string, body []byte, out io.Writer) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

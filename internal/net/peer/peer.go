@@ -85,15 +85,15 @@ type Config struct {
 	// DialTimeout bounds connecting to another node, including handshakes (5 s).
 	// It also bounds the wait for an inbound connection's first frame.
 	DialTimeout time.Duration
-	// CallsMax bounds the calls in flight on each inbound connection (1024).
+	// CallsMax bounds the calls in flight on an inbound connection of ControlLane (1024).
 	// Further calls fail with OVERLOADED, without running.
 	CallsMax int
 
 	keepalive time.Duration // tests only
 }
 
-// Peers makes and serves calls, multiplexed over one connection to each
-// address. A connection carries only calls from the side that dialled it.
+// Peers makes and serves calls, multiplexed over one connection for each
+// address and Lane. A connection carries only calls from the side that dialled it.
 type Peers struct {
 	cfg    Config
 	ctx    context.Context // ends at Close
@@ -102,13 +102,20 @@ type Peers struct {
 	jobs   gopool.Pool    // runs inbound calls
 
 	mu     sync.Mutex
-	slots  map[string]*connSlot // by address
+	slots  map[route]*connSlot
 	served map[net.Conn]struct{}
 	closed bool
 }
 
-// connSlot holds the connection to one address, or the pending dial.
+// route identifies an outbound connection.
+type route struct {
+	addr string
+	lane Lane
+}
+
+// connSlot holds the connection of one route, or the pending dial.
 type connSlot struct {
+	route route
 	ready chan struct{} // closed once conn or err is set
 	conn  *clientConn
 	err   error
@@ -150,26 +157,17 @@ func New(cfg Config) *Peers {
 		cfg.TLS = cfg.TLS.Clone()
 		cfg.TLS.NextProtos = []string{cfg.ALPN}
 	}
-	p := &Peers{cfg: cfg, slots: map[string]*connSlot{}, served: map[net.Conn]struct{}{}}
+	p := &Peers{cfg: cfg, slots: map[route]*connSlot{}, served: map[net.Conn]struct{}{}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	return p
 }
 
-// Call sends body to method at addr (host:port of a management port) and
-// returns the response's body. It dials if necessary; calls share connections.
-// ctx's deadline and cancellation propagate to the other node.
-//
-// An error always has a *wire.Error in its chain. If the other node responded,
-// it is that node's error. Otherwise: OVERLOADED and FRAME_TOO_LARGE if nothing
-// was sent; WRONG_CLUSTER, WRONG_VERSION or NOT_AUTHORISED if the handshake was
-// rejected; DEADLINE_EXCEEDED if ctx's deadline passed; SHUTTING_DOWN after
-// Close; and UNAVAILABLE for all other failures. After DEADLINE_EXCEEDED and
-// UNAVAILABLE the call may or may not have run.
-func (p *Peers) Call(ctx context.Context, addr, method string, body []byte) ([]byte, error) {
+// call sends an encoded request, and returns the encoded response. See Method.Call.
+func (p *Peers) call(ctx context.Context, to route, method string, body []byte) ([]byte, error) {
 	// A pooled connection may have died. If that shows before anything is sent,
 	// retry once.
 	for attempt := 0; ; attempt++ {
-		conn, err := p.getConn(ctx, addr, method)
+		conn, err := p.getConn(ctx, to, method)
 		if err != nil {
 			return nil, unsentError{err}
 		}
@@ -178,7 +176,7 @@ func (p *Peers) Call(ctx context.Context, addr, method string, body []byte) ([]b
 			return answer, err
 		}
 		if attempt > 0 {
-			return nil, unsentError{unavailableError(err, "the connection to %s ended twice before %q was sent", addr, method)}
+			return nil, unsentError{unavailableError(err, "the connection to %s ended twice before %q was sent", to.addr, method)}
 		}
 	}
 }
@@ -193,22 +191,6 @@ func (e unsentError) Unwrap() error { return e.error }
 func WasNeverSent(err error) bool {
 	var e unsentError
 	return errors.As(err, &e)
-}
-
-// Invoke is Call for protobuf messages. It decodes the response into resp.
-func Invoke[Resp proto.Message](ctx context.Context, p *Peers, addr, method string, req proto.Message, resp Resp) error {
-	body, err := proto.Marshal(req)
-	if err != nil {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "the request to %q cannot be encoded: %v", method, err)
-	}
-	answer, err := p.Call(ctx, addr, method, body)
-	if err != nil {
-		return err
-	}
-	if err := proto.Unmarshal(answer, resp); err != nil {
-		return wire.Errorf(wire.Code_INTERNAL, "cannot decode the response to %q from %s: %v", method, addr, err)
-	}
-	return nil
 }
 
 // Close fails all pending calls, closes all connections and waits for every
@@ -239,27 +221,27 @@ func (p *Peers) Close() {
 	p.jobs.Wait()
 }
 
-// getConn returns the connection to addr. It dials on a separate goroutine, so
+// getConn returns the connection of a route. It dials on a separate goroutine, so
 // that a caller who gives up does not cancel the dial for other callers.
-func (p *Peers) getConn(ctx context.Context, addr, method string) (*clientConn, error) {
+func (p *Peers) getConn(ctx context.Context, to route, method string) (*clientConn, error) {
 	p.mu.Lock()
 	if p.closed {
 		p.mu.Unlock()
 		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "this node is shutting down")
 	}
-	slot := p.slots[addr]
+	slot := p.slots[to]
 	if slot != nil && slot.conn != nil && slot.conn.needsReplacement() {
-		delete(p.slots, addr)
+		delete(p.slots, to)
 		slot.conn.retire()
 		slot = nil
 	}
 	if slot == nil {
-		slot = &connSlot{ready: make(chan struct{})}
-		p.slots[addr] = slot
+		slot = &connSlot{route: to, ready: make(chan struct{})}
+		p.slots[to] = slot
 		p.wg.Add(1)
 		go func() {
 			defer p.wg.Done()
-			p.dialSlot(slot, addr)
+			p.dialSlot(slot)
 		}()
 	}
 	p.mu.Unlock()
@@ -267,13 +249,13 @@ func (p *Peers) getConn(ctx context.Context, addr, method string) (*clientConn, 
 	case <-slot.ready:
 		return slot.conn, slot.err
 	case <-ctx.Done():
-		return nil, contextError(ctx.Err(), method, addr)
+		return nil, contextError(ctx.Err(), method, to.addr)
 	}
 }
 
-// dialSlot dials addr, stores the result in slot, and marks the slot ready.
-func (p *Peers) dialSlot(slot *connSlot, addr string) {
-	conn, err := p.dial(addr)
+// dialSlot dials, stores the result in slot, and marks the slot ready.
+func (p *Peers) dialSlot(slot *connSlot) {
+	conn, err := p.dial(slot.route.addr)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	defer close(slot.ready)
@@ -283,7 +265,7 @@ func (p *Peers) dialSlot(slot *connSlot, addr string) {
 	}
 	if err != nil {
 		slot.err = err
-		p.dropSlot(addr, slot)
+		p.dropSlot(slot)
 		return
 	}
 	slot.conn = conn
@@ -292,9 +274,9 @@ func (p *Peers) dialSlot(slot *connSlot, addr string) {
 }
 
 // dropSlot removes a slot, unless it has been replaced. p.mu is held.
-func (p *Peers) dropSlot(addr string, slot *connSlot) {
-	if p.slots[addr] == slot {
-		delete(p.slots, addr)
+func (p *Peers) dropSlot(slot *connSlot) {
+	if p.slots[slot.route] == slot {
+		delete(p.slots, slot.route)
 	}
 }
 

@@ -11,12 +11,12 @@ import (
 func TestForgottenConnection(t *testing.T) {
 	p := newPeerPair(t, nil)
 	defer p.close()
-	if _, err := p.client.Call(t.Context(), p.addr, "echo", nil); err != nil {
+	if _, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
 		t.Fatal(err)
 	}
 	p.client.mu.Lock()
 	defer p.client.mu.Unlock()
-	raw, err := p.client.slots[p.addr].conn.conn.NetConn().(*net.TCPConn).SyscallConn()
+	raw, err := p.client.slots[route{addr: p.addr}].conn.conn.NetConn().(*net.TCPConn).SyscallConn()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -34,10 +34,17 @@ type peerPair struct {
 	mgmt     *Mgmt
 }
 
+// registerRaw adds a method without a codec.
+func registerRaw(s *Services, method string, fn func(context.Context, []byte) ([]byte, error)) {
+	s.add(method, handler{servedBy: AnyNode, serve: fn})
+}
+
+var methodFind = Method[*wire.FindReq, *wire.FindResp]{Name: "find", ServedBy: AnyNode}
+
 func newPeerPair(t testing.TB, edit func(server, client *Config)) *peerPair {
 	t.Helper()
 	p := &peerPair{services: NewServices()}
-	RegisterRaw(p.services, "echo", func(_ context.Context, _ Caller, body []byte) ([]byte, error) { return body, nil })
+	registerRaw(p.services, "echo", func(_ context.Context, body []byte) ([]byte, error) { return body, nil })
 	server := Config{Self: "id1", Services: p.services, Identify: pki.Identify}
 	client := Config{Self: "id2", TLS: pkitest.Node(t, "n2").PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer}
 	if edit != nil {
@@ -79,10 +86,11 @@ func TestCallsWithinACell(t *testing.T) {
 		want      wire.Code
 	}{{"b", "one", wire.Code_OK}, {"b", "", wire.Code_OK}, {"b", "two", wire.Code_UNAVAILABLE}, {"c", "", wire.Code_UNAVAILABLE}, {"", "", wire.Code_UNAVAILABLE}} {
 		p := newPeerPair(t, func(server, client *Config) { in(server, "b", "one"); in(client, c.cell, c.log) })
-		RegisterRaw(p.services.WithinCell(), "own", func(context.Context, Caller, []byte) ([]byte, error) { return nil, nil })
-		_, err := p.client.Call(t.Context(), p.addr, "own", nil)
+		own := Method[int, int]{Name: "own", ServedBy: NodeOfOwnCell}
+		own.Register(p.services, func(context.Context, int) (int, error) { return 0, nil })
+		_, err := own.Call(t.Context(), p.client, p.addr, 0)
 		wantCode(t, err, c.want)
-		_, err = p.client.Call(t.Context(), p.addr, "echo", nil)
+		_, err = p.client.call(t.Context(), route{addr: p.addr}, "echo", nil)
 		wantCode(t, err, wire.Code_OK)
 	}
 }
@@ -92,17 +100,16 @@ func TestPeerCall(t *testing.T) {
 	p := newPeerPair(t, nil)
 	defer p.close()
 	callers := make(chan Caller, 1)
-	Register(p.services, "find", func() *wire.FindReq { return &wire.FindReq{} },
-		func(_ context.Context, from Caller, req *wire.FindReq) (*wire.FindResp, error) {
-			callers <- from
-			return &wire.FindResp{Node: req.Node + "!"}, nil
-		})
-	var resp wire.FindResp
-	if err := Invoke(t.Context(), p.client, p.addr, "find", &wire.FindReq{Node: "x"}, &resp); err != nil {
+	methodFind.Register(p.services, func(ctx context.Context, req *wire.FindReq) (*wire.FindResp, error) {
+		callers <- CallerOf(ctx)
+		return &wire.FindResp{Node: req.Node + "!"}, nil
+	})
+	resp, err := methodFind.Call(t.Context(), p.client, p.addr, &wire.FindReq{Node: "x"})
+	if err != nil {
 		t.Fatal(err)
 	}
 	if resp.Node != "x!" {
-		t.Errorf("%v", &resp)
+		t.Errorf("%v", resp)
 	}
 	if from := <-callers; from != (Caller{Node: "id2", Role: "node", Name: "n2"}) {
 		t.Errorf("caller %+v", from)
@@ -110,7 +117,7 @@ func TestPeerCall(t *testing.T) {
 	// Sizes around every buffer's edge.
 	for _, n := range []int{0, 1, readBufferBytes, chunkBytes + 1, bufferKeepBytes + 1, 8 << 20} {
 		body := bytes.Repeat([]byte{byte(n)}, n)
-		got, err := p.client.Call(t.Context(), p.addr, "echo", body)
+		got, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", body)
 		if err != nil || !bytes.Equal(got, body) {
 			t.Fatalf("%d bytes: %d came back, %v", n, len(got), err)
 		}
@@ -126,7 +133,7 @@ func TestPeerCallsAreMultiplexed(t *testing.T) {
 	for i := range 200 {
 		wg.Go(func() {
 			body := fmt.Appendf(nil, "call %d", i)
-			got, err := p.client.Call(t.Context(), p.addr, "echo", body)
+			got, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", body)
 			if err != nil || !bytes.Equal(got, body) {
 				t.Errorf("%q, %v; want %q", got, err, body)
 			}
@@ -144,22 +151,21 @@ func TestPeerErrors(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	p := newPeerPair(t, nil)
 	defer p.close()
-	RegisterRaw(p.services, "not leader", func(context.Context, Caller, []byte) ([]byte, error) {
+	registerRaw(p.services, "not leader", func(context.Context, []byte) ([]byte, error) {
 		return nil, fmt.Errorf("wrapped: %w", &wire.Error{Code: wire.Code_NOT_LEADER, Message: "ask the leader", Leader: "h:1"})
 	})
-	RegisterRaw(p.services, "untyped", func(context.Context, Caller, []byte) ([]byte, error) { return nil, errors.New("oh \xff") })
-	RegisterRaw(p.services, "panic", func(context.Context, Caller, []byte) ([]byte, error) { panic("poison") })
-	RegisterRaw(p.services, "large", func(context.Context, Caller, []byte) ([]byte, error) {
+	registerRaw(p.services, "untyped", func(context.Context, []byte) ([]byte, error) { return nil, errors.New("oh \xff") })
+	registerRaw(p.services, "panic", func(context.Context, []byte) ([]byte, error) { panic("poison") })
+	registerRaw(p.services, "large", func(context.Context, []byte) ([]byte, error) {
 		return make([]byte, wire.PeerFrameBytesMax), nil
 	})
-	Register(p.services, "typed", func() *wire.FindReq { return &wire.FindReq{} },
-		func(context.Context, Caller, *wire.FindReq) (*wire.FindResp, error) { return &wire.FindResp{}, nil })
+	methodFind.Register(p.services, func(context.Context, *wire.FindReq) (*wire.FindResp, error) { return &wire.FindResp{}, nil })
 	for method, want := range map[string]wire.Code{
 		"not leader": wire.Code_NOT_LEADER, "untyped": wire.Code_INTERNAL, "panic": wire.Code_INTERNAL,
 		"large": wire.Code_REPLY_TOO_LARGE, "absent": wire.Code_UNKNOWN_METHOD, "": wire.Code_UNKNOWN_METHOD,
-		"typed": wire.Code_BAD_REQUEST,
+		"find": wire.Code_BAD_REQUEST,
 	} {
-		_, err := p.client.Call(t.Context(), p.addr, method, []byte{0xff})
+		_, err := p.client.call(t.Context(), route{addr: p.addr}, method, []byte{0xff})
 		if wire.CodeOf(err) != want || WasNeverSent(err) {
 			t.Errorf("%q: %v, want %v, from the far side", method, err, want)
 		}
@@ -168,10 +174,10 @@ func TestPeerErrors(t *testing.T) {
 			t.Errorf("the leader was lost: %#v", e)
 		}
 	}
-	_, err := p.client.Call(t.Context(), p.addr, "echo", make([]byte, wire.PeerFrameBytesMax))
+	_, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", make([]byte, wire.PeerFrameBytesMax))
 	wantCode(t, err, wire.Code_FRAME_TOO_LARGE)
 	// None of this has cost the connection.
-	if _, err := p.client.Call(t.Context(), p.addr, "echo", nil); err != nil {
+	if _, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -186,13 +192,13 @@ func (refusingNet) Dial(context.Context, string) (net.Conn, error) {
 
 func TestPeerUnreachable(t *testing.T) {
 	p := newPeerPair(t, func(_, c *Config) { c.Network = refusingNet{} })
-	_, err := p.client.Call(t.Context(), p.addr, "echo", nil)
+	_, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_UNAVAILABLE)
 	var op *net.OpError
 	if !errors.As(err, &op) || !WasNeverSent(err) {
 		t.Errorf("the cause is lost: %v", err)
 	}
-	_, err = p.server.Call(t.Context(), p.addr, "echo", nil) // it has no TLS to dial with
+	_, err = p.server.call(t.Context(), route{addr: p.addr}, "echo", nil) // it has no TLS to dial with
 	wantCode(t, err, wire.Code_NOT_AUTHORISED)
 }
 
@@ -216,7 +222,7 @@ func TestPeerAgainstGarbage(t *testing.T) {
 			_, _ = io.Copy(io.Discard, c)
 			c.Close()
 		})
-		_, err = p.client.Call(t.Context(), ln.Addr().String(), "echo", nil)
+		_, err = p.client.call(t.Context(), route{addr: ln.Addr().String()}, "echo", nil)
 		wantCode(t, err, wire.Code_UNAVAILABLE)
 		ln.Close()
 		wg.Wait()
@@ -227,7 +233,7 @@ func TestPeerForeignCertificate(t *testing.T) {
 	p := newPeerPair(t, nil)
 	foreign := New(Config{Self: "x", TLS: pkitest.Foreign().PeerClient(rpcnet.ALPNPeer)})
 	defer foreign.Close()
-	_, err := foreign.Call(t.Context(), p.addr, "echo", nil)
+	_, err := foreign.call(t.Context(), route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_NOT_AUTHORISED) // the client sees a foreign server
 
 	trusting := pkitest.Foreign().PeerClient(rpcnet.ALPNPeer)
@@ -235,7 +241,7 @@ func TestPeerForeignCertificate(t *testing.T) {
 	trusting.VerifyConnection = nil
 	intruder := New(Config{Self: "x", TLS: trusting})
 	defer intruder.Close()
-	_, err = intruder.Call(t.Context(), p.addr, "echo", nil)
+	_, err = intruder.call(t.Context(), route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_NOT_AUTHORISED) // the server sees a foreign client
 }
 
@@ -251,7 +257,7 @@ func TestPeerWrongCluster(t *testing.T) {
 			s.ClusterID = func() []byte { return []byte(tt.theirs) }
 			c.ClusterID = func() []byte { return []byte(tt.ours) }
 		})
-		_, err := p.client.Call(t.Context(), p.addr, "echo", nil)
+		_, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil)
 		wantCode(t, err, tt.want)
 	}
 }
@@ -265,24 +271,24 @@ func TestPeerClusterLearntLater(t *testing.T) {
 		s.ClusterID = func() []byte { return []byte(theirs.Load().(string)) }
 		c.ClusterID = func() []byte { return []byte(ours.Load().(string)) }
 	})
-	if _, err := p.client.Call(t.Context(), p.addr, "echo", nil); err != nil {
+	if _, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
 		t.Fatal(err)
 	}
 	ours.Store("a")
-	_, err := p.client.Call(t.Context(), p.addr, "echo", nil)
+	_, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_WRONG_CLUSTER)
 
 	// The answering side learns later than the calling one.
 	ours.Store("a")
 	theirs.Store("")
-	if _, err := p.client.Call(t.Context(), p.addr, "echo", nil); err != nil {
+	if _, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
 		t.Fatal(err)
 	}
 	theirs.Store("b")
-	_, err = p.client.Call(t.Context(), p.addr, "echo", nil)
+	_, err = p.client.call(t.Context(), route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_WRONG_CLUSTER)
 	theirs.Store("a")
-	if _, err := p.client.Call(t.Context(), p.addr, "echo", nil); err != nil {
+	if _, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -315,7 +321,7 @@ func TestPeerCancel(t *testing.T) {
 	p := newPeerPair(t, nil)
 	defer p.close()
 	started, ended := make(chan bool, 1), make(chan error, 1)
-	RegisterRaw(p.services, "wait", func(ctx context.Context, _ Caller, _ []byte) ([]byte, error) {
+	registerRaw(p.services, "wait", func(ctx context.Context, _ []byte) ([]byte, error) {
 		_, hasDeadline := ctx.Deadline()
 		started <- hasDeadline
 		<-ctx.Done()
@@ -325,7 +331,7 @@ func TestPeerCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	result := make(chan error, 1)
 	go func() {
-		_, err := p.client.Call(ctx, p.addr, "wait", nil)
+		_, err := p.client.call(ctx, route{addr: p.addr}, "wait", nil)
 		result <- err
 	}()
 	<-started
@@ -337,7 +343,7 @@ func TestPeerCancel(t *testing.T) {
 		t.Fatalf("the far side: %v", err)
 	}
 
-	_, err := p.client.Call(soonContext{t.Context()}, p.addr, "wait", nil)
+	_, err := p.client.call(soonContext{t.Context()}, route{addr: p.addr}, "wait", nil)
 	wantCode(t, err, wire.Code_DEADLINE_EXCEEDED)
 	if errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("the call was not sent: %v", err)
@@ -347,12 +353,12 @@ func TestPeerCancel(t *testing.T) {
 		t.Fatalf("the far side: %v", err)
 	}
 	// The late answer of the first call is dropped.
-	if _, err := p.client.Call(t.Context(), p.addr, "echo", nil); err != nil {
+	if _, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
 		t.Fatal(err)
 	}
 	gone, cancel := context.WithDeadline(t.Context(), time.Now().Add(-time.Second))
 	defer cancel()
-	_, err = p.client.Call(gone, p.addr, "echo", nil)
+	_, err = p.client.call(gone, route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_DEADLINE_EXCEEDED)
 }
 
@@ -362,7 +368,7 @@ func TestPeerOverload(t *testing.T) {
 	p := newPeerPair(t, func(s, _ *Config) { s.CallsMax = 3 })
 	defer p.close()
 	started, release := make(chan struct{}, 8), make(chan struct{})
-	RegisterRaw(p.services, "wait", func(context.Context, Caller, []byte) ([]byte, error) {
+	registerRaw(p.services, "wait", func(context.Context, []byte) ([]byte, error) {
 		started <- struct{}{}
 		<-release
 		return nil, nil
@@ -370,7 +376,7 @@ func TestPeerOverload(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 3 {
 		wg.Go(func() {
-			if _, err := p.client.Call(t.Context(), p.addr, "wait", nil); err != nil {
+			if _, err := p.client.call(t.Context(), route{addr: p.addr}, "wait", nil); err != nil {
 				t.Error(err)
 			}
 		})
@@ -378,7 +384,7 @@ func TestPeerOverload(t *testing.T) {
 	for range 3 {
 		<-started
 	}
-	_, err := p.client.Call(t.Context(), p.addr, "wait", nil)
+	_, err := p.client.call(t.Context(), route{addr: p.addr}, "wait", nil)
 	wantCode(t, err, wire.Code_OVERLOADED)
 	if len(started) != 0 {
 		t.Error("a refused call was run")
@@ -395,7 +401,7 @@ func TestPeerCloseInFlight(t *testing.T) {
 			p := newPeerPair(t, nil)
 			defer p.close()
 			started := make(chan struct{}, 16)
-			RegisterRaw(p.services, "wait", func(ctx context.Context, _ Caller, _ []byte) ([]byte, error) {
+			registerRaw(p.services, "wait", func(ctx context.Context, _ []byte) ([]byte, error) {
 				started <- struct{}{}
 				<-ctx.Done()
 				return nil, ctx.Err()
@@ -403,7 +409,7 @@ func TestPeerCloseInFlight(t *testing.T) {
 			errs := make(chan error, 16)
 			for range cap(errs) {
 				go func() {
-					_, err := p.client.Call(context.Background(), p.addr, "wait", nil)
+					_, err := p.client.call(context.Background(), route{addr: p.addr}, "wait", nil)
 					errs <- err
 				}()
 			}
@@ -424,7 +430,7 @@ func TestPeerCloseInFlight(t *testing.T) {
 				wantCode(t, <-errs, want)
 			}
 			if side == "client" {
-				_, err := p.client.Call(t.Context(), p.addr, "echo", nil)
+				_, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil)
 				wantCode(t, err, wire.Code_SHUTTING_DOWN)
 			}
 		})
@@ -442,7 +448,7 @@ func TestPeerCloseWhileDialling(t *testing.T) {
 	p := New(Config{TLS: pkitest.Node(t, "n2").PeerClient(rpcnet.ALPNPeer), DialTimeout: time.Hour})
 	result := make(chan error, 1)
 	go func() {
-		_, err := p.Call(context.Background(), ln.Addr().String(), "echo", nil)
+		_, err := p.call(context.Background(), route{addr: ln.Addr().String()}, "echo", nil)
 		result <- err
 	}()
 	c, err := ln.Accept()
@@ -462,7 +468,7 @@ func TestPeerCloseWhileDialling(t *testing.T) {
 // After the other side has restarted, the next call dials again.
 func TestPeerReconnects(t *testing.T) {
 	p := newPeerPair(t, nil)
-	if _, err := p.client.Call(t.Context(), p.addr, "echo", nil); err != nil {
+	if _, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
 		t.Fatal(err)
 	}
 	p.server.mu.Lock()
@@ -472,7 +478,7 @@ func TestPeerReconnects(t *testing.T) {
 	p.server.mu.Unlock()
 	// The first call may meet the connection before its end was noticed.
 	for {
-		_, err := p.client.Call(t.Context(), p.addr, "echo", nil)
+		_, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil)
 		if err == nil {
 			break
 		}
@@ -508,8 +514,8 @@ func (c pipeConn) NetConn() net.Conn { return c.Conn }
 func bubblePeers(t *testing.T, serve func(server *Peers, c net.Conn), test func(t *testing.T, client *Peers)) {
 	synctest.Test(t, func(t *testing.T) {
 		services := NewServices()
-		RegisterRaw(services, "echo", func(_ context.Context, _ Caller, body []byte) ([]byte, error) { return body, nil })
-		RegisterRaw(services, "slow", func(ctx context.Context, _ Caller, _ []byte) ([]byte, error) {
+		registerRaw(services, "echo", func(_ context.Context, body []byte) ([]byte, error) { return body, nil })
+		registerRaw(services, "slow", func(ctx context.Context, _ []byte) ([]byte, error) {
 			return []byte("done"), env.Sleep(ctx, env.OSClock{}, 3*missedKeepalivesMax*keepaliveInterval)
 		})
 		server := New(Config{Self: "id1", Services: services})
@@ -538,7 +544,7 @@ func TestPeerDoubtsTheSilent(t *testing.T) {
 		call := func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), probeTimeout/4)
 			defer cancel()
-			_, err := client.Call(ctx, "n1", "echo", nil)
+			_, err := client.call(ctx, route{addr: "n1"}, "echo", nil)
 			return err
 		}
 		wantCode(t, call(), wire.Code_DEADLINE_EXCEEDED)
@@ -556,17 +562,17 @@ func TestPeerTrustsTheSlow(t *testing.T) {
 	bubblePeers(t, (*Peers).Serve, func(t *testing.T, client *Peers) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
-		_, err := client.Call(ctx, "n1", "slow", nil)
+		_, err := client.call(ctx, route{addr: "n1"}, "slow", nil)
 		wantCode(t, err, wire.Code_DEADLINE_EXCEEDED)
 		client.mu.Lock()
-		conn := client.slots["n1"].conn
+		conn := client.slots[route{addr: "n1"}].conn
 		client.mu.Unlock()
 		if !conn.probing.Load() {
 			t.Fatal("it is not looked whether the far side lives")
 		}
 		time.Sleep(probeTimeout)
 		synctest.Wait()
-		if _, err := client.Call(t.Context(), "n1", "echo", nil); err != nil {
+		if _, err := client.call(t.Context(), route{addr: "n1"}, "echo", nil); err != nil {
 			t.Fatal(err)
 		}
 		conn.mu.Lock()
@@ -587,7 +593,7 @@ func (dueContext) Deadline() (time.Time, bool) { return time.Now().Add(-time.Mil
 // whatever the context says.
 func TestPeerCallThatIsDue(t *testing.T) {
 	p := newPeerPair(t, nil)
-	_, err := p.client.Call(dueContext{t.Context()}, p.addr, "echo", nil)
+	_, err := p.client.call(dueContext{t.Context()}, route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_DEADLINE_EXCEEDED)
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v is not the context's error", err)
@@ -597,7 +603,7 @@ func TestPeerCallThatIsDue(t *testing.T) {
 // A connection that is quiet for several silences stays, by its pings.
 func TestPeerKeepalive(t *testing.T) {
 	bubblePeers(t, (*Peers).Serve, func(t *testing.T, client *Peers) {
-		if got, err := client.Call(t.Context(), "n1", "slow", nil); err != nil || string(got) != "done" {
+		if got, err := client.call(t.Context(), route{addr: "n1"}, "slow", nil); err != nil || string(got) != "done" {
 			t.Fatalf("%q, %v", got, err)
 		}
 	})
@@ -631,7 +637,7 @@ func TestPeerSilence(t *testing.T) {
 	// dead.
 	dead, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	_, err = p.client.Call(dead, ln.Addr().String(), "echo", nil)
+	_, err = p.client.call(dead, route{addr: ln.Addr().String()}, "echo", nil)
 	wantCode(t, err, wire.Code_UNAVAILABLE)
 	wg.Wait()
 }
@@ -658,8 +664,8 @@ func FuzzPeerServe(f *testing.F) {
 	f.Add([]byte("\x00\x00\x00\x08\x01\x1a\x03id2\x00\x00")) // a hello that is none
 	f.Add(append(bytes.Clone(hello), 0, 0, 0, 3, 9, 9, 9))
 	services := NewServices()
-	RegisterRaw(services, "echo", func(_ context.Context, _ Caller, body []byte) ([]byte, error) { return body, nil })
-	RegisterRaw(services, "wait", func(ctx context.Context, _ Caller, _ []byte) ([]byte, error) {
+	registerRaw(services, "echo", func(_ context.Context, body []byte) ([]byte, error) { return body, nil })
+	registerRaw(services, "wait", func(ctx context.Context, _ []byte) ([]byte, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	})

@@ -60,11 +60,11 @@ func (p *Peers) serve(c net.Conn, role, name string) {
 	_ = c.SetDeadline(time.Time{})
 	from := Caller{Node: theirs.Node, Role: role, Name: name}
 	s := &serverConn{
-		peers: p, conn: c, from: from, theirs: theirs,
+		peers: p, conn: c, theirs: theirs,
 		log:   p.cfg.Log.With("remote", c.RemoteAddr().String(), "name", name),
 		calls: map[uint64]context.CancelFunc{},
 	}
-	s.ctx, s.cancel = context.WithCancel(p.ctx)
+	s.ctx, s.cancel = context.WithCancel(context.WithValue(p.ctx, callerKey{}, from))
 	s.writer = newFrameWriter(c, p.readTimeout(), s.fail)
 	s.run()
 }
@@ -91,7 +91,6 @@ func (p *Peers) acceptHello(c net.Conn) (*wire.PeerHello, error) {
 type serverConn struct {
 	peers  *Peers
 	conn   net.Conn
-	from   Caller
 	theirs *wire.PeerHello
 	log    *slog.Logger
 	writer *frameWriter
@@ -154,27 +153,27 @@ func (s *serverConn) handleFrame(f *wire.PeerFrame) error {
 // startCall starts a call's handler on its own goroutine, or rejects the call
 // without running it.
 func (s *serverConn) startCall(id uint64, call *wire.PeerCall) error {
-	fn, ok := s.peers.cfg.Services.find(call.Method)
-	if !ok {
-		return s.respondError(id, wire.Errorf(wire.Code_UNKNOWN_METHOD, "%q is not served here; the node may still be starting, or run another version", call.Method))
+	h, err := s.peers.cfg.Services.find(call.Method)
+	if err != nil {
+		return s.respondError(id, err)
 	}
 	// A missing or excessive timeout is replaced by the maximum.
-	limit := callTimeoutMax
+	timeout := callTimeoutMax
 	if us := call.TimeoutUs; us > 0 && us < uint64(callTimeoutMax.Microseconds()) {
-		limit = time.Duration(us) * time.Microsecond
+		timeout = time.Duration(us) * time.Microsecond
 	}
-	inFlight := cmp.Or(s.peers.cfg.Services.findLimit(call.Method), Limit{s.peers.cfg.CallsMax, inFlightBytesMax})
+	inFlight := cmp.Or(laneLimits[h.lane], limit{s.peers.cfg.CallsMax, inFlightBytesMax})
 	s.mu.Lock()
 	if s.calls[id] != nil {
 		s.mu.Unlock()
 		return wire.Errorf(wire.Code_BAD_REQUEST, "duplicate call id %d", id)
 	}
-	if len(s.calls) >= inFlight.Calls || s.bytes+len(call.Body) > inFlight.Bytes {
+	if len(s.calls) >= inFlight.calls || s.bytes+len(call.Body) > inFlight.bytes {
 		n := len(s.calls)
 		s.mu.Unlock()
 		return s.respondError(id, wire.Errorf(wire.Code_OVERLOADED, "%d calls of this connection are in flight already; retry later", n))
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, limit)
+	ctx, cancel := context.WithTimeout(s.ctx, timeout)
 	s.calls[id] = cancel
 	s.bytes += len(call.Body)
 	s.mu.Unlock()
@@ -182,7 +181,7 @@ func (s *serverConn) startCall(id uint64, call *wire.PeerCall) error {
 	runs := s.peers.jobs.Go(func() {
 		defer s.wg.Done()
 		defer cancel()
-		body, err := s.runHandler(ctx, fn, call)
+		body, err := s.runHandler(ctx, h, call)
 		s.mu.Lock()
 		delete(s.calls, id)
 		s.bytes -= len(call.Body)
@@ -206,16 +205,17 @@ func (s *serverConn) startCall(id uint64, call *wire.PeerCall) error {
 
 // runHandler runs the handler. A panic fails only the call: a poisonous call that
 // is retried at every node must not stop them all.
-func (s *serverConn) runHandler(ctx context.Context, fn handlerFunc, call *wire.PeerCall) (body []byte, err error) {
+func (s *serverConn) runHandler(ctx context.Context, h handler, call *wire.PeerCall) (body []byte, err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			s.log.Error("a call panicked", "method", call.Method, "panic", r, "stack", string(debug.Stack()))
 			err = wire.Errorf(wire.Code_INTERNAL, "%q panicked: %v", call.Method, r)
 		}
 	}()
-	from := s.from
-	from.otherCell = s.peers.isOtherCell(s.theirs)
-	return fn(ctx, from, call.Body)
+	if h.servedBy == NodeOfOwnCell && s.peers.isOtherCell(s.theirs) {
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "%q was sent to a node of another cell", call.Method)
+	}
+	return h.serve(ctx, call.Body)
 }
 
 // respondError queues an error response.

@@ -17,105 +17,75 @@ type Caller struct {
 	// Role ("node" or "admin") and Name are from the caller's certificate.
 	Role string
 	Name string
-
-	otherCell bool // the caller does not belong to this node's Raft group
 }
 
-// handlerFunc serves one method. It may keep body.
-type handlerFunc func(ctx context.Context, from Caller, body []byte) ([]byte, error)
+type callerKey struct{}
+
+// CallerOf returns the sender of the call whose handler got ctx. It is zero for a node's call to itself.
+func CallerOf(ctx context.Context) Caller {
+	from, _ := ctx.Value(callerKey{}).(Caller)
+	return from
+}
+
+// handler serves one method.
+type handler struct {
+	servedBy Servers
+	lane     Lane
+	serve    func(ctx context.Context, body []byte) ([]byte, error) // it may keep body
+	local    any                                                    // the typed function behind serve
+}
+
+// CellCheck returns an error unless this node may serve a call to a cell. The last two arguments are the method's fields.
+type CellCheck func(call *wire.CellCall, servedBy Servers, duringRecovery bool) error
 
 // Services is the set of methods that a node serves. Methods may be added while
 // calls arrive, because a node's components start one after another. A call
 // that is too early fails with UNKNOWN_METHOD.
 type Services struct {
-	*methodTable
-	withinCell bool
+	mu        sync.RWMutex
+	handlers  map[string]handler
+	checkCell CellCheck
 }
-
-type methodTable struct {
-	mu      sync.RWMutex
-	methods map[string]handlerFunc
-	limits  map[string]Limit
-}
-
-// Limit bounds the calls in flight on an inbound connection, and the total size of their bodies.
-type Limit struct{ Calls, Bytes int }
 
 // NewServices returns an empty set.
-func NewServices() *Services {
-	return &Services{methodTable: &methodTable{methods: map[string]handlerFunc{}, limits: map[string]Limit{}}}
-}
+func NewServices() *Services { return &Services{handlers: map[string]handler{}} }
 
-// WithinCell returns a view of s for methods that only the nodes of this node's cell may call. Other nodes get
-// UNAVAILABLE, as if nothing listened: the address that they dialled has passed to a node of another cell.
-func (s *Services) WithinCell() *Services {
-	return &Services{methodTable: s.methodTable, withinCell: true}
-}
-
-// Register adds a method whose bodies are protobuf messages. newReq returns an
-// empty request. fn may be called concurrently; its ctx ends at the caller's
-// deadline, when the caller gives up, and when the connection ends. A
-// *wire.Error reaches the caller with code, message and leader; any other error
-// as INTERNAL. Registering a name again replaces the method.
-func Register[Req, Resp proto.Message](s *Services, method string, newReq func() Req, fn func(ctx context.Context, from Caller, req Req) (Resp, error)) {
-	RegisterRaw(s, method, func(ctx context.Context, from Caller, body []byte) ([]byte, error) {
-		req := newReq()
-		if err := proto.Unmarshal(body, req); err != nil {
-			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the body of a call of %q cannot be read: %v", method, err)
-		}
-		resp, err := fn(ctx, from, req)
-		if err != nil {
-			return nil, err
-		}
-		return proto.Marshal(resp)
-	})
-}
-
-// RegisterFunc is Register for a handler that does not need to know its caller.
-func RegisterFunc[Req any, P interface {
-	*Req
-	proto.Message
-}, Resp proto.Message](s *Services, method string, fn func(context.Context, P) (Resp, error)) {
-	Register(s, method, func() P { return P(new(Req)) }, func(ctx context.Context, _ Caller, req P) (Resp, error) {
-		return fn(ctx, req)
-	})
-}
-
-// RegisterRaw adds a method whose bodies are bytes.
-func RegisterRaw(s *Services, method string, fn func(ctx context.Context, from Caller, body []byte) ([]byte, error)) {
+// SetCellCheck sets the check of all calls to cells. Until then they fail with UNAVAILABLE.
+func (s *Services) SetCellCheck(check CellCheck) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.methods[method] = fn
-	if s.withinCell {
-		s.methods[method] = func(ctx context.Context, from Caller, body []byte) ([]byte, error) {
-			if from.otherCell {
-				return nil, wire.Errorf(wire.Code_UNAVAILABLE, "%q was sent to a node of another cell", method)
-			}
-			return fn(ctx, from, body)
-		}
+	s.checkCell = check
+}
+
+// openCellCall checks the envelope of a call to a cell, and returns its request.
+func (s *Services) openCellCall(body []byte, servedBy Servers, duringRecovery bool) ([]byte, error) {
+	s.mu.RLock()
+	check := s.checkCell
+	s.mu.RUnlock()
+	if check == nil {
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "this node serves no cell")
 	}
+	call := &wire.CellCall{}
+	if err := proto.Unmarshal(body, call); err != nil {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "cannot decode the call to a cell: %v", err)
+	}
+	return call.GetBody(), check(call, servedBy, duringRecovery)
 }
 
-// SetLimit replaces the default limit at which calls of a method are refused. Callers must use a
-// separate Peers for that method, because its calls also count towards the limits of other methods.
-func (s *Services) SetLimit(method string, limit Limit) {
+func (s *Services) add(method string, h handler) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.limits[method] = limit
+	s.handlers[method] = h
 }
 
-// findLimit returns the limit of a method, or zero if it has the default.
-func (s *Services) findLimit(method string) Limit {
+func (s *Services) find(method string) (handler, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.limits[method]
-}
-
-func (s *Services) find(method string) (handlerFunc, bool) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	fn, ok := s.methods[method]
-	return fn, ok
+	h, ok := s.handlers[method]
+	if !ok {
+		return h, wire.Errorf(wire.Code_UNKNOWN_METHOD, "%q is not served here; the node may still be starting, or run another version", method)
+	}
+	return h, nil
 }
 
 // transportError is a transport failure. It has a code for callers that branch,

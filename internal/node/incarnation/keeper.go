@@ -89,11 +89,11 @@ func NewKeeper(cfg Config) *Keeper {
 	return k
 }
 
-const callSucceed = "node.succeed"
+var callSucceed = peer.Method[*wire.SucceedReq, *wire.SucceedResp]{Name: "node.succeed", ServedBy: peer.NodeOfOwnCell}
 
 // RegisterPeerCalls adds the handler for the Keepers of other nodes to s.
 func (k *Keeper) RegisterPeerCalls(s *peer.Services) {
-	peer.RegisterFunc(s, callSucceed, k.serveFenceRequest)
+	callSucceed.Register(s, k.serveFenceRequest)
 }
 
 // Register obtains the first incarnation of this process.
@@ -205,7 +205,7 @@ func (k *Keeper) requestFence(ctx context.Context, predecessor uint64) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*roster.CallTimeout)
 	defer cancel()
-	err := peer.Invoke(ctx, k.cfg.Peers, addr, callSucceed, req, &wire.SucceedResp{})
+	_, err := callSucceed.Call(ctx, k.cfg.Peers, addr, req)
 	if wire.CodeOf(err) == wire.Code_PREDECESSOR_ALIVE {
 		return err
 	}

@@ -51,11 +51,11 @@ type Gossip interface {
 	Alive(id string) (alive, known bool)
 }
 
-const callWhere = "node.Locate"
+var callWhere = peer.Method[*wire.WhereReq, *wire.WhereResp]{Name: "node.Locate", ServedBy: peer.NodeOfOwnCell}
 
 // RegisterPeerCalls adds the handler for the Locators of other nodes to s.
 func (l *Locator) RegisterPeerCalls(s *peer.Services, w Worker, gossip Gossip) {
-	peer.RegisterFunc(s, callWhere, func(_ context.Context, req *wire.WhereReq) (*wire.WhereResp, error) {
+	callWhere.Register(s, func(_ context.Context, req *wire.WhereReq) (*wire.WhereResp, error) {
 		return l.serveWhere(req, w.Incarnation(), gossip), nil
 	})
 }
@@ -172,8 +172,7 @@ func (l *Locator) twinError(there *wire.WhereResp, addr string) error {
 func (l *Locator) Locate(ctx context.Context, addr, id string, within time.Duration) (*wire.WhereResp, error) {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	resp := &wire.WhereResp{}
-	return resp, peer.Invoke(ctx, l.cfg.Peers, addr, callWhere, &wire.WhereReq{Node: id, Asker: l.requester}, resp)
+	return callWhere.Call(ctx, l.cfg.Peers, addr, &wire.WhereReq{Node: id, Asker: l.requester})
 }
 
 func (l *Locator) serveWhere(req *wire.WhereReq, incarnation uint64, gossip Gossip) *wire.WhereResp {

@@ -22,8 +22,7 @@ func (k *Keyring) ServeEnrol(ctx context.Context, req *wire.EnrolReq) (*wire.Enr
 		if w.GetId() == k.cfg.Roster.Self {
 			continue
 		}
-		resp := &wire.EnrolResp{}
-		err := peer.Invoke(ctx, k.cfg.Roster.Peers, w.GetEndpoint().MgmtAddr(), callEnrol, req, resp)
+		resp, err := callEnrol.Call(ctx, k.cfg.Roster.Peers, w.GetEndpoint().MgmtAddr(), req)
 		switch code := wire.CodeOf(err); {
 		case code == wire.Code_NO_AUTHORITY || code == wire.Code_UNKNOWN_METHOD:
 		case code == wire.Code_UNAVAILABLE || peer.WasNeverSent(err): // another program may have its address now

@@ -66,15 +66,15 @@ func Open(cfg Config) (*Keyring, error) {
 func (k *Keyring) Ring() *pki.Ring { return k.ring.Load() }
 
 // Calls between nodes.
-const (
-	callKeyState peer.JSONMethod[struct{}, keyState] = "node.keys"
-	callEnrol    string                              = "node.enrol"
+var (
+	callKeyState = peer.Method[struct{}, keyState]{Name: "node.keys", ServedBy: peer.AnyNode}
+	callEnrol    = peer.Method[*wire.EnrolReq, *wire.EnrolResp]{Name: "node.enrol", ServedBy: peer.AnyNode}
 )
 
 // RegisterPeerCalls adds the handlers for the keyrings of other nodes to s.
 func (k *Keyring) RegisterPeerCalls(s *peer.Services) {
 	callKeyState.Register(s, k.localState)
-	peer.RegisterFunc(s, callEnrol, k.enrol)
+	callEnrol.Register(s, k.enrol)
 }
 
 // keyState describes the keys of one node.
@@ -89,7 +89,7 @@ func (k *Keyring) localState(context.Context, struct{}) (keyState, error) {
 
 // gatherStates returns the keyState of each node of all cells by id, and the names of unreachable nodes.
 func (k *Keyring) gatherStates(ctx context.Context) (states map[string]keyState, unreachable []string) {
-	return roster.CallWorkers(ctx, k.cfg.Roster, k.cfg.Roster.ClusterWorkers(), callKeyState, struct{}{}, k.localState)
+	return roster.CallWorkers(ctx, k.cfg.Roster, k.cfg.Roster.ClusterWorkers(), callKeyState, struct{}{})
 }
 
 // Newest returns the key with which the worker seals live state for a move.

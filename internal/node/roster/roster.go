@@ -114,12 +114,9 @@ func (r *Roster) WorkerName(id string) string {
 	return name
 }
 
-// CallWorkers sends req to all of workers concurrently; for this node it calls local instead. It
-// returns the responses by worker id, and the names of the workers that failed or did not
-// respond within CallTimeout.
-func CallWorkers[Req, Resp any](ctx context.Context, r *Roster, workers []*wire.WorkerRow, m peer.JSONMethod[Req, Resp], req Req,
-	local func(context.Context, Req) (Resp, error),
-) (responses map[string]Resp, unreachable []string) {
+// CallWorkers sends req to all of workers concurrently. It returns the responses by worker id, and the names
+// of the workers that failed or did not respond within CallTimeout. That timeout does not apply to this node.
+func CallWorkers[Req, Resp any](ctx context.Context, r *Roster, workers []*wire.WorkerRow, m peer.Method[Req, Resp], req Req) (responses map[string]Resp, unreachable []string) {
 	remote, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	responses = make(map[string]Resp)
@@ -127,13 +124,11 @@ func CallWorkers[Req, Resp any](ctx context.Context, r *Roster, workers []*wire.
 	var wg sync.WaitGroup
 	for _, w := range workers {
 		wg.Go(func() {
-			var resp Resp
-			var err error
+			call := remote
 			if w.GetId() == r.Self {
-				resp, err = local(ctx, req)
-			} else {
-				resp, err = m.Call(remote, r.Peers, w.GetEndpoint().MgmtAddr(), req)
+				call = ctx
 			}
+			resp, err := m.CallWorker(call, r.Peers, w, req)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {

@@ -24,7 +24,7 @@ const (
 	sessionsMax     = 100
 )
 
-const callExcerpt peer.JSONMethod[excerptRequest, excerpt] = "node.journal"
+var callExcerpt = peer.Method[excerptRequest, excerpt]{Name: "node.journal", ServedBy: peer.AnyNode}
 
 var measures = map[string]meter.Measure{admin.ByCalls: meter.ByCalls, admin.ByTime: meter.ByTime, admin.ByBytes: meter.ByBytes}
 
@@ -61,7 +61,7 @@ func (r *Reader) readExcerpt(ctx context.Context, req excerptRequest) (excerpt, 
 
 // collectExcerpts returns the excerpts of the nodes that respond, and the names of the other nodes.
 func (r *Reader) collectExcerpts(ctx context.Context, req excerptRequest) (_ []excerpt, unreachable []string) {
-	byID, unreachable := roster.CallWorkers(ctx, r.roster, r.nodes(), callExcerpt, req, r.readExcerpt)
+	byID, unreachable := roster.CallWorkers(ctx, r.roster, r.nodes(), callExcerpt, req)
 	slices.Sort(unreachable)
 	return slices.SortedFunc(maps.Values(byID), func(a, b excerpt) int { return cmp.Compare(a.Node, b.Node) }), unreachable
 }

@@ -4,40 +4,13 @@ import (
 	"context"
 	"crypto/sha256"
 	"io"
-	"sync"
-	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
 
-const (
-	// drawsMax bounds the search for an id. It finds a given slot with a probability of 99.97%.
-	drawsMax = 8 * wire.Slots
-	// silenceMemory is how long no ids are chosen in a cell that has not responded.
-	silenceMemory = 5 * time.Second
-)
-
-// silentCells holds the cells that have not responded recently, so that no id depends on a cell that is down.
-type silentCells struct {
-	mu    sync.Mutex
-	until map[uint32]time.Duration
-}
-
-func (c *silentCells) has(cell uint32, now time.Duration) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return now < c.until[cell]
-}
-
-func (c *silentCells) add(cell uint32, now time.Duration) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.until == nil {
-		c.until = map[uint32]time.Duration{}
-	}
-	c.until[cell] = now + silenceMemory
-}
+// drawsMax bounds the search for an id. It finds a given slot with a probability of 99.97%.
+const drawsMax = 8 * wire.Slots
 
 // ChooseID returns id, which is random, or another random id, such that the session's cell responds. If nearby is
 // set, that is this node's cell, provided that it has slots. Otherwise all cells get their share.
@@ -77,19 +50,7 @@ func (r *Router) accepts(ctx context.Context, id string, nearby bool) bool {
 	if here || leaving {
 		return !leaving
 	}
-	return !(nearby && hasSlots) && r.responds(ctx, cell)
-}
-
-// responds pings a cell, unless it has been silent recently.
-func (r *Router) responds(ctx context.Context, cell uint32) bool {
-	silent := r.silent.has(cell, r.cfg.Clock.Now())
-	if silent || r.ping(ctx, cell) {
-		return !silent
-	}
-	if ctx.Err() == nil {
-		r.silent.add(cell, r.cfg.Clock.Now())
-	}
-	return false
+	return !(nearby && hasSlots) && r.cfg.Cells.Responds(ctx, cell)
 }
 
 // IsNearby reports whether ChooseID with nearby would keep id.

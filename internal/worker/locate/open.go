@@ -25,8 +25,7 @@ func (r *Router) Open(ctx context.Context, o *wire.OpenSession) (res *wire.Resul
 		if cell == r.OwnCell() {
 			res, err = r.openHere(ctx, o, false)
 		} else {
-			res = &wire.Result{}
-			err = r.callCell(ctx, cell, OpenMethod, o, res)
+			res, err = r.cfg.Cells.Open(ctx, cell, o)
 		}
 		return res.GetCell(), res.GetCode() == wire.Code_OTHER_CELL, err
 	})
@@ -35,7 +34,7 @@ func (r *Router) Open(ctx context.Context, o *wire.OpenSession) (res *wire.Resul
 
 // ServeOpen serves an Open that a node of another cell has authorized. The result's row has no state.
 func (r *Router) ServeOpen(ctx context.Context, o *wire.OpenSession) (*wire.Result, error) {
-	if err := r.checkServing(); err != nil {
+	if err := r.CheckServing(); err != nil {
 		return nil, err
 	}
 	res, err := r.openHere(ctx, o, true)

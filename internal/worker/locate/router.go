@@ -15,25 +15,15 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The methods that a Router calls in other cells.
-const (
-	LocateMethod = "session.locate" // Router.ServeLocate
-	OpenMethod   = "session.open"   // Router.ServeOpen
-)
-
-const (
-	// Timeout bounds a wait for the log, or for the leader to assign an owner. The client then retries.
-	Timeout = 2 * time.Second
-	// A request to another cell that has no response after pingAfter fails, unless the cell responds to a ping within
-	// pingTimeout. Their sum is below the time after which a client avoids this node.
-	pingAfter   = 200 * time.Millisecond
-	pingTimeout = 500 * time.Millisecond
-)
+// Timeout bounds a wait for the log, or for the leader to assign an owner. The client then retries.
+const Timeout = 2 * time.Second
 
 // Cells reaches the other cells of the cluster. See cells.Client.
 type Cells interface {
 	Follow(session string, try func(cell uint32) (next uint32, elsewhere bool, err error)) error
-	Call(ctx context.Context, cell uint32, method string, req, resp proto.Message) error
+	Locate(ctx context.Context, cell uint32, req *wire.LocateReq) (*wire.LocateResp, error)
+	Open(ctx context.Context, cell uint32, o *wire.OpenSession) (*wire.Result, error)
+	Responds(ctx context.Context, cell uint32) bool
 	AwaitAnnounced(ctx context.Context, version uint64)
 }
 
@@ -69,7 +59,6 @@ type Router struct {
 	cache    locationCache
 	lookups  lookupCount
 	catchUps catchUps
-	silent   silentCells
 }
 
 // New returns a Router that works until ctx ends.
@@ -90,33 +79,8 @@ func (r *Router) follow(session string, try func(cell uint32) (uint32, bool, err
 	return r.cfg.Cells.Follow(session, try)
 }
 
-// callCell sends a request to another cell. It waits for a slow cell, but not for a dead one.
-func (r *Router) callCell(ctx context.Context, cell uint32, method string, req, resp proto.Message) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer r.cfg.Clock.AfterFunc(pingAfter, func() {
-		r.cfg.Spawn(func() {
-			if !r.ping(ctx, cell) {
-				cancel()
-			}
-		})
-	}).Stop()
-	err := r.cfg.Cells.Call(ctx, cell, method, req, resp)
-	if code := wire.CodeOf(err); err != nil && code != wire.Code_RETRY && code != wire.Code_STATE_TOO_NEW {
-		return wire.Errorf(wire.Code_RETRY, "the session's cell cannot serve at the moment (%v): retry", err)
-	}
-	return err
-}
-
-// ping reports whether a node of another cell serves.
-func (r *Router) ping(ctx context.Context, cell uint32) bool {
-	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
-	defer cancel()
-	return r.cfg.Cells.Call(ctx, cell, LocateMethod, &wire.LocateReq{}, &wire.LocateResp{}) == nil
-}
-
-// checkServing returns UNAVAILABLE if another cell should try another node.
-func (r *Router) checkServing() error {
+// CheckServing returns UNAVAILABLE if another cell should try another node.
+func (r *Router) CheckServing() error {
 	if !r.cfg.Serving() {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "its nodes are stopping, or have no quorum")
 	}
@@ -139,8 +103,7 @@ func (r *Router) locateIn(ctx context.Context, cell uint32, req *wire.LocateReq)
 	if cell == r.OwnCell() {
 		return r.locateHere(ctx, req)
 	}
-	resp := &wire.LocateResp{}
-	err := r.callCell(ctx, cell, LocateMethod, req, resp)
+	resp, err := r.cfg.Cells.Locate(ctx, cell, req)
 	if loc := resp.GetLocation(); err == nil && !req.GetInLog() && loc.GetValid() && r.hasEnded(loc.GetOwner()) {
 		req = proto.CloneOf(req) // the node that has responded lags behind the roster, and may be cut off
 		req.InLog = true
@@ -159,8 +122,8 @@ func (r *Router) hasEnded(o *wire.Owner) (ended bool) {
 
 // ServeLocate serves a lookup of another cell's node. It counts towards lookupsMax like a client's.
 func (r *Router) ServeLocate(ctx context.Context, req *wire.LocateReq) (*wire.LocateResp, error) {
-	if err := r.checkServing(); err != nil || req.GetSession() == "" {
-		return &wire.LocateResp{}, err
+	if err := r.CheckServing(); err != nil {
+		return nil, err
 	}
 	return r.locateHere(ctx, req)
 }

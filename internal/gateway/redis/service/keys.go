@@ -15,7 +15,7 @@ import (
 )
 
 // methodKeys sends keyspace queries to the leader.
-const methodKeys = "keys"
+var methodKeys = peer.Method[*wire.KeyQueryReq, *wire.KeyQueryResp]{Name: "keys", ServedBy: peer.NodeOfOwnCell}
 
 const (
 	// keyQueriesMax and keyQueryBytesMax bound one request to the leader, and
@@ -155,16 +155,16 @@ func (r *keyReader) queryLeader(batch []keyQuery) []*wire.KeyAnswer {
 	if addr == "" {
 		return nil
 	}
-	resp := &wire.KeyQueryResp{}
 	req := &wire.KeyQueryReq{Queries: queries, Term: s.group.Raft().CurrentTerm()}
-	if err := peer.Invoke(ctx, s.cfg.Peers, addr, methodKeys, req, resp); err != nil || len(resp.GetAnswers()) > len(batch) {
+	resp, err := methodKeys.Call(ctx, s.cfg.Peers, addr, req)
+	if err != nil || len(resp.GetAnswers()) > len(batch) {
 		return nil
 	}
 	return resp.GetAnswers()
 }
 
-func (s *Service) serveKeyQueries(ctx context.Context, from peer.Caller, req *wire.KeyQueryReq) (*wire.KeyQueryResp, error) {
-	answers := s.AnswerQueriesAsLeader(ctx, req.GetQueries(), from.Node, req.GetTerm())
+func (s *Service) serveKeyQueries(ctx context.Context, req *wire.KeyQueryReq) (*wire.KeyQueryResp, error) {
+	answers := s.AnswerQueriesAsLeader(ctx, req.GetQueries(), peer.CallerOf(ctx).Node, req.GetTerm())
 	if answers == nil {
 		_, leader := s.group.Leader()
 		return nil, group.ErrNotLeader(leader)

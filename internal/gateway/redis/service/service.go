@@ -56,7 +56,7 @@ func New(cfg Config) *Service {
 // Start connects the service to its group, and registers the handler for queries of followers.
 func (s *Service) Start(g Group, services *peer.Services) {
 	s.group = g
-	peer.Register(services, methodKeys, func() *wire.KeyQueryReq { return &wire.KeyQueryReq{} }, s.serveKeyQueries)
+	methodKeys.Register(services, s.serveKeyQueries)
 }
 
 // TrackWrites records the keyspace writes among cmds as pending. They end when the returned

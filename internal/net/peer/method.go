@@ -1,0 +1,157 @@
+package peer
+
+import (
+	"context"
+	"encoding/json"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Method declares a call between nodes. Req and Resp determine the codec: protobuf for a proto.Message, and
+// JSON for any other type.
+type Method[Req, Resp any] struct {
+	Name     string
+	ServedBy Servers // required
+	Lane     Lane
+	// DuringRecovery lets a recovering cell serve the method to other cells.
+	DuringRecovery bool
+}
+
+// Servers says which nodes serve a method.
+type Servers uint8
+
+const (
+	// AnyNode serves the nodes of all cells.
+	AnyNode Servers = iota + 1
+	// NodeOfOwnCell serves only the nodes of its own cell. Other nodes get UNAVAILABLE, as if nothing listened:
+	// the address that they dialled has passed to a node of another cell.
+	NodeOfOwnCell
+	// NodeOfCell serves a call that names its cell. Package cells sends such calls.
+	NodeOfCell
+	// LeaderOfCell is like NodeOfCell, but other nodes than the leader return NOT_LEADER.
+	LeaderOfCell
+)
+
+func (s Servers) namesCell() bool { return s == NodeOfCell || s == LeaderOfCell }
+
+// Lane selects one of the connections between two nodes. Each has its own limit on calls in flight, so the
+// requests of users cannot displace proposals, lease renewals or handoffs (P9).
+type Lane uint8
+
+const (
+	// ControlLane carries the calls with which nodes run the cluster.
+	ControlLane Lane = iota
+	// SessionLane carries the calls, queries, lookups and Opens of sessions.
+	SessionLane
+	// GatewayLane carries the requests of the HTTP API and the Redis port to other cells. They may wait for seconds.
+	GatewayLane
+)
+
+// limit bounds the calls in flight on an inbound connection, and the total size of their bodies.
+type limit struct{ calls, bytes int }
+
+// laneLimits exceed the sums of a node's limits on the users of each lane, so that one user's slow requests cannot
+// fill a lane. Config.CallsMax bounds ControlLane.
+var laneLimits = map[Lane]limit{SessionLane: {1 << 15, 512 << 20}, GatewayLane: {1 << 16, 512 << 20}}
+
+// Register makes fn the handler of m in s, in place of any earlier handler.
+//
+// fn may be called concurrently. Its ctx ends at the caller's deadline, when the caller gives up, and when the
+// connection ends. A *wire.Error reaches the caller with code, message and leader; any other error as INTERNAL.
+func (m Method[Req, Resp]) Register(s *Services, fn func(context.Context, Req) (Resp, error)) {
+	if m.ServedBy == 0 {
+		panic("peer: the method " + m.Name + " does not say who serves it")
+	}
+	s.add(m.Name, handler{servedBy: m.ServedBy, lane: m.Lane, local: fn, serve: func(ctx context.Context, body []byte) (_ []byte, err error) {
+		if m.ServedBy.namesCell() {
+			if body, err = s.openCellCall(body, m.ServedBy, m.DuringRecovery); err != nil {
+				return nil, err
+			}
+		}
+		req, err := decode[Req](body, m.ServedBy)
+		if err != nil {
+			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "cannot decode the request to %q: %v", m.Name, err)
+		}
+		resp, err := fn(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		return encode(resp)
+	}})
+}
+
+// Call sends req to the node whose management port is at addr (host:port). It dials if necessary; calls share
+// connections. The deadline and the cancellation of ctx reach the other node.
+//
+// An error always has a *wire.Error in its chain. If the other node responded, it is that node's error.
+// Otherwise: OVERLOADED and FRAME_TOO_LARGE if nothing was sent; WRONG_CLUSTER, WRONG_VERSION or NOT_AUTHORISED
+// if the handshake was rejected; DEADLINE_EXCEEDED if ctx's deadline passed; SHUTTING_DOWN after Close; and
+// UNAVAILABLE for all other failures. After DEADLINE_EXCEEDED and UNAVAILABLE the call may or may not have run.
+func (m Method[Req, Resp]) Call(ctx context.Context, p *Peers, addr string, req Req) (Resp, error) {
+	return m.CallInCell(ctx, p, addr, nil, req)
+}
+
+// CallInCell is Call for a method of NodeOfCell or LeaderOfCell. It sets the body of envelope, which names the cell.
+func (m Method[Req, Resp]) CallInCell(ctx context.Context, p *Peers, addr string, envelope *wire.CellCall, req Req) (resp Resp, err error) {
+	if m.ServedBy.namesCell() != (envelope != nil) {
+		return resp, wire.Errorf(wire.Code_INTERNAL, "%q was not sent as it is declared: a call to a cell needs package cells", m.Name)
+	}
+	body, err := encode(req)
+	if err == nil && envelope != nil {
+		envelope.Body = body
+		body, err = proto.Marshal(envelope)
+	}
+	if err != nil {
+		return resp, wire.Errorf(wire.Code_BAD_REQUEST, "cannot encode the request to %q: %v", m.Name, err)
+	}
+	if body, err = p.call(ctx, route{addr, m.Lane}, m.Name, body); err != nil {
+		return resp, err
+	}
+	decoded, err := decode[Resp](body, m.ServedBy)
+	if err != nil {
+		return resp, wire.Errorf(wire.Code_INTERNAL, "cannot decode the response to %q from %s: %v", m.Name, addr, err)
+	}
+	return decoded, nil
+}
+
+// CallWorker is Call for the node of a worker. If that is this node, it is a function call of the handler: nothing
+// is copied, and errors are the handler's own.
+func (m Method[Req, Resp]) CallWorker(ctx context.Context, p *Peers, w *wire.WorkerRow, req Req) (resp Resp, err error) {
+	if w.GetId() != p.cfg.Self {
+		return m.Call(ctx, p, w.GetEndpoint().MgmtAddr(), req)
+	}
+	h, err := p.cfg.Services.find(m.Name)
+	if err != nil {
+		return resp, err
+	}
+	return h.local.(func(context.Context, Req) (Resp, error))(ctx, req)
+}
+
+// Via returns CallWorker with p as its Peers.
+func (m Method[Req, Resp]) Via(p *Peers) func(context.Context, *wire.WorkerRow, Req) (Resp, error) {
+	return func(ctx context.Context, w *wire.WorkerRow, req Req) (Resp, error) {
+		return m.CallWorker(ctx, p, w, req)
+	}
+}
+
+func encode(v any) ([]byte, error) {
+	if msg, ok := v.(proto.Message); ok {
+		return proto.Marshal(msg)
+	}
+	return json.Marshal(v)
+}
+
+// decode drops the fields of newer builds from a call to a cell. They must not enter this cell's log, because the
+// state's hash would include them only after an upgrade.
+func decode[T any](body []byte, servedBy Servers) (T, error) {
+	var zero T
+	if msg, ok := any(zero).(proto.Message); ok {
+		msg = msg.ProtoReflect().New().Interface()
+		return msg.(T), proto.UnmarshalOptions{DiscardUnknown: servedBy.namesCell()}.Unmarshal(body, msg)
+	}
+	v := new(T)
+	err := json.Unmarshal(body, v)
+	return *v, err
+}
