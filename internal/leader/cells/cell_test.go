@@ -94,7 +94,7 @@ func (c *testCell) addNode(network pipeNetwork) {
 	n.peers = peer.New(peer.Config{Self: id, Services: services, Network: network, TLS: &tls.Config{}})
 	n.serves.Store(true)
 	n.Client = NewClient(Config{
-		Self: id, Log: nodeLog{n}, View: c.View, Peers: n.peers, Services: services, Clock: env.OSClock{}, Logger: slog.New(slog.DiscardHandler),
+		Self: id, Log: nodeLog{n}, View: c.View, Peers: n.peers, Services: services, Clock: bubbleClock{began: c.began}, Logger: slog.New(slog.DiscardHandler),
 		CheckReady: func() error { return nil }, Serves: n.serves.Load,
 	})
 	MethodLocate.Register(services, func(context.Context, *wire.LocateReq) (*wire.LocateResp, error) {
@@ -122,6 +122,14 @@ func (c *testCell) lead() (stop func()) {
 	c.t.Cleanup(stop)
 	return stop
 }
+
+// bubbleClock begins with its test, as a node's clock begins with its process.
+type bubbleClock struct {
+	env.OSClock
+	began time.Time
+}
+
+func (c bubbleClock) Now() time.Duration { return time.Since(c.began) }
 
 // nodeLog implements Log.
 type nodeLog struct{ n *testNode }

@@ -172,6 +172,7 @@ func (e *exchange) sync(ctx context.Context, cell uint32) error {
 	if err != nil {
 		return err
 	}
+	e.endBackoff(cell)
 	if err := e.commitCopy(ctx, resp.GetCopy()); err != nil {
 		return err
 	}
@@ -179,6 +180,17 @@ func (e *exchange) sync(ctx context.Context, cell uint32) error {
 		_, err = e.call(ctx, cell, &wire.RosterReq{Copy: theirs})
 	}
 	return err
+}
+
+// endBackoff makes run visit a cell at once that has failed before and responds again. Otherwise a new cell could get
+// slots while Opens still do not wait for it (C11).
+func (e *exchange) endBackoff(cell uint32) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if state := e.cells[cell]; state != nil && state.err != nil {
+		state.err, state.retryAt = nil, 0
+		e.wake.notify()
+	}
 }
 
 func (e *exchange) call(ctx context.Context, cell uint32, req *wire.RosterReq) (*wire.RosterResp, error) {

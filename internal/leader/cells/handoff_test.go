@@ -80,3 +80,23 @@ func (c *testCell) has(session string) (found bool) {
 	c.View(func(st *store.Store) { _, found = st.Session(session) })
 	return found
 }
+
+// A cell fails its first exchange while it forms. Once it has got slots, Opens wait for it again (C11).
+func TestNewCellIsAwaitedAfterAHandoff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, second := newCells(t, 1)
+		first.must(&wire.Command{Kind: &wire.Command_SetCellState{SetCellState: &wire.SetCellState{Cell: second.id, State: wire.CellState_CELL_STATE_ACTIVE}}})
+		first.lead()
+		synctest.Wait()
+		second.lead()
+		time.Sleep(compareEvery / 2)
+		first.must(&wire.Command{Kind: &wire.Command_PauseHandoffs{PauseHandoffs: &wire.PauseHandoffs{Paused: true}}})
+		version := first.record().GetVersion()
+		first.nodes[0].AwaitAnnounced(t.Context(), version)
+		var known uint64
+		second.View(func(st *store.Store) { known = st.Cells().Record(first.id).GetVersion() })
+		if second.record().SlotCount() == 0 || known < version {
+			t.Errorf("the second cell has %d slots, and version %d of the first cell's record instead of %d", second.record().SlotCount(), known, version)
+		}
+	})
+}
