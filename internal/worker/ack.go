@@ -31,7 +31,6 @@ func (s *session) hasReplyRoom(q *queue, batched []*request, r *request) bool {
 // refuseCacheFull refuses a request, before it runs, because its reply could
 // not be cached, and requests an acknowledgement from the client. s.mu is held.
 func (s *session) refuseCacheFull(q *queue, r *request) {
-	delete(q.bySeq, r.seq)
 	s.sendResponse(q, r, &wire.Response{Code: wire.Code_REPLY_CACHE_FULL, Message: refusalMessage(wire.Code_REPLY_CACHE_FULL)})
 	s.requestAck(q)
 	s.startReadyQueries(q)
@@ -82,7 +81,7 @@ func (s *session) handleAck(q *queue, f *wire.PushAck) {
 	if q.acking {
 		return
 	}
-	if !s.hasAckToCommit(q) || len(q.waiting) > 0 {
+	if !s.hasAckToCommit(q) || q.hasQueuedWrite() {
 		q.ackWanted = false // the client has responded; if that frees nothing, the next refusal requests again
 		return
 	}

@@ -18,7 +18,7 @@ const (
 	failureBytesMax = 256
 )
 
-// alarmRun is one run of an alarm, or one step of a task. It implements batchSource.
+// alarmRun is one run of an alarm, or one step of a task. It implements work.
 type alarmRun struct {
 	alarm *wire.Timer
 	state *wire.TimerState
@@ -26,36 +26,41 @@ type alarmRun struct {
 	committed func(res *wire.Result)
 }
 
-func (run *alarmRun) runHandlers(b *batch) {
-	var w *wire.Write
+func (run *alarmRun) run(b *batch, r *request) (w *wire.Write, err error) {
 	if run.alarm.GetId().IsTask() && run.state.GetResult() == nil {
-		w = run.advanceTask(b)
+		w, err = run.advanceTask(b, r.refusal)
 	} else {
-		w = run.runHandler(b)
+		w, err = run.runHandler(b, r)
 	}
-	if w != nil {
-		w.Reply, w.Origin = nil, &wire.Write_Timer{Timer: &wire.TimerOrigin{Id: run.alarm.GetId(), Set: run.alarm.GetSet()}}
-		b.addWrite(w)
+	if err == nil {
+		w.Origin = &wire.Write_Timer{Timer: &wire.TimerOrigin{Id: run.alarm.GetId(), Set: run.alarm.GetSet()}}
+	}
+	return w, err
+}
+
+func (run *alarmRun) finish(_ *batch, _ *request, res *wire.Result, err error) {
+	if err == nil && run.committed != nil {
+		run.committed(res)
 	}
 }
 
 // runHandler runs the alarm's handler, the task's result handler, or the failure hook of either.
-func (run *alarmRun) runHandler(b *batch) *wire.Write {
-	r, id := b.reqs[0], run.alarm.GetId()
+func (run *alarmRun) runHandler(b *batch, r *request) (*wire.Write, error) {
+	id := run.alarm.GetId()
 	client := r.aimAtAlarm(run.alarm, run.state, run.state.GetFailure())
 	if r.origin == handler.FromAlarmFailure && !b.s.w.hasFailureHook(id) {
 		r.outcome = handler.ErrorReply(handler.ErrNoFailureHook)
 	}
 	b.over.RemoveTimer(run.alarm) // a result handler may start its task again
-	w := b.invokeHandler(r, client, b.act.opener)
-	if w == nil {
-		return nil
+	w, err := b.invokeHandler(r, client, b.act.opener)
+	if err != nil {
+		return nil, err
 	}
 	// The next run comes first, so that the handler can cancel or replace it.
 	if next := run.scheduleNext(b.s, r, w.GetReply()); next != nil {
 		w.Timers = slices.Insert(w.Timers, 0, next)
 	}
-	return w
+	return w, nil
 }
 
 // aimAtAlarm makes r run the handler of an alarm or of a task's result or, if failure is not nil, the failure
@@ -119,57 +124,4 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 // setAlarmAgain returns the change that gives an alarm another state and time, and keeps its payload.
 func setAlarmAgain(id *wire.TimerID, state *wire.TimerState, afterUS uint64) *wire.TimerChange {
 	return &wire.TimerChange{Id: id, KeepPayload: true, AfterUs: afterUS, State: state}
-}
-
-func (run *alarmRun) handleResults(b *batch, res []*wire.Result, err error) {
-	s := b.s
-	if err == nil && res[0].GetCode() == wire.Code_OK && run.committed != nil {
-		run.committed(res[0])
-	}
-	if s.act != b.act {
-		return
-	}
-	if err != nil {
-		if code := wire.CodeOf(err); code == wire.Code_SHUTTING_DOWN {
-			s.deactivate(code, shutdownMessage)
-		} else {
-			run.handleRefusal(s, code, errorMessage(err))
-		}
-		return
-	}
-	if !b.applyResult(b.reqs[0], b.cmds[0], res[0]) {
-		return
-	}
-	switch code := res[0].GetCode(); code {
-	case wire.Code_OK:
-		delete(s.alarmTimer.tried, run.alarm.GetId().Label())
-		if !s.stale {
-			s.sendAllPushes()
-		}
-	case wire.Code_RETRY:
-		// The alarm is not due yet in log time. Run it again when it is due.
-		t := s.alarmTimer.lastAttempt(run.alarm)
-		t.retryAt = s.w.cfg.Clock.Now() + time.Duration(run.alarm.GetDueUs()-res[0].GetTimeUs())*time.Microsecond
-		s.alarmTimer.recordAttempt(run.alarm, t)
-	default:
-		run.handleRefusal(s, code, refusalMessage(code))
-	}
-}
-
-// handleRefusal schedules a retry of the handler if the refusal is temporary.
-// Otherwise the refusal becomes the handler's outcome. s.mu is held.
-func (run *alarmRun) handleRefusal(s *session, code wire.Code, why string) {
-	t := s.alarmTimer.lastAttempt(run.alarm)
-	switch {
-	case code == wire.Code_OVERLOADED, code == wire.Code_SEQ_MISMATCH:
-		// The log had no room, or the activation was stale. The retry that was scheduled with this run suffices.
-	case code == wire.Code_BUDGET_EXCEEDED, code == wire.Code_QUOTA_EXCEEDED, t.outcome != nil:
-		if t.pause == 0 {
-			s.w.cfg.Logger.Error("the writes of an alarm handler were refused; it runs again until there is room", "session", s.id, "alarm", run.alarm.GetId().Label(), "why", why)
-		}
-		t.pause = min(max(2*t.pause, alarmRetry), alarmRetryMax)
-		s.alarmTimer.recordAttempt(run.alarm, t)
-	default:
-		s.alarmTimer.recordAttempt(run.alarm, alarmAttempt{outcome: &wire.Reply{Code: code, Message: why}})
-	}
 }

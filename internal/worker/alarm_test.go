@@ -228,7 +228,7 @@ func TestAlarms(t *testing.T) {
 			t.Errorf("in ten minutes the handler ran %d times, with %d lines in the log", runs, lines)
 		}
 		w.must(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: 1 << 30}}})
-		w.run(alarmRetryMax)
+		w.run(workRetryMax)
 		if got := w.state("s", "ran again"); got != "1" {
 			t.Errorf("when there was room it took effect %s times", got)
 		}

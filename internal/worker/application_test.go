@@ -11,7 +11,10 @@ type testApp struct {
 	onAlarm  func(*handler.Tx, string, []byte) error
 	onFreeze func(string, handler.Fence) ([]byte, error)
 	onResume func(string, uint64, []byte, bool)
-	onEnd    func(string, handler.EndReason)
+	// onHook runs the hooks that hooks lists.
+	onHook func(*handler.Tx) error
+	hooks  handler.Hooks
+	onEnd  func(string, handler.EndReason)
 }
 
 func newTestApp() *testApp {
@@ -49,13 +52,17 @@ func (a *testApp) OnEnd(h func(string, handler.EndReason))                { a.on
 func (a *testApp) Method(name string) handler.Method { return a.methods[name] }
 
 func (a *testApp) Hooks() handler.Hooks {
-	return handler.Hooks{Alarm: a.onAlarm != nil, Freeze: a.onFreeze != nil, Resume: a.onResume != nil, End: a.onEnd != nil}
+	h := a.hooks
+	h.Alarm, h.Freeze, h.Resume, h.End = a.onAlarm != nil, a.onFreeze != nil, a.onResume != nil, a.onEnd != nil
+	return h
 }
 
 func (a *testApp) Invoke(tx *handler.Tx, c handler.Call) ([]byte, error) {
 	switch {
 	case c.Origin == handler.FromAlarm:
 		return nil, a.onAlarm(tx, c.Method, c.Payload)
+	case c.Origin > handler.FromAlarm:
+		return nil, a.onHook(tx)
 	case a.methods[c.Method].Kind == handler.MethodRead:
 		return a.Query(tx.View(), c.Method, c.Payload)
 	}

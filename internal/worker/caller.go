@@ -100,8 +100,7 @@ func (c *caller) markHandlerReturned(now time.Duration) error {
 	return why
 }
 
-// resetForRerun prepares for another run of the handler, after the log refused the last
-// run's writes because it had refused an earlier request.
+// resetForRerun prepares for another run of the handler, after a run that had no effect.
 func (c *caller) resetForRerun() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

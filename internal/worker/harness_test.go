@@ -248,7 +248,7 @@ func (w *world) register(name string, predecessor uint64) *wire.Result {
 func (w *world) moved(name string, predecessor uint64, host string) *wire.Result {
 	return w.must(&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{
 		Id: name, Name: name, Nonce: fresh(16), Predecessor: predecessor, Endpoint: &wire.Endpoint{Host: host, UserPort: 1, MgmtPort: 2},
-		Place: &wire.Place{Boot: "boot", Inode: 7, Local: true},
+		Place: &wire.Place{Boot: "boot", Inode: 7, Local: true}, StateVersion: w.mux.hooks.StateVersion,
 	}}})
 }
 
@@ -578,7 +578,7 @@ func (w *world) idle(worker, session string) {
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return !s.busy && len(s.ops) == 0
+		return !s.isBusy() && len(s.ops) == 0
 	})
 }
 

@@ -112,12 +112,12 @@ func (w *Worker) awaitBriefly(wait func(context.Context) error) bool {
 }
 
 // countKeyOutcome counts a call that was answered from a record, or was refused because of its key.
-func (c *counters) countKeyOutcome(r *request, res *wire.Result) {
+func (c *counters) countKeyOutcome(r *request, res *wire.Result, err error) {
 	if r.external == nil || r.external.keyed == nil {
 		return
 	}
-	switch code := cmp.Or(res.GetCode(), res.GetReply().GetCode()); {
-	case res.GetCode() == wire.Code_OK && (r.external.replayed || res.GetReply().GetReplayed()):
+	switch code := cmp.Or(wire.CodeOf(err), res.GetReply().GetCode()); {
+	case err == nil && (r.external.replayed || res.GetReply().GetReplayed()):
 		c.add(KeyReplayed)
 	case code == wire.Code_IDEMPOTENCY_KEY_REUSED:
 		c.add(KeyReused)

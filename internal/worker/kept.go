@@ -85,12 +85,10 @@ func keepMessage(over *handler.Overlay, m *wire.Message, now time.Time) *wire.Ti
 	kept := &wire.KeptFailure{
 		Cause: m.GetCause(), Error: &wire.Reply{Code: m.GetFailure(), Message: m.GetFailureText()}, WallUs: now.UnixMicro(), To: m.GetTo(), Method: m.GetMethod(),
 	}
-	c := &wire.TimerChange{
+	return &wire.TimerChange{
 		Id:      &wire.TimerID{Kind: wire.TimerKind_TIMER_KIND_RETURNED, Name: fmt.Sprintf("%016x", m.GetCause())},
 		AfterUs: keptUS, Payload: m.GetPayload(), State: &wire.TimerState{Kept: kept},
 	}
-	over.ChangeTimer(c)
-	return c
 }
 
 // resolveFailure is the handler of wire.ResolveMethod. It removes a kept failure, and runs the failure's handler or hook

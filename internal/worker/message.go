@@ -1,9 +1,6 @@
 package worker
 
 import (
-	"cmp"
-	"time"
-
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
@@ -19,70 +16,40 @@ type inbox struct {
 	// delivered is the id of the last message whose Write has taken effect. The local state
 	// machine may still hold that message.
 	delivered uint64
-	// refusal is the outcome of the message with the id refused, whose handler's writes the log
-	// will not accept.
-	refused uint64
-	refusal *wire.Reply
-	// retryAt is when the next delivery may begin, by the worker's clock. wakeups.poll starts it.
-	retryAt time.Duration
-	room    roomWait
 	// unkept is the id of the last returned message that the session had no room to keep.
 	unkept uint64
 }
 
-// roomWaitMax is how long a hook is retried while the log has no room for its writes. It is bounded,
-// because the hooks of two sessions could wait for each other's inbox.
-const roomWaitMax = 30 * time.Second
+// messageSource offers the first messages of a session's inbox, which is one lane.
+type messageSource struct{}
 
-// roomWait limits the retries of one hook. The zero value has not waited yet.
-type roomWait struct{ until time.Duration }
+func (messageSource) hasWork(s *session) bool { return s.inbox.pending }
 
-// shouldWait reports whether a hook whose writes were refused with code should run again.
-func (w *roomWait) shouldWait(code wire.Code, now time.Duration) bool {
-	if code != wire.Code_INBOX_FULL && code != wire.Code_BUDGET_EXCEEDED && code != wire.Code_QUOTA_EXCEEDED {
-		return false
-	}
-	w.until = cmp.Or(w.until, now+roomWaitMax)
-	return now < w.until
-}
-
-// delivery is a batch of messages. It implements batchSource.
-type delivery struct {
-	messages []*wire.Message
-	unkept   uint64        // a copy of inbox.unkept
-	replies  []*wire.Reply // of the handlers that have run
-}
-
-// takeMessageBatch returns a batch of the session's first messages, or nil. s.mu is held.
-func (s *session) takeMessageBatch() *batch {
-	if s.act == nil || !s.inbox.pending {
-		return nil
+func (src messageSource) offer(b *batch) {
+	s := b.s
+	if !s.inbox.pending || !s.isReady(src) {
+		return
 	}
 	var messages []*wire.Message
 	var sum store.Summary
-	if s.w.cfg.Clock.Now() >= s.inbox.retryAt {
-		s.w.cfg.View(func(st *store.Store) {
-			// A state machine that lags behind the epoch may hold messages that an earlier owner delivered.
-			if sum, _ = st.Session(s.id); sum.Epoch == s.act.epoch {
-				messages = st.Inbox(s.id, s.inbox.delivered, batchRequestsMax)
-			}
-		})
+	s.w.cfg.View(func(st *store.Store) {
+		// A state machine that lags behind the epoch may hold messages that an earlier owner delivered.
+		if sum, _ = st.Session(s.id); sum.Epoch == s.act.epoch {
+			messages = st.Inbox(s.id, s.inbox.delivered, batchRequestsMax)
+		}
+	})
+	if s.inbox.pending = len(messages) > 0; s.inbox.pending {
+		s.keepActive()
 	}
-	if len(messages) == 0 {
-		s.inbox.pending = false
-		return nil
-	}
-	s.keepActive()
-	b := &batch{s: s, act: s.act, source: &delivery{messages: messages, unkept: s.inbox.unkept}}
 	for _, m := range messages {
 		r := s.w.newMessageRequest(m, m.GetExpiresUs() == sum.ExpiresUS && len(s.act.numbers) == 0)
 		r.again, r.old = m.GetId() < s.act.epoch, s.act.guard.precedesEpoch(m.GetId()) // ids and epochs come from one counter
-		if m.GetId() == s.inbox.refused && r.outcome == nil {
-			r.outcome = s.inbox.refusal
+		// A hook cannot return its message, so it waits for room.
+		if r.work, r.lane, r.policy = (delivery{m}), src, &messagePolicy; r.origin != handler.FromMessage && r.outcome == nil {
+			r.policy = &hookPolicy
 		}
-		b.reqs = append(b.reqs, r)
+		b.add(r)
 	}
-	return b
 }
 
 // newMessageRequest returns the request that runs a message's handler or hook. expiring reports
@@ -112,89 +79,42 @@ func (r *request) messageClient() string {
 	return "message from " + r.event.peer
 }
 
-func (d *delivery) runHandlers(b *batch) {
-	s := b.s
-	for i, r := range b.reqs {
-		w := b.invokeHandler(r, r.messageClient(), b.act.opener)
-		if w == nil {
-			if r.notRun != nil {
-				s.mu.Lock()
-				s.inbox.retryAt = s.w.cfg.Clock.Now() + alarmRetry
-				s.mu.Unlock()
-			}
-			return
-		}
-		reply := w.GetReply()
-		from := &wire.Delivery{Id: r.seq, Failure: reply.GetCode(), FailureText: wire.Clip(reply.GetMessage(), failureBytesMax)}
-		if r.origin == handler.FromUndeliverable && reply.GetCode() != wire.Code_OK && (r.seq != d.unkept || !isMissingHook(reply)) {
-			keep := keepMessage(b.over, d.messages[i], s.w.cfg.Wall())
-			if keep == nil {
-				s.mu.Lock()
-				s.handleUnkeptMessage(r.seq, reply)
-				s.mu.Unlock()
-				return
-			}
+// delivery runs the handler or the hook of a message. It implements work.
+type delivery struct{ message *wire.Message }
+
+// run keeps a returned message whose hook has failed. Without room for it, the message and those behind it wait until the
+// hook succeeds or there is room. If the application has no hook, the message is dropped instead.
+func (d delivery) run(b *batch, r *request) (*wire.Write, error) {
+	w, err := b.invokeHandler(r, r.messageClient(), b.act.opener)
+	if err != nil {
+		return nil, err
+	}
+	reply := w.GetReply()
+	from := &wire.Delivery{Id: r.seq, Failure: reply.GetCode(), FailureText: wire.Clip(reply.GetMessage(), failureBytesMax)}
+	if r.origin == handler.FromUndeliverable && reply.GetCode() != wire.Code_OK {
+		switch keep := keepMessage(b.over, d.message, b.s.w.cfg.Wall()); {
+		case isMissingHook(reply) && (keep == nil || r.refusal != nil):
+		case keep == nil:
+			return nil, handler.ReplyError(reply)
+		default:
+			b.over.ChangeTimer(keep)
 			w.Timers, from = []*wire.TimerChange{keep}, &wire.Delivery{Id: r.seq}
 		}
-		d.replies, w.Reply, w.Origin = append(d.replies, reply), nil, &wire.Write_Delivery{Delivery: from}
-		if b.addWrite(w); b.isFull() {
-			return
-		}
 	}
+	w.Origin = &wire.Write_Delivery{Delivery: from}
+	return w, nil
 }
 
-// unkeptRetry is the pause before a failed hook runs again whose message cannot be kept.
-const unkeptRetry = 5 * time.Second
-
-// handleUnkeptMessage handles a returned message that the session has no room to keep. If the application has a
-// hook, the message and those behind it wait until the hook succeeds or there is room. Otherwise the next
-// batch drops the message. s.mu is held.
-func (s *session) handleUnkeptMessage(id uint64, hook *wire.Reply) {
-	if !isMissingHook(hook) {
-		if s.inbox.unkept != id {
-			s.w.counters.add(HookFailed)
-			s.w.cfg.Logger.Error("the hook for undeliverable messages failed, and the session has no room to keep the message; its inbox waits",
-				"session", s.id, "code", hook.GetCode().Label(), "err", hook.GetMessage())
-		}
-		s.inbox.refused, s.inbox.retryAt = 0, s.w.cfg.Clock.Now()+unkeptRetry
-		s.w.cfg.Clock.AfterFunc(unkeptRetry, func() {
-			if s.w.ctx.Err() == nil {
-				s.w.wakeups.wakeForMessages(s.id)
-			}
-		})
-	}
-	s.inbox.unkept = id
-}
-
-func (d *delivery) handleResults(b *batch, res []*wire.Result, err error) {
-	s := b.s
-	if err != nil {
-		s.inbox.retryAt = s.w.cfg.Clock.Now() + overloadRetry
-		if code := wire.CodeOf(err); code == wire.Code_SHUTTING_DOWN && s.act == b.act {
-			s.deactivate(code, shutdownMessage)
-		}
-		return
-	}
-	for i, r := range b.reqs {
-		if !b.applyResult(r, b.cmds[i], res[i]) {
-			return
-		}
-		switch code := res[i].GetCode(); {
-		case code == wire.Code_OK:
-			s.inbox.delivered, s.inbox.room = r.seq, roomWait{}
-			s.w.recordDelivery(s.id, d.messages[i], d.replies[i])
-		case code == wire.Code_SEQ_MISMATCH && (i > 0 || s.stale): // the handler saw other state than the row's
-		case code != wire.Code_SEQ_MISMATCH && r.origin == handler.FromUndeliverable && d.replies[i].GetCode() != wire.Code_OK:
-			s.handleUnkeptMessage(r.seq, d.replies[i])
-		case code == wire.Code_SEQ_MISMATCH, r.origin != handler.FromMessage && s.inbox.room.shouldWait(code, s.w.cfg.Clock.Now()):
-			// A hook cannot return its message, so it waits for room.
-			s.inbox.retryAt = s.w.cfg.Clock.Now() + alarmRetry
-		default:
-			s.inbox.refused, s.inbox.refusal = r.seq, &wire.Reply{Code: code, Message: refusalMessage(code)}
-		}
-	}
-	if !s.stale {
-		s.sendAllPushes()
+func (d delivery) finish(b *batch, r *request, _ *wire.Result, err error) {
+	switch s := b.s; {
+	case err == nil:
+		s.inbox.delivered = r.seq
+		s.w.recordDelivery(s.id, d.message, r.reply)
+	case r.origin == handler.FromUndeliverable && s.inbox.unkept != r.seq:
+		s.inbox.unkept = r.seq
+		s.w.counters.add(HookFailed)
+		s.w.cfg.Logger.Error("the hook for undeliverable messages failed, and the session has no room to keep the message; its inbox waits",
+			"session", s.id, "code", wire.CodeOf(err).Label(), "err", errorMessage(err))
 	}
 }
 

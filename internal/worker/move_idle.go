@@ -55,7 +55,7 @@ func (src *Source) hasStateToCarry(m *wire.PlannedMove) bool {
 	return w.streams.HasSession(m.GetSession()) || w.live.MustMove(m.GetSession(), m.GetEpoch())
 }
 
-// reserveSession adds a busy session to the worker's table, so that all its work is queued until
+// reserveSession adds a committing session to the worker's table, so that all its work is queued until
 // releaseSessions. It returns nil if the table has the session already.
 func (src *Source) reserveSession(id string) *session {
 	w := src.w
@@ -65,7 +65,7 @@ func (src *Source) reserveSession(id string) *session {
 		return nil
 	}
 	s := newSession(w, id)
-	s.busy = true
+	s.actor = actorCommitting
 	w.sessions[id] = s
 	return s
 }
@@ -74,6 +74,9 @@ func (src *Source) reserveSession(id string) *session {
 // their actors can only propose a command, which the log refuses if the session has moved.
 func releaseSessions(reserved []*session) {
 	for _, s := range reserved {
+		s.mu.Lock()
+		s.enter(actorWorking)
+		s.mu.Unlock()
 		s.runActor()
 	}
 }

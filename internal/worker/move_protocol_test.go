@@ -342,7 +342,7 @@ func (w *world) idleButParked(worker, session string) {
 	eventually(w.t, "only parked operations are left", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return !s.busy && len(s.ops) == 1
+		return !s.isBusy() && len(s.ops) == 1
 	})
 }
 
@@ -407,7 +407,7 @@ func TestWriteOvertakesTheAbort(t *testing.T) {
 			s := w.workers["a"].findSession("s")
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			return !s.busy
+			return !s.isBusy()
 		})
 		abort.Answer()
 		mv.failed(ch, wire.Code_OVERLOADED)

@@ -1,10 +1,10 @@
 package worker
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 const (
@@ -30,7 +30,6 @@ type callList struct {
 
 	resp       wire.CallResp // has the replies to the first calls
 	replyBytes int
-	running    bool // the batch that is executing or in flight has calls of the list
 	touched    bool // a batch has had calls of the list
 	ended      bool
 	done       chan struct{} // closed when ended is set
@@ -91,46 +90,11 @@ func (l *callList) replyFromCache(win *window) {
 // session's next owner. Running calls still get their outcome. s.mu is held.
 func (s *session) refuseNodeCalls() {
 	for _, l := range s.calls {
-		if !l.running {
+		if pending := l.pending(); len(pending) > 0 && !pending[0].running {
 			l.end(errNotOwner)
 		}
 	}
 	s.dropEndedCallLists()
-}
-
-// takeNodeCallBatch returns a batch of queued calls, or nil. Their lists stay queued until
-// they end. s.mu is held.
-func (s *session) takeNodeCallBatch() *batch {
-	if s.act == nil {
-		s.refuseNodeCalls()
-		return nil
-	}
-	for _, l := range s.calls {
-		if l.life != s.act.life {
-			l.end(errNotOwner)
-		}
-		l.replyFromCache(s.act.windows[l.window])
-	}
-	if s.dropEndedCallLists(); len(s.calls) == 0 {
-		s.deactivateIfIdle()
-		return nil
-	}
-	b := &batch{s: s, act: s.act}
-	for _, l := range s.calls {
-		// A node's second list may repeat calls of its first, so it waits for their replies.
-		if slices.ContainsFunc(b.calls, func(other *callList) bool { return other.window == l.window }) {
-			continue
-		}
-		for _, r := range l.pending() {
-			if len(b.reqs) == batchRequestsMax {
-				return b
-			}
-			r.caller.resetForRerun()
-			l.running, l.touched = true, true
-			b.reqs, b.calls = append(b.reqs, r), append(b.calls, l)
-		}
-	}
-	return b
 }
 
 // dropEndedCallLists removes the answered lists from the queue. s.mu is held.
@@ -138,99 +102,77 @@ func (s *session) dropEndedCallLists() {
 	s.calls = slices.DeleteFunc(s.calls, func(l *callList) bool { return l.ended })
 }
 
-// runNodeCalls runs the handlers in order, each on top of the changes of the earlier
-// handlers, and builds their commands. Calls that it leaves out stay queued.
-func (b *batch) runNodeCalls() {
-	replyBytes := 0
-	for i, r := range b.reqs {
-		l := b.calls[i]
-		if b.prepareExternalCall(r); r.refusal != nil {
-			r.outcome = r.refusal
-		}
-		w := b.invokeHandler(r, l.client, b.act.opener)
-		if w == nil && r.resent && wire.CodeOf(r.notRun) == wire.Code_NO_APP {
-			// After NO_APP the node gives the call a new seq, so no other copy of this seq may take effect.
-			r.refuse(wire.CodeOf(r.notRun), errorMessage(r.notRun))
-			r.outcome = r.refusal
-			w = b.invokeHandler(r, l.client, b.act.opener)
-		}
-		if w == nil {
-			b.refuseCallsFrom(i)
-			return
-		}
-		from := &wire.NodeOrigin{Caller: l.caller, Seq: r.seq, Ack: r.ack, Report: r.report, Refused: r.refusal != nil}
-		r.external.completeOrigin(from, w.GetReply())
-		w.Origin = &wire.Write_Node{Node: from}
-		b.addWrite(w)
-		if replyBytes += replySize(w.GetReply()); replyBytes > listReplyBytes || b.isFull() {
-			return
-		}
-	}
-}
+// A node retries a call whose handler is out of reach, perhaps at another owner. The refusal of a call that it has sent
+// before must be recorded: another copy could otherwise take effect after its caller has got the error (P8).
+var (
+	nodePolicy   = policy{hasCaller: true, reportsNotRun: true}
+	resentPolicy = policy{hasCaller: true, reportsNotRun: true, recordsRefusal: true}
+)
 
-// refuseCallsFrom ends the lists that have none of the batch's first i calls, after call i has got no
-// outcome. Their nodes send them again.
-func (b *batch) refuseCallsFrom(i int) {
-	b.s.mu.Lock()
-	defer b.s.mu.Unlock()
-	for j, l := range b.calls[i:] {
-		if !slices.Contains(b.calls[:i], l) {
-			l.end(cmp.Or(b.reqs[i+j].notRun, error(errNotOwner)))
+// nodeSource offers the calls of nodes. Each list is a lane.
+type nodeSource struct{}
+
+func (nodeSource) hasWork(s *session) bool { return len(s.calls) > 0 }
+
+func (nodeSource) offer(b *batch) {
+	for _, l := range b.s.calls {
+		if l.life != b.act.life {
+			l.end(errNotOwner)
 		}
+		l.replyFromCache(b.act.windows[l.window])
 	}
 	b.s.dropEndedCallLists()
+	for i, l := range b.s.calls {
+		// A node's second list may repeat calls of its first, so it waits for their replies.
+		if slices.ContainsFunc(b.s.calls[:i], func(other *callList) bool { return other.window == l.window }) {
+			continue
+		}
+		for _, r := range l.pending() {
+			if r.work, r.lane, r.policy = l, l, &nodePolicy; r.resent {
+				r.policy = &resentPolicy
+			}
+			if !b.add(r) {
+				return
+			}
+			l.touched = true
+		}
+	}
 }
 
-// handleNodeCallResults handles the log's results for calls of nodes. s.mu is held.
-func (b *batch) handleNodeCallResults(res []*wire.Result, err error) {
-	s := b.s
-	defer s.dropEndedCallLists()
-	for _, l := range b.calls {
-		l.running = false
+func (l *callList) run(b *batch, r *request) (*wire.Write, error) {
+	b.prepareExternalCall(r)
+	w, err := b.invokeHandler(r, l.client, b.act.opener)
+	if notRun, ok := err.(handler.NotRunError); ok && r.resent && wire.CodeOf(notRun.Err) == wire.Code_NO_APP {
+		// After NO_APP the node gives the call a new seq, so no other copy of this seq may take effect.
+		w, err = r.failWith(notRun.Err), nil
+		r.refusal = w.Reply
 	}
 	if err != nil {
-		for _, l := range b.calls[:len(b.cmds)] {
-			l.end(err)
-		}
-		if code := wire.CodeOf(err); code == wire.Code_SHUTTING_DOWN && s.act == b.act {
-			s.deactivate(code, shutdownMessage)
-		}
-		return
+		return nil, err
 	}
-	for i, cmd := range b.cmds {
-		b.applyResult(b.reqs[i], cmd, res[i])
-		s.w.counters.countKeyOutcome(b.reqs[i], res[i])
-		b.calls[i].handleResult(b.reqs[i], res[i])
-	}
-	if s.act == b.act && !s.stale {
-		s.sendAllPushes()
-	}
+	from := &wire.NodeOrigin{Caller: l.caller, Seq: r.seq, Ack: r.ack, Report: r.report, Refused: r.refusal != nil}
+	r.external.completeOrigin(from, w.GetReply())
+	w.Origin = &wire.Write_Node{Node: from}
+	b.listBytes += replySize(w.GetReply())
+	return w, nil
 }
 
-// handleResult handles the log's result for the call r.
-func (l *callList) handleResult(r *request, res *wire.Result) {
+func (l *callList) finish(b *batch, r *request, res *wire.Result, err error) {
+	b.s.w.counters.countKeyOutcome(r, res, err)
 	if l.ended || l.pending()[0] != r {
 		return
 	}
-	switch code := res.GetCode(); {
-	case code == wire.Code_OK:
+	switch code := wire.CodeOf(err); {
+	case err == nil:
 		l.addReply(r.external.markReplayed(res.GetReply()))
-	case code == wire.Code_SEQ_MISMATCH:
-		// The handler saw the changes of a command that had no effect. The call stays
-		// pending, and runs again.
-	case endsOwnership(code), code == wire.Code_REPLY_CACHE_FULL:
+	case err == errNotServed, code == wire.Code_REPLY_CACHE_FULL:
 		l.end(errNotOwner)
 	case code == wire.Code_CLIENT_GONE, code == wire.Code_REPLY_GONE:
 		l.end(wire.Errorf(wire.Code_CLIENT_GONE, "the calling node was considered dead: it is not known whether the call took effect"))
-	case r.resent && r.refusal == nil && code != wire.Code_RETRY:
-		r.refuse(code, refusalMessage(code)) // the call stays pending
 	default:
-		l.end(wire.Errorf(code, "%s", refusalMessage(code)))
+		l.end(err)
 	}
-}
-
-// refuse makes an error the outcome of a node's call, which the next batch commits in place of the call. Without that
-// record, another copy of the call could take effect after its caller has got the error (P8).
-func (r *request) refuse(code wire.Code, message string) {
-	r.refusal = &wire.Reply{Seq: r.seq, Code: code, Message: message}
+	if l.ended {
+		b.s.dropEndedCallLists()
+	}
 }

@@ -81,7 +81,7 @@ func (q nodeQuery) bindToActivation(ctx context.Context) (*read, error) {
 	var rd *read
 	done := make(chan struct{})
 	bind := func(s *session) {
-		if s.act != nil && !s.stale && s.freeze == nil && !s.upgrade.isPending(s) {
+		if s.service() == serviceServing && !s.upgrade.isPending(s) {
 			rd = q.bind(s.act)
 			rd.refusal = s.upgrade.refusal(s)
 		}

@@ -2,55 +2,11 @@ package worker
 
 import "time"
 
-// A handler that runs in another process may be out of reach. Its request then has no outcome, and
-// does not block the session:
-//
-//   - A client's request returns to its queue, which pauses.
-//   - A node's call is refused, and the node sends it again; after NO_APP with a new seq.
-//   - An alarm or a message stays in the log, and runs again after alarmRetry.
+// A handler that runs in another process may be out of reach. It then returns a handler.NotRunError, and its request
+// does not block the session; see policy.
 
-const (
-	// postponeMin and postponeMax bound the pause of a client's queue.
-	postponeMin = 5 * time.Millisecond
-	postponeMax = 200 * time.Millisecond
-	// interruptAfter is how long a freeze waits for a handler in another process.
-	interruptAfter = time.Second
-)
-
-// backoff pauses a client's queue after a request could not run.
-type backoff struct {
-	pause time.Duration // the length of the last pause
-	until time.Duration // by the worker's clock
-}
-
-// isPaused reports whether the queue's requests must wait.
-func (p *backoff) isPaused(s *session) bool { return p.until != 0 && s.w.cfg.Clock.Now() < p.until }
-
-// extend begins the next pause, and wakes the session after it. s.mu is held.
-func (p *backoff) extend(s *session) {
-	now := s.w.cfg.Clock.Now()
-	if now-p.until > postponeMax { // the last pause was not for this outage
-		p.pause = 0
-	}
-	p.pause = min(max(2*p.pause, postponeMin), postponeMax)
-	p.until = now + p.pause
-	s.w.cfg.Clock.AfterFunc(p.pause, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.wakeActor()
-	})
-}
-
-// postponeFrom puts the clients' requests from index i on back in their queues, and pauses the queue of
-// the first.
-func (b *batch) postponeFrom(i int) {
-	b.requeueFrom(i)
-	b.s.mu.Lock()
-	defer b.s.mu.Unlock()
-	if q := b.s.queues[b.reqs[i].att.name]; q != nil {
-		q.backoff.extend(b.s)
-	}
-}
+// interruptAfter is how long a freeze waits for a handler in another process.
+const interruptAfter = time.Second
 
 // Interrupted implements handler.Caller. No move waits for a query.
 func (run *handlerRun) Interrupted() <-chan struct{} {

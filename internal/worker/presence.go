@@ -16,11 +16,9 @@ import (
 // member, whatever crashes. An earlier commit marks the hook as pending, so that all runs of the hook have one cause.
 // A session with members is activated by every new owner, and does not expire before their leave hooks have run.
 
-const (
-	// ReturnGrace is how long a member has to attach to a session's new owner before it counts as
-	// having left.
-	ReturnGrace = 15 * time.Second
-)
+// ReturnGrace is how long a member has to attach to a session's new owner before it counts as
+// having left.
+const ReturnGrace = 15 * time.Second
 
 func compareMembers(a, b handler.Member) int { return cmp.Compare(a.ID, b.ID) }
 
@@ -31,11 +29,6 @@ type presence struct {
 	// missing holds the recorded members that have not attached in this epoch. It is nil before the
 	// first comparison.
 	missing *missingMembers
-	// refusal is the outcome of the hook with the cause refused, whose writes the log will not accept.
-	refused uint64
-	refusal *wire.Reply
-	room    roomWait
-	retryAt time.Duration // by the worker's clock
 }
 
 type missingMembers struct {
@@ -68,51 +61,82 @@ func (a *activation) AttachedMembers() []handler.Member {
 	return slices.Compact(members)
 }
 
-// takePresenceBatch returns a batch that runs the next pending hook or marks hooks as pending, or nil. s.mu is held.
-func (s *session) takePresenceBatch() *batch {
-	if s.act == nil || !s.act.presence.changed {
-		return nil
-	}
-	p, hooks, now := &s.act.presence, s.w.app.Hooks(), s.w.cfg.Clock.Now()
-	entries := s.act.members
-	if p.changed = false; !hooks.TracksMembers() && len(entries) == 0 {
-		return nil
+// presenceSource offers the next pending join or leave hook, or the Write that marks hooks as pending.
+type presenceSource struct{}
+
+// presenceLane separates the hooks that may wait for room from the others.
+type presenceLane struct{ mayWait bool }
+
+func (presenceSource) hasWork(s *session) bool {
+	p := &s.act.presence
+	return p.changed || p.missing != nil && len(p.missing.members) > 0
+}
+
+func (src presenceSource) offer(b *batch) {
+	s, p := b.s, &b.act.presence
+	if !src.hasWork(s) {
+		return
 	}
 	var attached []handler.Member
-	if hooks.TracksMembers() { // otherwise an earlier build has left a record, which is emptied
-		attached = s.act.cachedMembers()
+	if s.w.app.Hooks().TracksMembers() { // otherwise an earlier build may have left members, which leave
+		attached = b.act.cachedMembers()
+	} else if len(b.act.members) == 0 {
+		p.changed, p.missing = false, nil
+		return
 	}
+	if s.updateMissingMembers(attached); !p.changed {
+		return
+	}
+	paused := false
+	for _, joining := range [...]bool{false, true} {
+		for _, m := range b.act.members {
+			if m.Cause == 0 || m.Joining != joining {
+				continue
+			}
+			// Nothing waits while its member is attached, because the member's calls must follow the join.
+			l := presenceLane{mayWait: !joining && !slices.Contains(attached, handler.MemberOf(m))}
+			if s.isReady(l) {
+				b.add(s.newHookRequest(m, l))
+				return
+			}
+			paused = true
+		}
+	}
+	changes := p.markPendingHooks(&b.act.committed, attached)
+	if p.changed = paused || len(changes) > 0; len(changes) > 0 {
+		b.add(&request{
+			work: memberChanges(changes), lane: presenceLane{}, policy: &joinPolicy,
+			origin: handler.FromJoin, method: "members", seq: b.act.change, outcome: &wire.Reply{}, event: &event{},
+		})
+	}
+}
+
+// updateMissingMembers drops the missing members that have returned, or whose grace has ended. s.mu is held.
+func (s *session) updateMissingMembers(attached []handler.Member) {
+	p, now := &s.act.presence, s.w.cfg.Clock.Now()
 	if p.missing == nil {
 		p.missing = &missingMembers{until: now + ReturnGrace}
-		for _, e := range entries {
-			p.missing.members = append(p.missing.members, handler.MemberOf(e))
-		}
-		if len(entries) > 0 {
-			s.comparePresenceAfter(ReturnGrace)
+		for _, m := range s.act.members {
+			p.missing.members = append(p.missing.members, handler.MemberOf(m))
 		}
 	}
-	p.missing.members = slices.DeleteFunc(p.missing.members, func(m handler.Member) bool { return now >= p.missing.until || slices.Contains(attached, m) })
-	for _, joining := range [...]bool{false, true} {
-		for _, e := range entries {
-			// Nothing waits while its member is attached, because the member's calls must follow the join.
-			if mayWait := !joining && !slices.Contains(attached, handler.MemberOf(e)); e.Cause != 0 && e.Joining == joining && (!mayWait || now >= p.retryAt) {
-				return s.newHookBatch(e, mayWait)
-			}
-		}
+	if now >= p.missing.until {
+		p.missing.members, p.changed = nil, true
+	} else if p.changed {
+		p.missing.members = slices.DeleteFunc(p.missing.members, func(m handler.Member) bool { return slices.Contains(attached, m) })
 	}
-	if changes := p.markPendingHooks(&s.act.committed, attached, now); len(changes) > 0 {
-		return s.newPresenceBatch(&request{origin: handler.FromJoin, method: "members", outcome: &wire.Reply{}, event: &event{}}, &presenceChange{changes: changes})
+	if len(p.missing.members) > 0 {
+		s.wakeAfter(p.missing.until - now)
 	}
-	return nil
 }
 
 // markPendingHooks returns the changes that give a cause to each leave and join that the recorded members lack.
-func (p *presence) markPendingHooks(recorded *committed, attached []handler.Member, now time.Duration) (changes []*wire.MemberChange) {
+func (p *presence) markPendingHooks(recorded *committed, attached []handler.Member) (changes []*wire.MemberChange) {
 	mark := func(m handler.Member, joining bool) {
 		changes = append(changes, &wire.MemberChange{Member: &wire.Member{Id: m.ID, Identity: m.Identity, Cause: handler.NewCause(), Joining: joining}})
 	}
 	for _, e := range recorded.members {
-		if m := handler.MemberOf(e); e.Cause == 0 && !slices.Contains(attached, m) && !slices.Contains(p.missing.members, m) && now >= p.retryAt {
+		if m := handler.MemberOf(e); e.Cause == 0 && !slices.Contains(attached, m) && !slices.Contains(p.missing.members, m) {
 			mark(m, false)
 		}
 	}
@@ -124,84 +148,40 @@ func (p *presence) markPendingHooks(recorded *committed, attached []handler.Memb
 	return changes
 }
 
-// comparePresenceAfter has the session compare its members with the record again after d.
-func (s *session) comparePresenceAfter(d time.Duration) {
-	s.w.cfg.Clock.AfterFunc(d, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if s.act != nil {
-			s.act.presence.changed = true
-			s.wakeActor()
-		}
-	})
-}
-
-// presenceChange is one change of the record, with its hook if it has one. It implements batchSource.
-type presenceChange struct {
-	changes []*wire.MemberChange
-	mayWait bool // the hook may wait until the log has room for its writes
-	reply   *wire.Reply
-}
-
-// newHookBatch returns the batch of the pending hook of a member.
-func (s *session) newHookBatch(e *wire.Member, mayWait bool) *batch {
-	hooks := s.w.app.Hooks()
-	r := &request{origin: handler.FromJoin, method: "OnJoin", cause: e.Cause, event: &event{member: handler.MemberOf(e)}}
-	r.again, r.old = e.Set < s.act.first, s.act.guard.precedesIndex(e.Set>>store.PositionBits)
-	if !e.Joining {
+// newHookRequest returns the request for the pending hook of a member.
+func (s *session) newHookRequest(m *wire.Member, l presenceLane) *request {
+	r := &request{
+		work: memberChanges{{Member: &wire.Member{Id: m.Id, Identity: m.Identity}, Delete: !m.Joining}}, lane: l, policy: &joinPolicy,
+		origin: handler.FromJoin, method: "OnJoin", seq: m.Cause, event: &event{member: handler.MemberOf(m)},
+		again: m.Set < s.act.first, old: s.act.guard.precedesIndex(m.Set >> store.PositionBits),
+	}
+	if !m.Joining {
 		r.origin, r.method = handler.FromLeave, "OnLeave"
 	}
-	switch p := &s.act.presence; {
-	case e.Joining && !hooks.Join, !e.Joining && !hooks.Leave:
+	if l.mayWait {
+		r.policy = &hookPolicy
+	}
+	if hooks := s.w.app.Hooks(); m.Joining && !hooks.Join || !m.Joining && !hooks.Leave {
 		r.outcome = &wire.Reply{}
-	case p.refused == e.Cause:
-		r.outcome = p.refusal
 	}
-	change := &wire.MemberChange{Member: &wire.Member{Id: e.Id, Identity: e.Identity}, Delete: !e.Joining}
-	return s.newPresenceBatch(r, &presenceChange{changes: []*wire.MemberChange{change}, mayWait: mayWait})
+	return r
 }
 
-func (s *session) newPresenceBatch(r *request, c *presenceChange) *batch {
-	r.seq, s.act.presence.changed = s.act.change, true
-	return &batch{s: s, act: s.act, reqs: []*request{r}, source: c}
-}
+// memberChanges commit together with the request's hook, if it has one. It implements work.
+type memberChanges []*wire.MemberChange
 
-func (c *presenceChange) runHandlers(b *batch) {
-	r := b.reqs[0]
-	b.over.ChangeMember(c.changes[0])
-	w := b.invokeHandler(r, "member "+r.event.member.ID, r.event.member.Identity)
-	if w == nil {
-		return
-	}
-	c.reply, w.Reply, w.Origin, w.Members = w.GetReply(), nil, &wire.Write_Hook{Hook: &wire.HookOrigin{}}, c.changes
-	b.addWrite(w)
-}
-
-func (c *presenceChange) handleResults(b *batch, res []*wire.Result, err error) {
-	s, p, r := b.s, &b.act.presence, b.reqs[0]
-	code := wire.CodeOf(err)
+func (c memberChanges) run(b *batch, r *request) (*wire.Write, error) {
+	b.over.ChangeMember(c[0])
+	w, err := b.invokeHandler(r, "member "+r.event.member.ID, r.event.member.Identity)
 	if err == nil {
-		if code = res[0].GetCode(); !b.applyResult(b.reqs[0], b.cmds[0], res[0]) {
-			return
-		}
+		w.Members = c
 	}
-	switch {
-	case s.act != b.act:
-	case code == wire.Code_SHUTTING_DOWN:
-		s.deactivate(code, shutdownMessage)
-	case code == wire.Code_OK:
-		if p.refusal, p.room = nil, (roomWait{}); c.reply.GetCode() != wire.Code_OK {
-			s.w.counters.add(HookFailed)
-			s.w.cfg.Logger.Error("a hook failed", "hook", r.method, "session", s.id, "member", r.event.member.ID, "code", c.reply.GetCode().Label(), "err", c.reply.GetMessage())
-		}
-		if !s.stale {
-			s.sendAllPushes()
-		}
-	case code == wire.Code_SEQ_MISMATCH: // the activation is rebuilt, and the hook runs again
-	case err == nil && r.outcome == nil && (!c.mayWait || !p.room.shouldWait(code, s.w.cfg.Clock.Now())):
-		p.refused, p.refusal = r.cause, &wire.Reply{Code: code, Message: refusalMessage(code)}
-	default: // the session's other work continues meanwhile
-		p.retryAt, p.changed = s.w.cfg.Clock.Now()+alarmRetry, c.mayWait
-		s.comparePresenceAfter(alarmRetry)
+	return w, err
+}
+
+func (memberChanges) finish(b *batch, r *request, _ *wire.Result, err error) {
+	if w := b.s.w; err == nil && r.reply.GetCode() != wire.Code_OK {
+		w.counters.add(HookFailed)
+		w.cfg.Logger.Error("a hook failed", "hook", r.method, "session", b.s.id, "member", r.event.member.ID, "code", r.reply.GetCode().Label(), "err", r.reply.GetMessage())
 	}
 }

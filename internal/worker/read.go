@@ -105,7 +105,7 @@ func (rd *read) removeFromPending() {
 
 // startReadyQueries starts the queries whose writes are settled. s.mu is held.
 func (s *session) startReadyQueries(q *queue) {
-	if s.act == nil || s.stale || s.freeze != nil || s.upgrade.isPending(s) {
+	if s.service() != serviceServing || s.upgrade.isPending(s) {
 		return
 	}
 	kept := q.reads[:0]

@@ -214,10 +214,9 @@ func (s *session) replyFromCache(q *queue, r *request) bool {
 // after the activation was rebuilt.
 func (s *session) recheckQueues() {
 	for _, q := range s.queues {
-		for prev, r := range q.waiting {
-			if s.replyFromCache(q, r) {
-				delete(q.waiting, prev)
-				delete(q.bySeq, r.seq)
+		for _, r := range q.waiting {
+			if !r.running && s.replyFromCache(q, r) {
+				q.remove(r)
 			}
 		}
 		s.startReadyQueries(q)

@@ -143,14 +143,14 @@ func (w *Worker) crashedNodesError(session, method string) *wire.Error {
 }
 
 // runGuardedHandler is runHandler, unless the handler has crashed earlier owners.
-func (run *handlerRun) runGuardedHandler() *wire.Write {
+func (run *handlerRun) runGuardedHandler() (*wire.Write, error) {
 	w, r, act := run.w, run.req, run.batch.act
 	if !w.isSuspect(act, r) {
 		return run.runHandler()
 	}
 	noted := act.guard.beginRun(run.Context(), run.fence, r.old)
 	if r.permanent = noted == nil; r.permanent {
-		return r.failWith(w.crashedNodesError(run.fence.Session, r.method))
+		return r.failWith(w.crashedNodesError(run.fence.Session, r.method)), nil
 	}
 	defer act.guard.endRun(w.ctx, noted) // before the batch's next handler, whose crash is not this handler's
 	return run.runHandler()

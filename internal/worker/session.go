@@ -15,13 +15,10 @@ type session struct {
 	w  *Worker
 	id string
 
-	mu   sync.Mutex
-	dead bool // the session was removed from the worker's table
-
-	// Invariant: while busy, exactly one goroutine runs the session, or exactly
-	// one batch of its commands is in flight. Nothing else is proposed for it.
-	busy bool
-	act  *activation
+	mu    sync.Mutex
+	actor actorState
+	// act, stale and freeze make up the serviceState.
+	act *activation
 	// stale is set when a result did not follow the activation. A Claim then
 	// rebuilds the activation before any reply is sent.
 	stale bool
@@ -35,9 +32,10 @@ type session struct {
 	// running is the batch whose handlers are running, or nil.
 	running        *batch
 	jointAckQueued bool // a joint acknowledgement is queued in ops
-	turn           int  // the kind of batch that ran last; see takeNextBatch
+	turn           int  // the source that was asked last; see takeNextBatch
 	upgrade        upgrade
-	alarmTimer     alarmTimer
+	retries        map[lane]*retry
+	wakeup         wakeup
 	calls          []*callList // calls of nodes, in order of arrival
 	inbox          inbox
 	guard          *crashGuard // see guardFor
@@ -57,7 +55,7 @@ type held struct {
 type op struct {
 	build func(*session) []*wire.Command
 	// before, if set, gets the results before done does, without the mutex but
-	// while the session is still busy. It does work that must precede serving the
+	// before the actor continues. It does work that must precede serving the
 	// session.
 	before func(*session, []*wire.Result)
 	done   func(*session, []*wire.Result, error)
@@ -108,8 +106,8 @@ type attachment struct {
 type queue struct {
 	att     *attachment
 	place   *list.Element       // this queue's element in session.order
-	waiting map[uint64]*request // queued writes, by the seq of their predecessor
-	bySeq   map[uint64]*request // queued and in-flight writes, by seq
+	waiting map[uint64]*request // queued and in-flight writes, by the seq of their predecessor
+	bySeq   map[uint64]*request // the same, by seq
 	reads   []*request          // queries that wait for an earlier write of the same client
 
 	received uint64 // highest push that the client has acknowledged
@@ -118,11 +116,16 @@ type queue struct {
 	// ackWanted is set while an acknowledgement was requested and is outstanding.
 	ackWanted bool
 	leaving   bool // the client's Close or Detach is queued in ops
-	backoff   backoff
 }
 
-// request is a Request or CancelReq of a client.
+// request is one run, or the next run, of a handler; or a client's CancelReq.
 type request struct {
+	// work, lane and policy are set by the request's source. A query has none.
+	work   work
+	lane   lane
+	policy *policy
+	dueUS  uint64 // log time before which the log refuses the request, or 0
+
 	origin  handler.Origin
 	client  []byte
 	seq     uint64
@@ -152,13 +155,14 @@ type request struct {
 	external *externalCall // nil unless a node sent the request for a caller outside the cluster
 	// outcome, if set, is the request's final result: its handler does not run.
 	outcome *wire.Reply
-	refusal *wire.Reply // see refuse
+	// refusal, if set, is the log's refusal of an earlier run, which this run records; see policy.recordsRefusal.
+	refusal *wire.Reply
 	// permanent is set if the handler failed in a way that a retry would not change.
 	permanent   bool
+	reply       *wire.Reply      // of the last run
 	label       uint64           // of the state after the last run
 	report      *wire.AttemptRef // the attempt whose output the last run has applied
 	traceparent string           // of the caller's span; see trace.go
-	notRun      error            // why the last attempt could not run the handler; see postpone.go
 	att         *attachment      // of a client's request, once it is in a batch
 }
 
@@ -199,68 +203,67 @@ func newSession(w *Worker, id string) *session {
 
 // wakeActor starts the actor if it has something to do. s.mu is held.
 func (s *session) wakeActor() {
-	if s.busy || s.dead {
-		return
+	if s.actor == actorResting {
+		s.enter(actorWorking)
+		s.w.spawn(s.runActor)
 	}
-	s.busy = true
-	s.w.spawn(s.runActor)
 }
 
 // runActor does the session's work until none is left or commands are in flight. It
-// is called with busy set and without the mutex.
+// is called in the state actorWorking, and without the mutex.
 func (s *session) runActor() {
 	s.mu.Lock()
-	for {
-		if s.freeze != nil {
-			s.busy = false
+	defer s.mu.Unlock()
+	for s.actor == actorWorking {
+		switch state := s.service(); {
+		case state == serviceFrozen:
+			s.enter(actorResting)
 			s.refuseOpsDuringFreeze()
 			s.freeze.markQuiescent()
-			s.mu.Unlock()
-			return
-		}
-		if s.stale && s.act != nil {
+		case state == serviceStale:
 			s.refreshStaleActivation()
-			s.mu.Unlock()
-			return
-		}
-		if len(s.ops) == 0 && s.act != nil && s.act.closing {
-			s.ops = append(s.ops, closeAfterHandlerOp())
-		}
-		if len(s.ops) > 0 {
+		case len(s.ops) > 0:
 			o := s.ops[0]
 			s.ops = s.ops[1:]
-			if cmds := o.build(s); len(cmds) > 0 {
-				settled := func(res []*wire.Result, err error) { o.done(s, res, err) }
-				if o.retry {
-					s.commitWithRetry(cmds, settled)
-				} else {
-					s.commitCommands(cmds, o.before, settled)
-				}
-				s.mu.Unlock()
-				return
-			}
-			continue
+			s.runOp(o)
+		case state == serviceServing && s.act.closing:
+			s.runOp(closeAfterHandlerOp())
+		default:
+			s.runNextBatch()
 		}
-		b := s.takeNextBatch()
-		if b == nil {
-			s.busy = false
-			s.removeIfIdle()
-			s.mu.Unlock()
-			return
-		}
-		s.running = b
-		s.mu.Unlock()
-		b.runHandlers() // handlers run without the mutex; busy keeps the state unchanged
-		s.mu.Lock()
-		s.running = nil
-		if b.reqs = b.reqs[:len(b.cmds)]; len(b.reqs) == 0 {
-			b.spans.endCommit(nil, nil)
-			continue
-		}
-		s.commitBatch(b)
-		s.mu.Unlock()
+	}
+}
+
+// runOp proposes an operation's commands, if it has any. s.mu is held.
+func (s *session) runOp(o op) {
+	settled := func(res []*wire.Result, err error) { o.done(s, res, err) }
+	switch cmds := o.build(s); {
+	case len(cmds) == 0:
+	case o.retry:
+		s.commitWithRetry(cmds, settled)
+	default:
+		s.commitCommands(cmds, o.before, settled)
+	}
+}
+
+// runNextBatch runs and proposes a batch, or lets the actor rest. s.mu is held, except while the handlers run.
+func (s *session) runNextBatch() {
+	b := s.takeNextBatch()
+	if b == nil {
+		s.enter(actorResting)
+		s.removeIfIdle()
 		return
 	}
+	s.running = b
+	s.mu.Unlock()
+	b.runHandlers() // nothing changes the activation meanwhile, because this actor proposes nothing
+	s.mu.Lock()
+	if s.running = nil; len(b.cmds) > 0 {
+		s.commitBatch(b)
+		return
+	}
+	b.spans.endCommit(nil, nil)
+	b.settle(nil, nil)
 }
 
 // commitCommands proposes commands. With the results it calls before, if set,
@@ -269,12 +272,14 @@ func (s *session) runActor() {
 // checks whether the session has ended meanwhile: the event for that end may
 // have arrived when there was no activation to drop.
 func (s *session) commitCommands(cmds []*wire.Command, before func(*session, []*wire.Result), settled func([]*wire.Result, error)) {
+	s.enter(actorCommitting)
 	s.w.propose(cmds, func(res []*wire.Result, err error) {
 		s.w.spawn(func() {
 			if before != nil && err == nil {
 				before(s, res)
 			}
 			s.mu.Lock()
+			s.enter(actorWorking)
 			settled(res, err)
 			s.mu.Unlock()
 			if before != nil {
@@ -287,23 +292,13 @@ func (s *session) commitCommands(cmds []*wire.Command, before func(*session, []*
 
 // isIdle reports whether runActor would find nothing to do. s.mu is held.
 func (s *session) isIdle() bool {
-	if s.freeze != nil || s.stale || len(s.ops) > 0 || len(s.calls) > 0 {
-		return false
+	switch s.service() {
+	case serviceInactive:
+		return len(s.ops)+len(s.calls) == 0
+	case serviceServing:
+		return len(s.ops) == 0 && !s.act.closing && !s.hasWork()
 	}
-	if s.act == nil {
-		return true
-	}
-	if s.inbox.pending || s.act.presence.changed || s.act.closing {
-		return false
-	}
-	for client := range s.act.numbers {
-		if q := s.queues[client]; q != nil && len(q.waiting) > 0 {
-			return false
-		}
-	}
-	// With alarms or without members, runActor must still set the alarm timer or call
-	// deactivateIfIdle.
-	return len(s.act.timers) == 0 && len(s.act.numbers) > 0
+	return false
 }
 
 // overloadRetry is the delay before commands that must reach the log are
@@ -311,15 +306,21 @@ func (s *session) isIdle() bool {
 const overloadRetry = 50 * time.Millisecond
 
 // commitWithRetry is commitCommands for commands that must reach the log: while the log
-// is overloaded, the session stays busy and proposes them again.
+// is overloaded, the actor stays committing and proposes them again.
 func (s *session) commitWithRetry(cmds []*wire.Command, settled func([]*wire.Result, error)) {
+	s.enter(actorCommitting)
+	s.proposeUntilAccepted(cmds, settled)
+}
+
+func (s *session) proposeUntilAccepted(cmds []*wire.Command, settled func([]*wire.Result, error)) {
 	s.w.propose(cmds, func(res []*wire.Result, err error) {
 		s.w.spawn(func() {
 			if wire.CodeOf(err) == wire.Code_OVERLOADED && env.Sleep(s.w.ctx, s.w.cfg.Clock, overloadRetry) == nil {
-				s.commitWithRetry(cmds, settled)
+				s.proposeUntilAccepted(cmds, settled)
 				return
 			}
 			s.mu.Lock()
+			s.enter(actorWorking)
 			settled(res, err)
 			s.mu.Unlock()
 			s.runActor()
@@ -330,7 +331,7 @@ func (s *session) commitWithRetry(cmds []*wire.Command, settled func([]*wire.Res
 // removeIfIdle removes the session from the worker's table if it has no state and no
 // work. s.mu is held.
 func (s *session) removeIfIdle() {
-	if s.act == nil && s.freeze == nil && len(s.ops) == 0 && len(s.queues) == 0 && len(s.calls) == 0 && !s.busy && !s.dead {
+	if s.act == nil && s.freeze == nil && len(s.ops) == 0 && len(s.queues) == 0 && len(s.calls) == 0 && s.actor == actorResting {
 		s.w.removeSession(s)
 	}
 }
@@ -338,7 +339,7 @@ func (s *session) removeIfIdle() {
 // enqueueOp adds a control operation. s.mu is held.
 func (s *session) enqueueOp(o op) {
 	s.ops = append(s.ops, o)
-	if s.freeze != nil && !s.busy {
+	if s.freeze != nil && !s.isBusy() {
 		s.refuseOpsDuringFreeze()
 		return
 	}
@@ -451,8 +452,8 @@ func (s *session) deactivate(code wire.Code, message string) {
 	s.w.streams.HandleDeactivation(s.id, code, message)
 	s.recordServedInterval()
 	s.act, s.stale, s.held = nil, false, nil
-	s.alarmTimer.stop()
-	s.upgrade.reset()
+	s.wakeup.stop()
+	s.retries, s.upgrade = nil, upgrade{}
 	s.inbox.pending = false
 	s.refuseNodeCalls()
 	if s.running != nil {
@@ -461,9 +462,7 @@ func (s *session) deactivate(code wire.Code, message string) {
 			r.caller.abandon(errNotServed)
 		}
 	}
-	if !s.busy {
-		s.removeIfIdle()
-	}
+	s.removeIfIdle()
 }
 
 // recordServedInterval records the activation's interval for OwnershipIntervals.

@@ -180,7 +180,7 @@ func (src *Source) freezeSession(req *wire.SendSessionReq) (s *session, f *freez
 			f.warm = append(f.warm, []byte(client))
 			_ = q.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Frozen{Frozen: &wire.Frozen{Migration: m.GetId()}}})
 		}
-		if !s.busy {
+		if !s.isBusy() {
 			s.refuseOpsDuringFreeze()
 			f.markQuiescent()
 		}
@@ -383,7 +383,7 @@ func (s *session) unfreeze(m *wire.Migration, f *freeze, claim *wire.Result) boo
 		_ = q.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Unfrozen{Unfrozen: &wire.Unfrozen{Migration: m.GetId()}}})
 	}
 	switch {
-	case s.busy && f.last == 0, s.act != nil && claim.GetPosition() < s.act.last:
+	case s.isBusy() && f.last == 0, s.act != nil && claim.GetPosition() < s.act.last:
 		// The freeze was aborted while a handler was running or a command was in
 		// flight. Its result belongs to the present activation, and this claim may
 		// be older even if its result arrives later: claim again afterwards.
@@ -402,7 +402,7 @@ func (s *session) unfreeze(m *wire.Migration, f *freeze, claim *wire.Result) boo
 func (s *session) resumeWork() {
 	if len(s.ops) > 0 || len(s.calls) > 0 || s.act != nil {
 		s.wakeActor()
-	} else if !s.busy {
+	} else {
 		s.removeIfIdle()
 	}
 }

@@ -63,24 +63,19 @@ func (w *Worker) newStreamToken() []byte {
 	return b
 }
 
-// reportStreamCommits passes the results of stream commits to their handlers,
-// even if the activation has ended. Otherwise a handler would not learn that
-// its change was committed, and might repeat it.
-func (b *batch) reportStreamCommits(res []*wire.Result) {
-	for i, r := range b.reqs {
-		if r.method != wire.StreamCommitMethod || i >= len(res) || b.cmds[i].GetWrite() == nil {
-			continue
-		}
-		code, text := res[i].GetReply().GetCode(), res[i].GetReply().GetMessage()
-		switch c := res[i].GetCode(); c {
-		case wire.Code_OK:
-		case wire.Code_SEQ_MISMATCH, wire.Code_REPLY_GONE, wire.Code_NOT_ATTACHED, wire.Code_DISPLACED,
-			wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION, wire.Code_UNKNOWN_SESSION,
-			wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED, wire.Code_OTHER_CELL:
-			continue // no outcome yet: the commit runs again, or the byte stream ends
-		default:
-			code, text = c, refusalMessage(c)
-		}
-		b.s.w.streams.DeliverCommit(b.s.id, string(r.client), r.payload, code, text)
+// reportStreamCommit passes the outcome of a client's request to the stream's handler, if it is a commit. It does so
+// even if the activation has ended. Otherwise a handler would not learn that its change was committed, and might repeat it.
+func (s *session) reportStreamCommit(r *request, res *wire.Result, err error) {
+	if r.method != wire.StreamCommitMethod || r.cancel {
+		return
 	}
+	code, text := res.GetReply().GetCode(), res.GetReply().GetMessage()
+	switch wire.CodeOf(err) {
+	case wire.Code_OK:
+	case wire.Code_OVERLOADED, wire.Code_SHUTTING_DOWN, wire.Code_MOVED:
+		return // no outcome yet: the client sends the commit again, or the byte stream ends
+	default:
+		code, text = wire.CodeOf(err), errorMessage(err)
+	}
+	s.w.streams.DeliverCommit(s.id, string(r.client), r.payload, code, text)
 }

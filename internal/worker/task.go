@@ -11,9 +11,9 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// A task is an alarm whose payload is the task's input. Each step sets the alarm again:
+// A task is a timer whose payload is the task's input. Each step sets the timer again:
 //
-//	step                      the alarm is then due         by
+//	step                      the timer is then due         by
 //	a handler starts the task at once                       Tx.StartTask
 //	an attempt begins         when the attempt times out    alarmRun.advanceTask
 //	a checkpoint              unchanged                     Tx.ApplyTaskReport
@@ -38,37 +38,38 @@ func (w *Worker) hasLostRunner(a *wire.Timer) (lost bool) {
 	return lost
 }
 
+var errCannotStart = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "this node has no room or no app for the attempt")}
+
 // advanceTask returns the Write that begins a task's next attempt, or that ends a task whose last
-// attempt was lost. It returns nil if this node has no room or no app for the attempt: the alarm runs again.
-func (run *alarmRun) advanceTask(b *batch) *wire.Write {
+// attempt was lost, or whose next attempt the log has refused. It fails with errCannotStart.
+func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, error) {
 	w, state := b.s.w, run.state
 	name, key := run.alarm.GetId().GetName(), run.alarm.GetId().GetKey()
-	policy, lost := w.cfg.Tasks.Policy(b.s.id, name), run.alarm.GetAttempt() != nil
-	if policy == nil {
-		return nil
+	limits, lost := w.cfg.Tasks.Policy(b.s.id, name), run.alarm.GetAttempt() != nil
+	if limits == nil {
+		return nil, errCannotStart
 	}
 	next := &wire.TimerChange{Id: run.alarm.GetId(), KeepPayload: true}
-	write := &wire.Write{Session: b.s.id, Epoch: b.act.epoch, Owner: b.act.owner, Timers: []*wire.TimerChange{next}}
+	write := &wire.Write{Timers: []*wire.TimerChange{next}}
 	countLoss := func(*wire.Result) {
 		if lost {
 			w.counters.add(TaskLost)
 			w.cfg.Logger.Warn("an attempt of a task timed out, or its node was lost", "session", b.s.id, "task", name, "key", key, "runner", run.alarm.GetAttempt().GetRunner().GetWorker())
 		}
 	}
-	failure := b.reqs[0].outcome // the log has refused the next attempt
-	if lost && state.GetAttempts() >= policy.Attempts {
+	if lost && state.GetAttempts() >= limits.Attempts {
 		failure = handler.ErrorReply(wire.Errorf(wire.Code_TASK_LOST, "attempt %d, the last, timed out or its node was lost", state.GetAttempts()))
 	}
 	if failure != nil {
-		state.Result, state.Checkpoint, state.CheckpointOutputs = failure, nil, 0
+		state.Result, state.Checkpoint, state.CheckpointOutputs = &wire.Reply{Code: failure.GetCode(), Message: failure.GetMessage()}, nil, 0
 		next.State, run.committed = state, countLoss
-		return write
+		return write, nil
 	}
 	if !w.cfg.Tasks.HasRoom() {
-		return nil
+		return nil, errCannotStart
 	}
 	state.Attempts++
-	next.State, next.AfterUs = state, microseconds(policy.Timeout+reportGrace)
+	next.State, next.AfterUs = state, microseconds(limits.Timeout+reportGrace)
 	next.Attempt = &wire.Attempt{Runner: b.act.owner, Token: wire.UniquePosition(w.router.OwnCell(), run.alarm.GetSet())}
 	if state.GetAttempts() > 1 {
 		write.Pushes = [][]byte{topic.EncodeOutput(name, topic.Output{Key: key, Attempt: int(state.GetAttempts()), Index: state.GetCheckpointOutputs(), Discard: true})}
@@ -76,12 +77,12 @@ func (run *alarmRun) advanceTask(b *batch) *wire.Write {
 	run.committed = func(res *wire.Result) {
 		countLoss(res)
 		w.cfg.Tasks.Start(handler.TaskAttempt{
-			Session: b.s.id, Name: name, Key: key, Policy: *policy, Traceparent: state.GetTraceparent(), Identity: b.act.opener, Epoch: b.act.epoch, Cause: state.GetCause(), Number: state.GetAttempts(),
+			Session: b.s.id, Name: name, Key: key, Policy: *limits, Traceparent: state.GetTraceparent(), Identity: b.act.opener, Epoch: b.act.epoch, Cause: state.GetCause(), Number: state.GetAttempts(),
 			Ref: &wire.AttemptRef{Task: next.GetId(), Token: next.GetAttempt().GetToken()}, Runner: b.act.owner, Index: res.GetPosition() >> store.PositionBits,
 			Input: run.alarm.GetPayload(), Checkpoint: state.GetCheckpoint(), Outputs: state.GetCheckpointOutputs(),
 		})
 	}
-	return write
+	return write, nil
 }
 
 // applyTaskReport is the handler of wire.TaskReportMethod.

@@ -16,7 +16,10 @@ func (w *Worker) testBatch() *batch {
 	return b
 }
 
-func (b *batch) runTestRequest(r *request) *wire.Write { return b.invokeHandler(r, "client", "") }
+func (b *batch) runTestRequest(r *request) *wire.Write {
+	w, _ := b.invokeHandler(r, "client", "")
+	return w
+}
 
 // TestKeptTx: a goroutine that goes on after its handler has returned must reach neither the
 // writes of the next call, which stand in the same maps, nor the state.

@@ -90,7 +90,7 @@ func (u *wakeups) deactivateIdleSessions() {
 	for id := range alone {
 		if s := u.w.findSession(id); s != nil {
 			s.mu.Lock()
-			if s.busy || s.freeze != nil {
+			if s.isBusy() || s.freeze != nil {
 				u.trackSession(id)
 			} else {
 				s.deactivateIfIdle()
@@ -151,7 +151,7 @@ func (u *wakeups) wakeSession(id string, mark func(*session) bool) {
 func (s *session) isActive() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.act != nil || s.busy || s.freeze != nil
+	return s.act != nil || s.isBusy() || s.freeze != nil
 }
 
 // keepActive keeps the session active for activeLinger. s.mu is held.

@@ -10,8 +10,8 @@
 //
 // Threading: each session is an actor. Its mutex guards its fields; at most one
 // goroutine runs it, and at most one batch of its commands is in flight at a
-// time (busy). That makes "all own proposals are settled" (H1) the same as "not
-// busy".
+// time. That makes "all own proposals are settled" (H1) the same as "the actor rests".
+// state.go names the states, and work.go has the rules for all sources of work.
 package worker
 
 import (
@@ -168,6 +168,7 @@ type Worker struct {
 	mu       sync.RWMutex
 	sessions map[string]*session
 
+	sources    []workSource // that take turns in each session
 	source     Source
 	target     Target
 	standbys   standbys
@@ -212,6 +213,7 @@ func New(cfg Config) *Worker {
 		app:      &handler.Guard{Application: cfg.App, Tasks: cfg.Tasks, Log: cfg.Logger},
 		sessions: make(map[string]*session),
 		changed:  newBroadcast(),
+		sources:  takingTurns(),
 	}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.stateVersion = cfg.App.Hooks().StateVersion
@@ -512,7 +514,7 @@ func (w *Worker) withSession(id string, fn func(*session)) {
 		}
 		w.mu.Unlock()
 		s.mu.Lock()
-		if s.dead {
+		if s.actor == actorRemoved {
 			s.mu.Unlock()
 			continue
 		}
@@ -524,7 +526,7 @@ func (w *Worker) withSession(id string, fn func(*session)) {
 
 // removeSession removes a session from the worker's table. s.mu is held.
 func (w *Worker) removeSession(s *session) {
-	s.dead = true
+	s.enter(actorRemoved)
 	w.mu.Lock()
 	if w.sessions[s.id] == s {
 		delete(w.sessions, s.id)

@@ -167,7 +167,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "activation-with-a-gap", Fault: "an activation advances past what it has not seen", Package: "internal/worker",
-		Edits: []Edit{{"internal/worker/invoke.go", "follows := !s.stale && !res.GetDuplicate() && res.GetBefore() == s.act.change && res.GetDigest() == cmd.GetWrite().GetDigest()", "follows := true"}},
+		Edits: []Edit{{"internal/worker/settle.go", "case s.stale || res.GetDuplicate() || res.GetBefore() != s.act.change || res.GetDigest() != cmd.GetWrite().GetDigest():", "case false:"}},
 	},
 	{
 		Name: "unfreeze-unasked", Fault: "a source goes on serving before the log has decided", Package: "internal/worker",
@@ -179,7 +179,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "older-claim", Fault: "an abort whose answer comes late takes the activation back", Package: "internal/worker", Tests: "TestWriteOvertakesTheAbort",
-		Edits: []Edit{{"internal/worker/source.go", "case s.busy && f.last == 0, s.act != nil && claim.GetPosition() < s.act.last:", "case s.busy && f.last == 0:"}},
+		Edits: []Edit{{"internal/worker/source.go", "case s.isBusy() && f.last == 0, s.act != nil && claim.GetPosition() < s.act.last:", "case s.isBusy() && f.last == 0:"}},
 	},
 	{
 		Name: "read-overtakes-write", Fault: "a query does not wait for its client's earlier writes", Package: "internal/worker", Tests: "TestQueryWaitsForItsClientsEarlierWrite",

@@ -34,7 +34,7 @@ var alarms = []Mutant{
 	},
 	{
 		Name: "alarm-early", Fault: "an alarm runs as soon as its session is active", Package: "internal/worker", Tests: "TestAlarms",
-		Edits: []Edit{{"internal/worker/alarm.go", "(a.GetDueUs()-at)) * time.Microsecond", "(a.GetDueUs()-at))*time.Microsecond - alarmAhead"}},
+		Edits: []Edit{{"internal/worker/alarm.go", "(t.GetDueUs()-at)) * time.Microsecond", "(t.GetDueUs()-at))*time.Microsecond - alarmAhead"}},
 	},
 	{
 		Name: "alarm-not-due", Fault: "the log takes the outcome of an alarm that is not due", Package: "store", Tests: "TestAlarmIsNotAppliedEarly",

@@ -6,7 +6,7 @@ func init() { All = append(All, causes...) }
 var causes = []Mutant{
 	{
 		Name: "key-of-alarm-retry", Fault: "each retry of an alarm has another key", Package: "test/application", Tests: "TestKeysOutlastRetries",
-		Edits: []Edit{{"internal/worker/alarm.go", "seq: state.GetCause()", "seq: a.GetSet()"}},
+		Edits: []Edit{{"internal/worker/alarm.go", "seq: state.GetCause()", "seq: t.GetSet()"}},
 	},
 	{
 		Name: "key-of-occurrence", Fault: "all occurrences of a recurring alarm have one key", Package: "test/application", Tests: "TestKeysOutlastRetries",
@@ -14,11 +14,11 @@ var causes = []Mutant{
 	},
 	{
 		Name: "key-of-node-call", Fault: "calls of nodes have the same keys in two restores of one backup", Package: "test/application", Tests: "TestKeysDifferBetweenCauses",
-		Edits: []Edit{{"internal/worker/node_call.go", "w := b.invokeHandler(r, l.client,", "w := b.invokeHandler(r, l.window,"}},
+		Edits: []Edit{{"internal/worker/node_call.go", "b.invokeHandler(r, l.client,", "b.invokeHandler(r, l.window,"}},
 	},
 	{
 		Name: "key-of-join", Fault: "a join hook has another key at the next owner", Package: "test/application", Tests: "TestKeysOutlastCrashes",
-		Edits: []Edit{{"internal/worker/presence.go", "method: \"OnJoin\", cause: e.Cause,", "method: \"OnJoin\","}},
+		Edits: []Edit{{"internal/worker/presence.go", "method: \"OnJoin\", seq: m.Cause,", "method: \"OnJoin\", seq: s.act.change,"}},
 	},
 	{
 		Name: "key-of-new-message", Fault: "new messages have the same keys in two restores of one backup", Package: "test/application", Tests: "TestKeysDifferBetweenCauses",

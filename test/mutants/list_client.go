@@ -50,7 +50,7 @@ var client = []Mutant{
 	},
 	{
 		Name: "full-outbox-asks-nobody", Fault: "an acknowledgement of pushes that was lost keeps the outbox full", Package: "internal/worker", Tests: "TestFullOutboxAsks",
-		Edits: []Edit{{"internal/worker/execute.go", "(code == wire.Code_REPLY_CACHE_FULL || code == wire.Code_OUTBOX_FULL)", "code == wire.Code_REPLY_CACHE_FULL"}},
+		Edits: []Edit{{"internal/worker/client_call.go", " || code == wire.Code_OUTBOX_FULL", ""}},
 	},
 	{
 		Name: "raw-panic", Fault: "what a hook panics with makes the abort of its move uncommittable", Package: "internal/worker/handler", Tests: "TestPanicOfAHookIsCommittable",

@@ -22,6 +22,6 @@ var keptFailures = []Mutant{
 	},
 	{
 		Name: "returned-message-dropped", Fault: "a message whose hook fails is dropped once 64 are kept", Package: "test/application", Tests: "TestReturnedMessagesAreKept",
-		Edits: []Edit{{"internal/worker/message.go", "(r.seq != d.unkept || !isMissingHook(reply))", "r.seq != d.unkept"}},
+		Edits: []Edit{{"internal/worker/message.go", "case isMissingHook(reply) && (keep == nil || r.refusal != nil):", "case keep == nil || r.refusal != nil:"}},
 	},
 }

@@ -32,7 +32,7 @@ var late = []Mutant{
 	},
 	{
 		Name: "node-refusal-not-recorded", Fault: "a late copy of a node's refused call takes effect", Package: "internal/worker", Tests: "TestLateCopyOfARefusedNodeCall", Storm: "late-copies",
-		Edits: []Edit{{"internal/worker/node_call.go", "case r.resent && r.refusal == nil &&", "case false &&"}},
+		Edits: []Edit{{"internal/worker/node_call.go", "r.policy = &resentPolicy", "r.policy = &nodePolicy"}},
 	},
 	{
 		Name: "refusal-before-cancel", Fault: "a client reports a refusal while another copy of the write may take effect", Package: "internal/client", Tests: "TestCopyOfARefusedWriteTakesEffect",

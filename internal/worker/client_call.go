@@ -1,0 +1,136 @@
+package worker
+
+import (
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// clientPolicy records no refusal, because the client does, by its Cancel (R2).
+var clientPolicy = policy{hasCaller: true, pauseMin: 5 * time.Millisecond, pauseMax: 200 * time.Millisecond}
+
+// clientSource offers the writes and cancels of attached clients. Each client's queue is a lane.
+type clientSource struct{}
+
+// hasWork and offer range over the attached members, because s.queues may also hold thousands of listeners.
+func (clientSource) hasWork(s *session) bool {
+	for client := range s.act.numbers {
+		if q := s.queues[client]; q != nil && len(q.waiting) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+func (clientSource) offer(b *batch) {
+	for client := range b.act.numbers { // the map's random order lets all members take turns
+		if q, win := b.s.queues[client], b.act.windows[client]; q != nil && win != nil {
+			q.offer(b, win.last)
+		}
+	}
+}
+
+// offer adds the client's requests that follow seq prev to b. s.mu is held.
+func (q *queue) offer(b *batch, prev uint64) {
+	others := len(b.reqs)
+	for r := q.waiting[prev]; r != nil; r = q.waiting[r.seq] {
+		if r.cancel = r.cancel || r.giveUp; r.cancel && others > 0 { // a Cancel cannot set Follows
+			return
+		}
+		if !b.s.hasReplyRoom(q, b.reqs[others:], r) {
+			if len(b.reqs) == others { // otherwise r stays queued: this batch may free space in the reply cache
+				q.remove(r)
+				b.s.refuseCacheFull(q, r)
+			}
+			return
+		}
+		r.work, r.lane, r.policy = q, q, &clientPolicy
+		r.att, r.pushAck = q.att, max(r.pushAck, q.received)
+		if !b.add(r) {
+			return
+		}
+	}
+}
+
+// remove drops an answered write.
+func (q *queue) remove(r *request) {
+	delete(q.waiting, r.prev)
+	delete(q.bySeq, r.seq)
+}
+
+// hasQueuedWrite reports whether a write waits for a later batch.
+func (q *queue) hasQueuedWrite() bool {
+	for _, r := range q.waiting {
+		if !r.running {
+			return true
+		}
+	}
+	return false
+}
+
+func (q *queue) run(b *batch, r *request) (*wire.Write, error) {
+	w, err := b.invokeHandler(r, string(r.client), b.act.clientIdentity(r.att.name))
+	if err == nil {
+		from := &struct { // one allocation
+			origin wire.Write_Client
+			client wire.ClientOrigin
+		}{client: wire.ClientOrigin{Instance: r.client, Seq: r.seq, Prev: r.prev, Ack: r.ack, PushAck: r.pushAck}}
+		from.origin.Client, w.Origin = &from.client, &from.origin
+	}
+	return w, err
+}
+
+func (q *queue) finish(b *batch, r *request, res *wire.Result, err error) {
+	s, code := b.s, wire.CodeOf(err)
+	q.remove(r)
+	s.reportStreamCommit(r, res, err)
+	switch {
+	case s.queues[q.att.name] != q: // the client was disconnected, and sends the request again
+	case err == nil:
+		s.sendCommittedReply(q, r, res)
+	default:
+		if code == wire.Code_REPLY_CACHE_FULL || code == wire.Code_OUTBOX_FULL {
+			s.requestAck(q)
+		}
+		s.sendResponse(q, r, &wire.Response{Code: code, Message: errorMessage(err)})
+	}
+}
+
+// queues yields the queue of each client of the batch that is still connected. s.mu is held.
+func (b *batch) queues(yield func(*queue) bool) {
+	for i, r := range b.reqs {
+		if r.att == nil || i > 0 && r.att == b.reqs[i-1].att {
+			continue
+		}
+		if q := b.s.queues[r.att.name]; q != nil && !yield(q) {
+			return
+		}
+	}
+}
+
+// sendCommittedReply sends a committed reply, or holds it while the activation is stale.
+func (s *session) sendCommittedReply(q *queue, r *request, res *wire.Result) {
+	f := resultFrame(s.act.epoch, r.attempt, res.GetReply(), res.GetAfter())
+	if s.stale {
+		s.held = append(s.held, held{q.att, f})
+		return
+	}
+	s.w.sendAndCountResponse(q.att, f)
+}
+
+func resultFrame(epoch uint64, attempt uint32, rep *wire.Reply, change uint64) *wire.ServerFrame {
+	return &wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: &wire.Response{
+		Seq: rep.GetSeq(), Attempt: attempt, Epoch: epoch, Code: rep.GetCode(), Message: rep.GetMessage(),
+		Payload: rep.GetPayload(), Settled: true, Change: change,
+	}}}
+}
+
+// sendResponse sends a response that does not come from a committed command. Unless
+// resp.Settled is set, the request's seq remains unused.
+func (s *session) sendResponse(q *queue, r *request, resp *wire.Response) {
+	resp.Seq, resp.Attempt = r.seq, r.attempt
+	if s.act != nil {
+		resp.Epoch = s.act.epoch
+	}
+	s.w.sendAndCountResponse(q.att, &wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: resp}})
+}

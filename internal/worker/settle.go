@@ -1,0 +1,178 @@
+package worker
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
+)
+
+// settle is the one path for the results of all requests; work.go has its rules. res holds the results of the batch's
+// commands, unless the log has returned err. A request that does not finish stays with its source. s.mu is held.
+func (b *batch) settle(res []*wire.Result, err error) {
+	s := b.s
+	for _, r := range b.reqs {
+		r.running = false
+	}
+	stopping := wire.CodeOf(err) == wire.Code_SHUTTING_DOWN || b.err == errNotServed && s.w.ctx.Err() != nil
+	if stopping && s.act == b.act {
+		s.deactivate(wire.Code_SHUTTING_DOWN, shutdownMessage)
+	}
+	allTookEffect := true
+	for i, r := range b.reqs {
+		var result *wire.Result
+		if i < len(res) {
+			result = res[i]
+			b.applyResult(r, b.cmds[i], result)
+		}
+		switch {
+		case result != nil && result.GetCode() == wire.Code_OK:
+			delete(s.retries, r.lane)
+			r.work.finish(b, r, result, nil)
+			continue
+		case s.act != b.act:
+			if r.policy.hasCaller {
+				b.fail(r, cmp.Or(err, errNotServed))
+			}
+		case err != nil:
+			b.handleTemporaryFailure(r, err)
+		case !allTookEffect || s.stale: // its handler saw other state than the row's
+		case result != nil:
+			b.handleRefusal(r, result)
+		case b.err != nil:
+			b.handleRunError(r, b.err)
+		}
+		allTookEffect = false
+	}
+	if s.act == b.act && !s.stale {
+		s.sendAllPushes()
+		for q := range b.queues {
+			s.requestAckOfLargeReplies(q)
+			s.startReadyQueries(q)
+		}
+	}
+}
+
+// applyResult applies the log's result of a command to the activation. It marks the activation as stale if the row has
+// changed in another way, and ends it if its epoch is over.
+func (b *batch) applyResult(r *request, cmd *wire.Command, res *wire.Result) {
+	s := b.s
+	switch code := res.GetCode(); {
+	case s.act != b.act:
+	case endsOwnership(code):
+		s.deactivateAfterRefusal(code)
+	case code != wire.Code_OK:
+		s.stale = s.stale || res.GetBefore() != 0 && res.GetBefore() != s.act.change
+	case s.stale || res.GetDuplicate() || res.GetBefore() != s.act.change || res.GetDigest() != cmd.GetWrite().GetDigest():
+		s.stale = true
+	default:
+		if s.act.applyCommand(cmd, res); len(cmd.GetWrite().GetChanges()) > 0 {
+			s.act.label = r.label
+		}
+	}
+}
+
+// endsOwnership reports whether the log refused a command because its epoch is over.
+func endsOwnership(code wire.Code) bool {
+	switch code {
+	case wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION, wire.Code_UNKNOWN_SESSION, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED,
+		wire.Code_OTHER_CELL:
+		return true
+	}
+	return false
+}
+
+// handleTemporaryFailure handles an error that says nothing about the request, such as an overload.
+func (b *batch) handleTemporaryFailure(r *request, err error) {
+	switch {
+	case r.policy.hasCaller:
+		b.fail(r, err)
+	case r.policy.comesFirst:
+		b.s.pauseFor(wholeSession{}, overloadRetry)
+	default:
+		b.s.pauseFor(r.lane, workRetry)
+	}
+}
+
+// fail finishes a request with an error. Work without a caller remains in the session's state, so it pauses.
+func (b *batch) fail(r *request, err error) {
+	if !r.policy.hasCaller {
+		b.s.retryOf(r.lane).refusal = nil
+		b.s.backOff(r, workRetryMax)
+	}
+	r.work.finish(b, r, nil, err)
+}
+
+// handleRunError handles a request whose run has returned no Write.
+func (b *batch) handleRunError(r *request, err error) {
+	switch notRun, ok := err.(handler.NotRunError); {
+	case !ok:
+		b.fail(r, err)
+	case r.policy.reportsNotRun:
+		b.fail(r, notRun.Err)
+	default:
+		b.s.backOff(r, workRetry)
+	}
+}
+
+// handleRefusal handles a request that the log has refused on the state that its handler saw.
+func (b *batch) handleRefusal(r *request, res *wire.Result) {
+	s, code := b.s, res.GetCode()
+	refusal := wire.Errorf(code, "%s", refusalMessage(code))
+	switch {
+	case code == wire.Code_RETRY && r.dueUS > res.GetTimeUs() && res.GetTimeUs() != 0: // this node's estimate of log time is ahead
+		s.pauseFor(r.lane, time.Duration(r.dueUS-res.GetTimeUs())*time.Microsecond)
+	case code == wire.Code_RETRY, code == wire.Code_SEQ_MISMATCH, code == wire.Code_REPLY_CACHE_FULL:
+		b.handleTemporaryFailure(r, refusal)
+	case s.waitsForRoom(r, code):
+		s.backOff(r, workRetryMax)
+	case r.policy.recordsRefusal && r.refusal == nil:
+		s.retryOf(r.lane).refusal = r.failWith(refusal).Reply
+	default:
+		b.fail(r, refusal)
+	}
+}
+
+// refusalMessage returns the error message for a code with which the state machine
+// refused a command.
+func refusalMessage(code wire.Code) string {
+	switch code {
+	case wire.Code_STATE_TOO_LARGE:
+		return handler.ErrStateTooLarge.Message
+	case wire.Code_VALUE_TOO_LARGE:
+		return handler.ErrValueTooLarge.Message
+	case wire.Code_BAD_KEY:
+		return handler.ErrBadKey.Message
+	case wire.Code_BUDGET_EXCEEDED:
+		return "the cluster's byte budget is used up: close sessions or raise it"
+	case wire.Code_REPLY_CACHE_FULL:
+		return "too many replies are not acknowledged: read them, then retry"
+	case wire.Code_OUTBOX_FULL:
+		return "too many pushes are not received: let the client catch up, then retry"
+	case wire.Code_INBOX_FULL:
+		return "too many messages wait for a receiver, or too many have returned: call again later"
+	case wire.Code_IDEMPOTENCY_KEY_REUSED:
+		return "the idempotency key was used with another method or input: use a new key for each call"
+	case wire.Code_TOO_MANY_KEYS:
+		return "this credential has too many idempotency records in the session: call again when older records have expired"
+	case wire.Code_TASK_SUPERSEDED:
+		return "the task was cancelled, or a later attempt has begun"
+	case wire.Code_TOO_MANY:
+		return fmt.Sprintf("a session has at most %d alarms and tasks", wire.AlarmsMax)
+	case wire.Code_QUOTA_EXCEEDED:
+		return "this user, or this address, has as many sessions or bytes as it may: close sessions or delete keys first"
+	case wire.Code_BAD_SECRET:
+		return "the session's secret was replaced: get a new ticket"
+	case wire.Code_REVOKED:
+		return "this client's access was revoked: log in again to get new credentials"
+	case wire.Code_TOKEN_USED:
+		return "the open token was used already, and is valid for one session: get another one"
+	case wire.Code_TOKEN_EXPIRED:
+		return "the open token has expired: get another one"
+	case wire.Code_RETRY:
+		return "the cluster cannot accept this at the moment: retry"
+	}
+	return "refused by the cluster"
+}
