@@ -17,12 +17,6 @@ type Backlog struct {
 	Snapshot uint64
 }
 
-// DividedBy returns b with Entries and Bytes divided by n.
-func (b Backlog) DividedBy(n uint64) Backlog {
-	b.Entries, b.Bytes = b.Entries/n, b.Bytes/n
-	return b
-}
-
 // backlog tracks the Backlog. The zero value describes an empty log.
 type backlog struct {
 	mu      sync.Mutex

@@ -5,12 +5,11 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/env/gopool"
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/internal/observe/histogram"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -63,10 +62,8 @@ type proposer struct {
 	jobs   gopool.Pool // batches in progress
 	timers sync.WaitGroup
 
-	times      raftlog.Latencies // latencies of this node's completed proposals
-	batchSizes histogram         // commands per entry that this node appended
-	entries    atomic.Uint64
-	commands   atomic.Uint64
+	times      histogram.Shared[time.Duration] // latencies of this node's completed proposals
+	batchSizes histogram.Shared[int]           // commands per entry that this node appended
 }
 
 func newProposer(clock env.Clock, t Timings, classifier Commands) *proposer {
@@ -212,7 +209,7 @@ func (p *proposer) sendBatch(r *route) {
 	p.mu.Unlock()
 	for _, g := range answered {
 		if !g.forwarded {
-			p.times.Add(p.clock.Now() - g.since)
+			p.times.Record(p.clock.Now() - g.since)
 		}
 	}
 	// Release the batch's slot only after the callbacks have run, so that the
@@ -241,9 +238,7 @@ func (p *proposer) finishBatch(r *route, b *batch, results []*wire.Result, err e
 		p.pause = 0
 		answered = p.queue.distributeResults(b, results)
 		if r.isLocal() {
-			p.batchSizes.add(uint64(b.commands))
-			p.entries.Add(1)
-			p.commands.Add(uint64(b.commands))
+			p.batchSizes.Record(b.commands)
 		}
 		if r.isLocal() && p.route != r { // the rest of a forwarded proposal must not outlast its term
 			failed, verdict = p.queue.takeForwarded(), ErrNotLeader(p.route.addr)

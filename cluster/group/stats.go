@@ -5,7 +5,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/internal/observe/histogram"
 )
 
 // Server is one member of the raft configuration.
@@ -48,15 +48,15 @@ type Stats struct {
 	FsyncP99 time.Duration `json:"fsync_p99"`
 	// WriteTimes are the latencies of synced log writes. CommitTimes are the
 	// latencies of this node's proposals, from queueing to result.
-	WriteTimes  raftlog.Distribution `json:"write_times"`
-	CommitTimes raftlog.Distribution `json:"commit_times"`
+	WriteTimes  histogram.Durations `json:"write_times"`
+	CommitTimes histogram.Durations `json:"commit_times"`
 	// LogWrites is the number of synced log writes.
 	LogWrites uint64 `json:"log_writes"`
 	// Entries and Commands count the entries and commands that this node appended
 	// as leader. The histogram is of commands per entry.
-	Entries    uint64   `json:"entries"`
-	Commands   uint64   `json:"commands"`
-	BatchSizes []Bucket `json:"batch_sizes"`
+	Entries    uint64            `json:"entries"`
+	Commands   uint64            `json:"commands"`
+	BatchSizes histogram.Of[int] `json:"batch_sizes"`
 	// LogBytes counts the bytes appended to this node's log since the start.
 	LogBytes uint64 `json:"log_bytes"`
 	// Pending counts the commands that are queued or in flight.
@@ -77,22 +77,23 @@ type Stats struct {
 func (g *Group) DiskTime() time.Duration { return g.guard.TotalWriteTime() }
 
 // LogWrites is how many synced writes to the log there were since the start.
-func (g *Group) LogWrites() uint64 { return g.guard.SyncCount() }
+func (g *Group) LogWrites() uint64 { return g.guard.SyncTimes().Count() }
 
 // Stats returns the current metrics.
 func (g *Group) Stats() Stats {
+	writes, batches := g.guard.SyncTimes(), g.prop.batchSizes.Load()
 	s := Stats{
 		State:      stateName(g.raft.State()),
 		Term:       g.raft.CurrentTerm(),
 		Applied:    g.raft.AppliedIndex(),
 		Commit:     g.raft.CommitIndex(),
 		Last:       g.raft.LastIndex(),
-		FsyncP99:   g.guard.SyncTimeQuantile(0.99),
-		WriteTimes: g.guard.SyncTimes(), CommitTimes: g.prop.times.Distribution(),
-		LogWrites:  g.guard.SyncCount(),
-		Entries:    g.prop.entries.Load(),
-		Commands:   g.prop.commands.Load(),
-		BatchSizes: g.prop.batchSizes.buckets(),
+		FsyncP99:   writes.Quantile(0.99),
+		WriteTimes: writes, CommitTimes: g.prop.times.Load(),
+		LogWrites:  writes.Count(),
+		Entries:    batches.Count(),
+		Commands:   uint64(batches.Sum),
+		BatchSizes: batches,
 		LogBytes:   g.log.BytesWritten(),
 	}
 	g.prop.mu.Lock()

@@ -46,8 +46,9 @@ func (o *Operator) localReport(context.Context, struct{}) (nodeReport, error) {
 		Batch:    admin.Batch{Entries: st.Entries, Commands: st.Commands},
 		Suspects: found.Suspects, Detection: admin.DetectionCounts{FalseAlarms: found.FalseAlarms, Fences: found.Fences},
 	}
-	for _, b := range st.BatchSizes {
-		r.Batch.Histogram = append(r.Batch.Histogram, admin.BatchBucket{Max: b.Max, Entries: b.Count})
+	for i, counted := 0, uint64(0); counted < st.BatchSizes.Count(); i++ {
+		counted += st.BatchSizes.Counts[i]
+		r.Batch.Histogram = append(r.Batch.Histogram, admin.BatchBucket{Max: uint64(st.BatchSizes.Bound(i)), Entries: st.BatchSizes.Counts[i]})
 	}
 	return r, nil
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/observe/meter"
+	"github.com/baton-cluster/baton/internal/observe/histogram"
 )
 
 // failover is the record of a failover. A later record with the same incarnation replaces it.
@@ -21,7 +21,7 @@ func (f failover) end() time.Time { return f.At.Add(time.Duration(f.TookUS) * ti
 type failoverTracker struct {
 	mu       sync.Mutex
 	sessions map[uint64]int // by incarnation: the reassigned sessions at the latest update
-	times    meter.Distribution
+	times    histogram.Durations
 }
 
 // update returns the failovers of list that have reassigned sessions since the former call. The fence
@@ -47,7 +47,7 @@ func (t *failoverTracker) update(list []admin.Failover) (changed []failover) {
 	return changed
 }
 
-func (t *failoverTracker) durations() meter.Distribution {
+func (t *failoverTracker) durations() histogram.Durations {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.times

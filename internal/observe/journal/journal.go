@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/observe/histogram"
 	"github.com/baton-cluster/baton/internal/observe/meter"
 )
 
@@ -171,8 +172,8 @@ func (j *Journal) checkError(err error) {
 
 // Stats holds a Journal's counters since the node's start.
 type Stats struct {
-	Failures  uint64             // failed reads and writes of the files
-	Failovers meter.Distribution // durations of the failovers that this node handled
+	Failures  uint64              // failed reads and writes of the files
+	Failovers histogram.Durations // durations of the failovers that this node handled
 }
 
 // Stats returns the counters. It does not wait for the disk.

@@ -10,6 +10,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/roster"
+	"github.com/baton-cluster/baton/internal/observe/histogram"
 	"github.com/baton-cluster/baton/internal/observe/meter"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -126,7 +127,7 @@ func listMethods(load meter.Load) []admin.MethodStats {
 	return list
 }
 
-func quantilesOf(d meter.Distribution) admin.Quantiles {
+func quantilesOf(d histogram.Durations) admin.Quantiles {
 	return admin.Quantiles{P50: d.Quantile(0.5).Microseconds(), P99: d.Quantile(0.99).Microseconds(), Max: d.Max.Microseconds()}
 }
 

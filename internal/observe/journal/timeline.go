@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/observe/histogram"
 	"github.com/baton-cluster/baton/internal/observe/meter"
 )
 
@@ -11,9 +12,9 @@ import (
 type timeline []timelineStep
 
 type timelineStep struct {
-	Calls  float64            `json:"calls"`
-	Errors float64            `json:"errors"`
-	Times  meter.Distribution `json:"times,omitzero"`
+	Calls  float64             `json:"calls"`
+	Errors float64             `json:"errors"`
+	Times  histogram.Durations `json:"times,omitzero"`
 }
 
 // addInterval spreads the load of an interval over the steps that it overlaps. beganAgo and endedAgo

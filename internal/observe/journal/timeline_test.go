@@ -6,11 +6,12 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/observe/histogram"
 	"github.com/baton-cluster/baton/internal/observe/meter"
 )
 
 func TestTimelineSpreadsIntervalsOverSteps(t *testing.T) {
-	var calls, tasks meter.Distribution
+	var calls, tasks histogram.Durations
 	for range 39 {
 		calls.Record(0)
 	}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/baton-cluster/baton/internal/observe/histogram"
 )
 
 // The reasons why a handler is cut off.
@@ -26,11 +28,11 @@ const (
 
 // Disruptions describes the events of a period that clients may have noticed. The zero value is empty.
 type Disruptions struct {
-	Moved        uint64            `json:"moved,omitempty"`
-	MovesFailed  uint64            `json:"moves_failed,omitempty"`
-	MovePauses   Distribution      `json:"move_pauses,omitzero"`
-	ClientPauses Distribution      `json:"client_pauses,omitzero"`
-	CutOffCounts map[string]uint64 `json:"cut_off_counts,omitempty"` // by reason
+	Moved        uint64              `json:"moved,omitempty"`
+	MovesFailed  uint64              `json:"moves_failed,omitempty"`
+	MovePauses   histogram.Durations `json:"move_pauses,omitzero"`
+	ClientPauses histogram.Durations `json:"client_pauses,omitzero"`
+	CutOffCounts map[string]uint64   `json:"cut_off_counts,omitempty"` // by reason
 	// The lists are bounded, so they may have fewer entries than the counts.
 	CutOffs []CutOff `json:"cut_offs,omitempty"`
 	Pauses  []Pause  `json:"pauses,omitempty"` // longest first

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/baton-cluster/baton/internal/observe/histogram"
 )
 
 // Load describes the handlers that ran in a period. The zero value is empty.
@@ -15,8 +17,8 @@ type Load struct {
 
 // MethodLoad describes the runs of one method.
 type MethodLoad struct {
-	Times  Distribution      `json:"times"`
-	Errors map[string]uint64 `json:"errors,omitempty"` // by the label of the error code
+	Times  histogram.Durations `json:"times"`
+	Errors map[string]uint64   `json:"errors,omitempty"` // by the label of the error code
 }
 
 // SessionLoad describes the runs of one session's handlers.

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/observe/histogram"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -38,7 +39,7 @@ type shard struct {
 }
 
 type methodCounts struct {
-	times  Distribution
+	times  histogram.Durations
 	errors map[wire.Code]uint64
 }
 
@@ -104,7 +105,7 @@ func (s *shard) countsOf(kind Kind, number int) *methodCounts {
 func (m *Meter) drainMethods(s *shard) {
 	for kind := range kindCount {
 		for number, counts := range s.methods[kind] {
-			if counts == nil || counts.times == (Distribution{}) {
+			if counts == nil || counts.times == (histogram.Durations{}) {
 				continue
 			}
 			load := MethodLoad{Times: counts.times, Errors: map[string]uint64{}}
@@ -112,7 +113,7 @@ func (m *Meter) drainMethods(s *shard) {
 				load.Errors[code.Label()] += n
 			}
 			m.runs.addMethod(Method{kind.String(), m.methods[kind].name(number)}, load)
-			counts.times = Distribution{}
+			counts.times = histogram.Durations{}
 			clear(counts.errors)
 		}
 	}

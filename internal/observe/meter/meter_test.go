@@ -9,27 +9,6 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-func TestQuantiles(t *testing.T) {
-	var d Distribution
-	if d.Quantile(0.5) != 0 {
-		t.Error("an empty distribution has a median")
-	}
-	for ms := range 1000 {
-		d.Record(time.Duration(ms+1) * time.Millisecond)
-	}
-	for q, want := range map[float64]time.Duration{0.5: 500 * time.Millisecond, 0.99: 990 * time.Millisecond, 1: time.Second} {
-		if got := d.Quantile(q); (got - want).Abs() > 2*time.Millisecond {
-			t.Errorf("quantile %v is %v, want %v", q, got, want)
-		}
-	}
-	for took, bucket := range map[time.Duration]int{-1: 0, 0: 0, Bound(0): 0, Bound(0) + 1: 1, Bound(5): 5, time.Hour: Buckets} {
-		var d Distribution
-		if d.Record(took); d.Counts[bucket] != 1 || d.Quantile(1) != max(took, 0) {
-			t.Errorf("%v: %+v, want bucket %d", took, d, bucket)
-		}
-	}
-}
-
 func TestNamesAreBounded(t *testing.T) {
 	m := New()
 	for i := range 1000 {

@@ -139,14 +139,6 @@ func (to sink) counter(d *prometheus.Desc, v uint64, labels ...string) {
 	to <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v), labels...)
 }
 
-func (to sink) histogram(d *prometheus.Desc, h raftlog.Distribution) {
-	below := map[float64]uint64{}
-	for bound, n := range h.Below {
-		below[bound.Seconds()] = n
-	}
-	to <- prometheus.MustNewConstHistogram(d, h.Count, h.Sum.Seconds(), below)
-}
-
 func (src *Sources) collectRaft(to sink) {
 	st := src.Group.Stats()
 	to.gauge(metricLeader, asFloat(st.State == "leader"))
@@ -163,8 +155,8 @@ func (src *Sources) collectRaft(to sink) {
 	}
 	to.counter(metricWrites, st.LogWrites)
 	to.counter(metricBytes, st.LogBytes)
-	to.histogram(metricFsync, st.WriteTimes)
-	to.histogram(metricCommitTime, st.CommitTimes)
+	to.distribution(metricFsync, st.WriteTimes)
+	to.distribution(metricCommitTime, st.CommitTimes)
 	to.counter(metricEntries, st.Entries)
 	to.counter(metricCommands, st.Commands)
 	to.gauge(metricPending, float64(st.Pending))

@@ -3,6 +3,7 @@ package monitor
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/baton-cluster/baton/internal/observe/histogram"
 	"github.com/baton-cluster/baton/internal/observe/meter"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -46,11 +47,11 @@ func (src *Sources) collectMethods(to sink) {
 	to.counter(metricJournal, journal.Failures)
 }
 
-func (to sink) distribution(desc *prometheus.Desc, d meter.Distribution, labels ...string) {
-	below, sum := make(map[float64]uint64, meter.Buckets), uint64(0)
-	for i, n := range d.Counts[:meter.Buckets] {
+func (to sink) distribution(desc *prometheus.Desc, d histogram.Durations, labels ...string) {
+	below, sum := make(map[float64]uint64, histogram.Buckets), uint64(0)
+	for i, n := range d.Counts[:histogram.Buckets] {
 		sum += n
-		below[meter.Bound(i).Seconds()] = sum
+		below[d.Bound(i).Seconds()] = sum
 	}
 	to <- prometheus.MustNewConstHistogram(desc, d.Count(), d.Sum.Seconds(), below, labels...)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/observe/histogram"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -32,7 +33,7 @@ type Guard struct {
 	Isolate      func(bool)
 	IsolateAfter time.Duration
 
-	fsync     Latencies
+	fsync     histogram.Shared[time.Duration]
 	totalTime atomic.Int64 // total nanoseconds of all finished disk calls
 	slow      slowness
 	writes    pendingWrites
@@ -46,7 +47,7 @@ func (g *Guard) runSyncedWrite(what string, fn func() error) error {
 	start := g.Clock.Now()
 	err := g.runWithTimeLimit(what, fn)
 	if err == nil {
-		g.fsync.Add(g.Clock.Now() - start)
+		g.fsync.Record(g.Clock.Now() - start)
 	}
 	return err
 }
@@ -109,15 +110,8 @@ func (g *Guard) OldestPendingWriteAge() time.Duration { return g.writes.oldestAg
 // that was spent in writes slower than 100 ms.
 func (g *Guard) SlowWriteFraction() float64 { return g.slow.slowFraction(g.Clock.Now()) }
 
-// SyncCount returns how many synced writes there were since the start.
-func (g *Guard) SyncCount() uint64 { return g.fsync.total() }
-
-// SyncTimeQuantile returns the q-quantile (0 < q ≤ 1) of the latency of synced writes,
-// accurate to an eighth.
-func (g *Guard) SyncTimeQuantile(q float64) time.Duration { return g.fsync.quantile(q) }
-
 // SyncTimes returns the latency distribution of all synced writes.
-func (g *Guard) SyncTimes() Distribution { return g.fsync.Distribution() }
+func (g *Guard) SyncTimes() histogram.Durations { return g.fsync.Load() }
 
 // RunTimed runs a disk call that no log write waits for, and adds its duration to
 // TotalWriteTime.
