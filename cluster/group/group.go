@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/env/gopool"
@@ -172,18 +173,7 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 	// Raft's main loop blocks on this channel; the buffer only saves a goroutine
 	// switch.
 	notices := make(chan bool, 8)
-	conf := raft.DefaultConfig()
-	conf.LocalID = raft.ServerID(g.cfg.ID)
-	conf.HeartbeatTimeout, conf.ElectionTimeout = t.Heartbeat, t.Election
-	conf.LeaderLeaseTimeout, conf.CommitTimeout = t.Lease, t.Commit
-	conf.MaxAppendEntries = transport.MaxAppendEntries
-	conf.ShutdownOnRemove = false
-	conf.SnapshotThreshold, conf.TrailingLogs = math.MaxUint64, g.cfg.LogLimits.Trailing // Group.compactLoop decides when to snapshot
-	conf.NoSnapshotRestoreOnStart = true                                                 // Group.restoreNewestSnapshot has restored it
-	conf.NotifyCh = notices
-	conf.Logger = logger
-	conf.NoLegacyTelemetry = true
-	r, err := newRaft(conf, termChecker{g.fsm}, g.log, stable, snaps, g.trans)
+	r, err := newRaft(g.raftConfig(notices, logger), termChecker{g.fsm}, g.log, stable, snaps, g.trans)
 	if err != nil {
 		_ = g.trans.Close()
 		if cause := g.fatal.Load(); cause != nil { // an entry could not be read
@@ -201,24 +191,37 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 		_ = r.Shutdown().Error() // Shutdown also closes the transport
 		return *err
 	}
+	g.wg.Go(func() { g.watchLeadership(g.ctx, notices) })
+	g.wg.Go(func() { g.probeStableStore(g.ctx, stable) })
+	g.observeLeaders(r)
+	return nil
+}
 
+func (g *Group) raftConfig(notices chan<- bool, logger hclog.Logger) *raft.Config {
+	t := g.cfg.Timings
+	conf := raft.DefaultConfig()
+	conf.LocalID = raft.ServerID(g.cfg.ID)
+	conf.HeartbeatTimeout, conf.ElectionTimeout = t.Heartbeat, t.Election
+	conf.LeaderLeaseTimeout, conf.CommitTimeout = t.Lease, t.Commit
+	conf.MaxAppendEntries = transport.MaxAppendEntries
+	conf.ShutdownOnRemove = false
+	conf.SnapshotThreshold, conf.TrailingLogs = math.MaxUint64, g.cfg.LogLimits.Trailing // Group.compactLoop decides when to snapshot
+	conf.NoSnapshotRestoreOnStart = true                                                 // Group.restoreNewestSnapshot has restored it
+	conf.NotifyCh = notices
+	conf.Logger = logger
+	conf.NoLegacyTelemetry = true
+	return conf
+}
+
+// observeLeaders updates the route of proposals after each change of leader, until the group closes.
+func (g *Group) observeLeaders(r *raft.Raft) {
 	events := make(chan raft.Observation, 64)
 	observer := raft.NewObserver(events, false, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
 		return ok
 	})
 	r.RegisterObserver(observer)
-	g.wg.Add(3)
-	go func() {
-		defer g.wg.Done()
-		g.watchLeadership(g.ctx, notices)
-	}()
-	go func() {
-		defer g.wg.Done()
-		g.probeStableStore(g.ctx, stable)
-	}()
-	go func() {
-		defer g.wg.Done()
+	g.wg.Go(func() {
 		defer r.DeregisterObserver(observer)
 		for {
 			select {
@@ -231,8 +234,7 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 				return
 			}
 		}
-	}()
-	return nil
+	})
 }
 
 // appliedIndex returns raft's applied index, and 0 until raft runs.
