@@ -82,9 +82,15 @@ func TestNoticeEndsOneIncarnation(t *testing.T) {
 		if now := incarnation(i); now != first {
 			t.Fatalf("%s: incarnation %d follows %d after a forged notice", c.name(i), now, first)
 		}
+		before, err := a.Status(ctx)
+		must(t, err)
 		supervise.Notice(former).Deliver()
 		second := uint64(0)
 		eventually(t, "another incarnation follows", func() bool {
+			// Only the other nodes have the proof. Unlike a process that has ended, this one may win their election.
+			if st, err := a.Status(ctx); err == nil && st.Leader == c.name(i) && st.Term > before.Term && incarnation(i) == first {
+				_ = a.TransferLeader(ctx)
+			}
 			second = incarnation(i)
 			return second > first
 		})
