@@ -16,8 +16,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/wire/kv"
-	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/test/jepsen-lite/proc"
 )
 
@@ -33,49 +33,53 @@ const (
 
 // batonSide is three nodes of the product.
 type batonSide struct {
-	nodes
 	label string
 	bin   string // "": built when it starts
-	pki   string
-	users []string // user addresses by node
-	names []string
-	mgmts []string // management addresses by node
-	run   int      // numbers the loads, so that their sessions differ
+	nodes *localcluster.Cluster
+	run   int // numbers the loads, so that their sessions differ
 }
 
 func (b *batonSide) name() string { return b.label }
 
-func (b *batonSide) start(ctx context.Context, dir string) error {
+func (b *batonSide) start(ctx context.Context, dir string) (err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
 	if err := b.program(ctx, dir); err != nil {
 		return err
 	}
-	b.pki = filepath.Join(dir, "pki")
-	if err := pki.Init(b.pki); err != nil {
+	if b.nodes, err = localcluster.New(b.bin, dir, 0); err != nil {
 		return err
 	}
-	ports, err := freePorts(2 * clusterSize)
-	if err != nil {
-		return err
-	}
-	b.users, b.mgmts = ports[:clusterSize], ports[clusterSize:]
-	for i := range clusterSize {
-		name := fmt.Sprintf("n%d", i+1)
-		b.names = append(b.names, name)
-		if err := pki.Issue(b.pki, name, []string{host}); err != nil {
-			return err
-		}
-		if err := b.spawn(b.bin, []string{
-			"start", "--name", name, "--data", filepath.Join(dir, name), "--pki", b.pki,
-			"--user-addr", b.users[i], "--mgmt-addr", b.mgmts[i],
-			"--join", strings.Join(b.mgmts, ","), "--bootstrap-expect", fmt.Sprint(clusterSize), "--profile", "local", "--auth", "anyone",
-		}, filepath.Join(dir, name+".log")); err != nil {
+	for _, n := range b.nodes.Nodes {
+		if err := b.nodes.StartNode(n); err != nil {
 			return err
 		}
 	}
-	return b.await(ctx, b.healthy)
+	return awaitReady(ctx, b.alive, b.healthy)
+}
+
+// alive is an error if a process has ended, with its last words.
+func (b *batonSide) alive() error {
+	for _, n := range b.nodes.Nodes {
+		if n.Process.Ended() {
+			return fmt.Errorf("a node ended: %s", n.ExitReason())
+		}
+	}
+	return nil
+}
+
+func (b *batonSide) pids() (pids []int) {
+	for _, n := range b.nodes.Nodes {
+		pids = append(pids, n.Process.PID())
+	}
+	return pids
+}
+
+func (b *batonSide) close() {
+	if b.nodes != nil {
+		b.nodes.Close()
+	}
 }
 
 // program finds or builds what the nodes run.
@@ -100,7 +104,7 @@ func (b *batonSide) program(ctx context.Context, dir string) (err error) {
 func (b *batonSide) status(ctx context.Context) (st admin.Status, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, b.bin, "status", "--json", "--addr", strings.Join(b.mgmts, ","), "--pki", b.pki)
+	cmd := exec.CommandContext(ctx, b.bin, "status", "--json", "--addr", strings.Join(b.nodes.MgmtAddrs(), ","), "--pki", b.nodes.PKI)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -158,11 +162,11 @@ func (b *batonSide) load(ctx context.Context, clients, conns, after int, value [
 	if err != nil {
 		return nil, err
 	}
-	first := max(0, slices.Index(b.names, st.Leader)) + after
+	first := max(0, slices.Index(b.nodes.Nodes, b.nodes.Node(st.Leader))) + after
 	b.run++
 	l := &batonLoad{value: value, sessions: make([]*baton.Session, clients)}
 	for i := range conns {
-		c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{b.users[(first+i)%clusterSize]}, PKI: b.pki})
+		c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{b.nodes.Nodes[(first+i)%clusterSize].User}, PKI: b.nodes.PKI})
 		if err != nil {
 			l.close()
 			return nil, err
@@ -173,7 +177,7 @@ func (b *batonSide) load(ctx context.Context, clients, conns, after int, value [
 	g.SetLimit(openersMax)
 	for i := range clients {
 		g.Go(func() error {
-			node := b.names[(first+i%conns)%clusterSize]
+			node := b.nodes.Nodes[(first+i%conns)%clusterSize].Name
 			s, err := l.clients[i%conns].Open(gctx, baton.OpenOptions{ID: fmt.Sprintf("bench-%d-%d", b.run, i), TTL: time.Hour, Node: node})
 			if err != nil {
 				return err

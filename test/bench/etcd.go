@@ -52,7 +52,7 @@ func (e *etcdSide) start(ctx context.Context, dir string) error {
 			return err
 		}
 	}
-	return e.await(ctx, func(ctx context.Context) error {
+	return awaitReady(ctx, e.alive, func(ctx context.Context) error {
 		_, err := e.leader(ctx)
 		return err
 	})

@@ -15,7 +15,7 @@ const (
 	host        = "127.0.0.1"
 )
 
-// nodes are the processes of one side.
+// nodes are the processes of etcd's side.
 type nodes struct {
 	spawner *proc.Spawner
 	procs   []*proc.Process
@@ -53,12 +53,12 @@ func (n *nodes) alive() error {
 	return nil
 }
 
-// await polls ready until it is content, unless a process ends before.
-func (n *nodes) await(ctx context.Context, ready func(context.Context) error) error {
+// awaitReady polls ready until it is content, unless alive fails before.
+func awaitReady(ctx context.Context, alive func() error, ready func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	return poll(ctx, startBudget, func(ctx context.Context) error {
-		if err := n.alive(); err != nil {
+		if err := alive(); err != nil {
 			cancel(err)
 			return err
 		}

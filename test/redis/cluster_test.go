@@ -3,15 +3,15 @@
 package redis
 
 import (
-	"fmt"
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
 const binary = "../../bin/baton"
@@ -20,15 +20,14 @@ const binary = "../../bin/baton"
 const hang = 2 * time.Minute
 
 type member struct {
-	name, user, mgmt, redis string
-	cmd                     *exec.Cmd
+	*localcluster.Node
+	redis string
 }
 
 type cluster struct {
 	testing.TB
-	dir   string
+	local *localcluster.Cluster
 	nodes []*member
-	flags []string // of each node
 }
 
 func freeAddr(t testing.TB) string {
@@ -43,45 +42,29 @@ func freeAddr(t testing.TB) string {
 
 func startCluster(t testing.TB, flags ...string) *cluster {
 	t.Helper()
-	c := &cluster{TB: t, dir: t.TempDir(), flags: flags}
-	c.baton("pki", "init", c.pki())
-	for i := range 3 {
-		n := &member{name: fmt.Sprint("n", i+1), user: freeAddr(t), mgmt: freeAddr(t), redis: freeAddr(t)}
-		c.nodes = append(c.nodes, n)
-		c.baton("pki", "issue", c.pki(), "--name", n.name, "--host", "127.0.0.1")
-	}
-	for _, n := range c.nodes {
-		c.run(n)
+	local, err := localcluster.New(binary, t.TempDir(), 0)
+	if err != nil {
+		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		for _, n := range c.nodes {
-			_ = n.cmd.Process.Kill()
-			_ = n.cmd.Wait()
-			if log, err := os.ReadFile(c.log(n)); err == nil && t.Failed() {
-				t.Logf("%s:\n%s", n.name, log)
+		local.Close()
+		for _, n := range local.Nodes {
+			if log, err := os.ReadFile(n.Log); err == nil && t.Failed() {
+				t.Logf("%s:\n%s", n.Name, log)
 			}
 		}
 	})
-	c.healthy()
+	local.AddFlags(flags...)
+	addrs, err := local.EnableRedis()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := &cluster{TB: t, local: local}
+	for i, n := range local.Nodes {
+		c.nodes = append(c.nodes, &member{n, addrs[i]})
+	}
+	c.run()
 	return c
-}
-
-func (c *cluster) pki() string          { return filepath.Join(c.dir, "pki") }
-func (c *cluster) log(n *member) string { return filepath.Join(c.dir, n.name+".log") }
-
-func (c *cluster) baton(args ...string) {
-	c.Helper()
-	if out, err := exec.Command(binary, args...).CombinedOutput(); err != nil {
-		c.Fatalf("baton %s: %v\n%s", strings.Join(args, " "), err, out)
-	}
-}
-
-func (c *cluster) mgmt() string {
-	var all []string
-	for _, n := range c.nodes {
-		all = append(all, n.mgmt)
-	}
-	return strings.Join(all, ",")
 }
 
 func (c *cluster) redis() string {
@@ -92,23 +75,10 @@ func (c *cluster) redis() string {
 	return strings.Join(all, ",")
 }
 
-func (c *cluster) healthy() {
+// run starts the nodes that do not run, and waits until the cluster is healthy.
+func (c *cluster) run() {
 	c.Helper()
-	c.baton("status", "--addr", c.mgmt(), "--pki", c.pki(), "--wait-healthy", hang.String())
-}
-
-func (c *cluster) run(n *member) {
-	c.Helper()
-	log, err := os.OpenFile(c.log(n), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		c.Fatal(err)
-	}
-	defer log.Close()
-	n.cmd = exec.Command(binary, "start", "--name", n.name, "--data", filepath.Join(c.dir, n.name), "--pki", c.pki(), "--profile", "local",
-		"--user-addr", n.user, "--mgmt-addr", n.mgmt, "--redis", n.redis, "--join", c.mgmt(), "--bootstrap-expect", "3")
-	n.cmd.Args = append(n.cmd.Args, c.flags...)
-	n.cmd.Stdout, n.cmd.Stderr = log, log
-	if err := n.cmd.Start(); err != nil {
+	if err := c.local.Run(c.Context()); err != nil {
 		c.Fatal(err)
 	}
 }
@@ -116,10 +86,9 @@ func (c *cluster) run(n *member) {
 // restart ends a node by a signal and starts it again.
 func (c *cluster) restart(n *member, sig syscall.Signal) {
 	c.Helper()
-	_ = n.cmd.Process.Signal(sig)
-	_ = n.cmd.Wait()
-	c.run(n)
-	c.healthy()
+	_ = n.Process.Signal(sig)
+	<-n.Process.Done
+	c.run()
 }
 
 // agent starts an agent for all nodes and returns where clients connect.

@@ -21,7 +21,6 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -34,6 +33,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -72,14 +72,17 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	dir, err := os.MkdirTemp("", "strangers-")
+	nodes, err := localcluster.New(*binary, "", 0)
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir)
-	c := &cluster{dir: dir, pki: filepath.Join(dir, "pki")}
-	defer c.stop()
-	if err := c.start(ctx); err != nil {
+	defer nodes.Close()
+	nodes.AddFlags("--auth", "tokens", "--user-rate", *limit) // they refuse strangers, as nodes do by default
+	if err := nodes.Run(ctx); err != nil {
+		return err
+	}
+	c := &cluster{Cluster: nodes}
+	if c.admin, err = admin.Dial(ctx, admin.Config{Addrs: c.MgmtAddrs(), PKI: c.PKI}); err != nil {
 		return err
 	}
 	m := &measurement{}
@@ -95,57 +98,10 @@ func run(ctx context.Context) error {
 	return m.report()
 }
 
-// cluster is three nodes that refuse strangers, as nodes do by default.
+// cluster is three nodes, and an operator's client of them.
 type cluster struct {
-	dir, pki    string
-	users, mgmt []string
-	nodes       []*exec.Cmd
-	admin       *admin.Client
-}
-
-func (c *cluster) start(ctx context.Context) error {
-	if err := pki.Init(c.pki); err != nil {
-		return err
-	}
-	for range 3 {
-		c.users, c.mgmt = append(c.users, freeAddr()), append(c.mgmt, freeAddr())
-	}
-	for i := range 3 {
-		name := fmt.Sprintf("n%d", i+1)
-		if err := pki.Issue(c.pki, name, []string{"127.0.0.1"}); err != nil {
-			return err
-		}
-		cmd := exec.Command(*binary, "start", "--name", name, "--data", filepath.Join(c.dir, name), "--pki", c.pki, "--user-addr", c.users[i],
-			"--mgmt-addr", c.mgmt[i], "--join", strings.Join(c.mgmt, ","), "--bootstrap-expect", "3", "--profile", "local", "--user-rate", *limit)
-		cmd.Stderr = os.Stderr
-		if err := cmd.Start(); err != nil {
-			return err
-		}
-		c.nodes = append(c.nodes, cmd)
-	}
-	out, err := exec.CommandContext(ctx, *binary, "status", "--addr", strings.Join(c.mgmt, ","), "--pki", c.pki, "--wait-healthy", "60s").CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("the nodes do not form a cluster: %w\n%s", err, out)
-	}
-	c.admin, err = admin.Dial(ctx, admin.Config{Addrs: c.mgmt, PKI: c.pki})
-	return err
-}
-
-func (c *cluster) stop() {
-	for _, n := range c.nodes {
-		_ = n.Process.Kill()
-		_ = n.Wait()
-	}
-}
-
-// freeAddr returns a loopback address whose port is free for TCP, and so most likely for UDP.
-func freeAddr() string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return ""
-	}
-	defer l.Close()
-	return l.Addr().String()
+	*localcluster.Cluster
+	admin *admin.Client
 }
 
 type measurement struct {
@@ -171,7 +127,7 @@ func (l *latencies) add(d time.Duration) {
 
 // open opens a session for each writer, with a token from the back end.
 func (m *measurement) open(ctx context.Context, c *cluster) error {
-	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.users, PKI: c.pki, Credentials: openTokens(c.admin, "")})
+	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.UserAddrs(0), PKI: c.PKI, Credentials: openTokens(c.admin, "")})
 	for i := 0; err == nil && i < *writers; i++ {
 		var s *baton.Session
 		if s, err = client.Open(ctx, baton.OpenOptions{Node: fmt.Sprintf("n%d", i%3+1)}); err == nil {
@@ -205,9 +161,9 @@ func (m *measurement) disturb(ctx context.Context, c *cluster) error {
 	if err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, "nice", "-n", "19", self, "--attack", strings.Join(c.users, ","), "--pki", c.pki, "--rate", fmt.Sprint(*rate),
+	cmd := exec.CommandContext(ctx, "nice", "-n", "19", self, "--attack", strings.Join(c.UserAddrs(0), ","), "--pki", c.PKI, "--rate", fmt.Sprint(*rate),
 		"--addresses", fmt.Sprint(*sources), "--waiting", fmt.Sprint(*waiting), fmt.Sprintf("--resume=%v", *resume),
-		"--user", *user, "--mgmt", strings.Join(c.mgmt, ","))
+		"--user", *user, "--mgmt", strings.Join(c.MgmtAddrs(), ","))
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {

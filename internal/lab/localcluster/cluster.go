@@ -147,28 +147,23 @@ func (f *Cluster) addNodes(cell string, ports []portPair) error {
 	return nil
 }
 
-// SetLogLevel sets the nodes' log level. Call it before Run.
-func (f *Cluster) SetLogLevel(level string) {
+// AddFlags gives all nodes further flags of the command start, which win over earlier ones. Call it before Run.
+func (f *Cluster) AddFlags(flags ...string) {
 	for _, n := range f.Nodes {
-		n.Args = append(n.Args, "--log-level", level)
+		n.Args = append(n.Args, flags...)
 	}
 }
+
+// SetLogLevel sets the nodes' log level. Call it before Run.
+func (f *Cluster) SetLogLevel(level string) { f.AddFlags("--log-level", level) }
 
 // KeepPlacement switches the spreading of sessions off, for measurements that place their sessions.
 // Call it before Run.
-func (f *Cluster) KeepPlacement() {
-	for _, n := range f.Nodes {
-		n.Args = append(n.Args, "--spread=false")
-	}
-}
+func (f *Cluster) KeepPlacement() { f.AddFlags("--spread=false") }
 
 // UseKV makes the nodes run the key-value application, also in a program that
 // has handlers of its own. Call it before Run.
-func (f *Cluster) UseKV() {
-	for _, n := range f.Nodes {
-		n.Args = append(n.Args, "--app", "kv")
-	}
-}
+func (f *Cluster) UseKV() { f.AddFlags("--app", "kv") }
 
 // enableHTTP gives the first node an HTTP port, unless addr is empty. Call it
 // before Run.
@@ -179,11 +174,7 @@ func (f *Cluster) enableHTTP(addr string) {
 }
 
 // EnableWeb lets browsers connect to the nodes. Call it before Run.
-func (f *Cluster) EnableWeb() {
-	for _, n := range f.Nodes {
-		n.Args = append(n.Args, "--web")
-	}
-}
+func (f *Cluster) EnableWeb() { f.AddFlags("--web") }
 
 // SetWebPage makes the nodes serve a directory on their web ports, unless dir is empty. Call it before Run.
 func (f *Cluster) SetWebPage(dir string) {
@@ -221,11 +212,7 @@ func HostPort(port int) string { return net.JoinHostPort(Host, strconv.Itoa(port
 
 // SetProfile sets the nodes' timing profile, instead of "local". Call it before
 // Run.
-func (f *Cluster) SetProfile(name string) {
-	for _, n := range f.Nodes {
-		n.Args = append(n.Args, "--profile", name)
-	}
-}
+func (f *Cluster) SetProfile(name string) { f.AddFlags("--profile", name) }
 
 type portPair struct{ User, Mgmt int }
 
