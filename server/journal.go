@@ -19,7 +19,7 @@ func (n *Node) openJournal(context.Context) error {
 	var stop journal.Stop
 	n.onClose.add(func() {
 		if n.serves.Load() {
-			stop = n.departure.describeStop(n.Err())
+			stop = n.departure.DescribeStop(n.Err())
 		}
 	})
 	n.afterClose.add(func() { n.journal.Close(stop) })

@@ -19,6 +19,7 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/node/departure"
 	"github.com/baton-cluster/baton/internal/node/incarnation"
 	"github.com/baton-cluster/baton/internal/node/keyring"
 	"github.com/baton-cluster/baton/internal/node/roster"
@@ -80,7 +81,7 @@ type Node struct {
 	spreader   *director.Spreader
 	cellLeader *cells.Leader
 	keeper     *incarnation.Keeper
-	departure  *departure
+	departure  *departure.Departure
 	access     *Access
 	redis      *redisPort
 	operator   *operator.Operator
@@ -424,13 +425,13 @@ func (n *Node) openKeeper(context.Context) error {
 	n.keeper = incarnation.NewKeeper(incarnation.Config{
 		ID: n.id, Name: n.cfg.Name, Addr: n.mgmtAddr, Describe: n.registration, Group: n.cluster, View: n.cluster.FSM().View,
 		Propose: n.proposeWithRetry, Worker: n.worker, Locator: n.locator, Peers: n.peers, Suspect: n.director.ReportRestart,
-		Departing:  func() bool { return n.departure.underWay() },
+		Departing:  func() bool { return n.departure.UnderWay() },
 		HoldNotice: noticeHolder(n.cfg.HoldNotice), Clock: n.cfg.Clock, Log: n.cfg.Log,
 	})
-	n.departure = &departure{
-		id: n.id, name: n.cfg.Name, ctx: n.ctx, cluster: n.cluster, worker: n.worker, keeper: n.keeper, members: n.members,
-		peers: n.peers, alive: n.liveness.alive, propose: n.proposeWithRetry, clock: n.cfg.Clock, log: n.cfg.Log,
-	}
+	n.departure = departure.New(n.ctx, departure.Config{
+		ID: n.id, Name: n.cfg.Name, Cluster: n.cluster, Peers: n.peers, Incarnation: n.worker.Incarnation, RegisterAgain: n.keeper.NotifyFenced,
+		LeaveGossip: n.members.Leave, Alive: n.liveness.alive, Propose: n.proposeWithRetry, Clock: n.cfg.Clock, Log: n.cfg.Log,
+	})
 	n.keeper.RegisterPeerCalls(n.services)
 	n.locator.RegisterPeerCalls(n.services, n.worker, n.members)
 	return nil
@@ -450,7 +451,7 @@ func (n *Node) followLog(context.Context) error {
 // serveManagement registers the remaining calls between nodes, and begins to accept connections.
 func (n *Node) serveManagement(context.Context) error {
 	n.redis = &redisPort{
-		ctx: n.ctx, roster: n.roster, cells: n.cells, barrier: n.cluster.Barrier, ready: n.checkReady, departing: n.departure.underWay,
+		ctx: n.ctx, roster: n.roster, cells: n.cells, barrier: n.cluster.Barrier, ready: n.checkReady, departing: n.departure.UnderWay,
 		tls: n.cfg.RedisTLS, network: n.cfg.Network, clock: n.cfg.Clock, log: n.cfg.Log,
 	}
 	n.redis.registerPeerCalls(n.services)

@@ -13,10 +13,9 @@ import (
 )
 
 const (
-	// drainPoll is how often a drain checks whether the node's sessions have moved, and drainStall
-	// how long it waits while none moves.
-	drainPoll  = 20 * time.Millisecond
-	drainStall = 30 * time.Second
+	// leaveGrace is the time for the response to reach the operator before the node closes. If the
+	// response is lost, a retry finds no such node.
+	leaveGrace = 200 * time.Millisecond
 	// closeTimeout bounds how long the node tries to notify its clients that it stops.
 	closeTimeout = 2 * time.Second
 	// farewellTimeout bounds the leadership transfer and, separately, gossip's
@@ -39,11 +38,10 @@ const (
 // A session cannot move while one of its handlers runs. A handler should therefore call
 // Shutdown on a goroutine of its own.
 func (n *Node) Shutdown(ctx context.Context) error {
-	n.departure.stopping.Store(true) // do not register again after a fence
-	n.cluster.DeclinePromotion(true)
+	n.departure.BeginShutdown()
 	graceEnds := n.cfg.Clock.Now() + n.cfg.TaskGrace
 	redirected := n.redis.redirectClients(ctx)
-	err := n.departure.drain(ctx, "shutdown of "+n.cfg.Name, true)
+	err := n.departure.DrainForShutdown(ctx)
 	<-redirected
 	drainErr := err
 	if wire.CodeOf(err) == wire.Code_JOB_NOT_DONE {
@@ -52,7 +50,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	}
 	awaitTasks(ctx, n.tasks, graceEnds-n.cfg.Clock.Now(), n.cfg.Clock, n.cfg.Log)
 	n.web.drain(ctx)
-	n.departure.recordUnfinishedDrain(ctx, drainErr)
+	n.departure.RecordUnfinishedDrain(ctx, drainErr)
 	n.awaitVoteChanges(ctx)
 	if n.cluster.IsLeader() {
 		transfer, cancel := context.WithTimeout(context.WithoutCancel(ctx), farewellTimeout)
@@ -156,7 +154,7 @@ func awaitHandlers(w *worker.Worker, clock env.Clock, log *slog.Logger) {
 // If ctx ends first, the node remains in the cluster and is draining. After any other error
 // nothing has changed. Errors: NO_TARGET if there is no other node, QUORUM_AT_RISK if its vote
 // is needed, and JOB_NOT_DONE if its drain was canceled or no session moved for half a minute.
-func (n *Node) Leave(ctx context.Context) error { return n.departure.leaveCluster(ctx) }
+func (n *Node) Leave(ctx context.Context) error { return n.departure.Leave(ctx) }
 
 // Left reports whether the node has left the cluster: see Leave.
-func (n *Node) Left() bool { return n.departure.left.Load() }
+func (n *Node) Left() bool { return n.departure.HasLeft() }

@@ -48,7 +48,7 @@ func TestOwnedIsACount(t *testing.T) {
 		_, err := c.Open(t.Context(), baton.OpenOptions{ID: fmt.Sprint("s", i)})
 		check(t, err)
 	}
-	if got := n.departure.countOwned(); got != 3 {
+	if got := n.departure.CountOwned(); got != 3 {
 		t.Errorf("%d sessions, want 3", got)
 	}
 }
