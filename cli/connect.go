@@ -18,7 +18,6 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/demo"
 )
 
 const (
@@ -278,9 +277,4 @@ func (u *clientFlags) checkAddrs() error {
 		}
 	}
 	return checkAddrs("--addr", u.addrs)
-}
-
-// target converts the flags for package demo.
-func (u *clientFlags) target() demo.Target {
-	return demo.Target{MgmtAddrs: u.addrs, UserAddrs: u.userAddrs, PKI: u.pki, Timeout: u.timeout, Identity: u.identity}
 }

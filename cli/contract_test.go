@@ -169,7 +169,7 @@ func TestContract(t *testing.T) {
 	check("", "snapshot", "save", filepath.Join(dir, "snap"))
 	check("", "snapshot", "inspect", filepath.Join(dir, "snap"))
 	ledger := filepath.Join(dir, "ledger")
-	for _, op := range benchOps {
+	for _, op := range []string{"put", "get", "mixed", "echo"} {
 		paced := check(load+" target:i seed:i", "bench", "--op", op, "--clients", "2", "--duration", "1s", "--target", "20", "--seed", "7", "--ledger", ledger)
 		// A count, not a time: at most what was due in that second.
 		if ops := paced["ops"].(float64); ops < 1 || ops > 20 || paced["target"] != 20.0 || paced["seed"] != 7.0 {

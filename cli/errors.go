@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/lab/demo"
 )
 
 // Exit codes. Scripts rely on them, so they must not change.
@@ -61,7 +60,6 @@ func exitCode(err error) int {
 	var (
 		usage usageError
 		local localError
-		lab   demo.LocalError
 		found violation
 		typed *baton.Error
 	)
@@ -72,7 +70,7 @@ func exitCode(err error) int {
 		return exitUsage
 	case errors.As(err, &found):
 		return exitViolation
-	case errors.As(err, &local), errors.As(err, &lab):
+	case errors.As(err, &local):
 		return exitFailed
 	case errors.As(err, &typed):
 		switch typed.Code.String() {

@@ -1,5 +1,6 @@
 // Package cli is Baton's command line. The binary bin/baton calls it, and so can a program of your
-// own: its "start" command then runs a node with your handlers, and it has all other commands, too.
+// own: its "start" command then runs a node with your handlers, and it has the commands that
+// operate a cluster, too. Only bin/baton has demo, bench and drill.
 package cli
 
 import (
@@ -24,7 +25,7 @@ func init() { runtime.LockOSThread() }
 // The program's nodes run the handlers of mux. With nil they run [server.KV], as in bin/baton.
 //
 // Call it early in func main: "start" executes the program again, as its own supervisor, and
-// "dev" and "demo" run it as their nodes.
+// "dev" runs it as its nodes.
 func Main(mux *server.Mux, opts ...Option) {
 	o := options{mux: mux}
 	for _, apply := range opts {

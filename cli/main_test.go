@@ -18,6 +18,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/baton-cluster/baton/internal/lab/checker"
+	"github.com/baton-cluster/baton/internal/lab/commands"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
@@ -26,6 +27,7 @@ import (
 const runAsBaton = "TEST_RUN_AS_BATON"
 
 func TestMain(m *testing.M) {
+	commands.Register()
 	if os.Getenv(runAsBaton) != "" {
 		Main(nil)
 		return

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/internal/lab/cliext"
 )
 
 // program is one run of the command line. Its fields hold everything that comes from the operating
@@ -109,7 +111,7 @@ func (p *program) newRootCmd() *cobra.Command {
 		Use:           "baton",
 		Short:         "Live client sessions that survive their servers",
 		Long:          "Baton keeps live client sessions alive while the nodes under them are drained,\nrestarted and killed: one owner by consensus, nothing acknowledged lost, nothing twice.",
-		Example:       "  baton demo\n  baton dev\n  baton status --addr 127.0.0.1:7401 --pki ./pki",
+		Example:       "  baton dev\n  baton start --init\n  baton status --addr 127.0.0.1:7401 --pki ./pki",
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Args:          cobra.ArbitraryArgs,
@@ -134,6 +136,7 @@ func (p *program) newRootCmd() *cobra.Command {
 		}
 	}
 	root.AddCommand(newVersionCmd(&p.console, p.version()))
+	shortenHelp(root)
 	return root
 }
 
@@ -145,15 +148,22 @@ type commandGroup struct {
 // commandGroups returns all commands, grouped by task for --help, with the everyday commands first.
 func (p *program) commandGroups() []commandGroup {
 	con := &p.console
-	return []commandGroup{
-		{"Run", []*cobra.Command{newDevCmd(con, p.page), newDemoCmd(con), p.newStartCmd(), newAgentCmd(con), newSuperviseCmd(con)}},
+	groups := []commandGroup{
+		{"Run", []*cobra.Command{newDevCmd(con, p.page), p.newStartCmd(), newAgentCmd(con), newSuperviseCmd(con)}},
 		{"Watch", []*cobra.Command{newStatusCmd(con), newTopCmd(con), newReportCmd(con), newDashboardCmd(con), newMembersCmd(con), newConnectionsCmd(con), newVerifyCmd(con), newDebugCmd(con)}},
 		{"Sessions and users", []*cobra.Command{newSessionCmd(con), newClientsCmd(con), newTokenCmd(con), newOpenTokenCmd(con), newLimitsCmd(con), newRedisCmd(con)}},
 		{"Move sessions", []*cobra.Command{newDrainCmd(con), newUndrainCmd(con), newRebalanceCmd(con), newMigrateCmd(con), newMigrationsCmd(con), newJobsCmd(con)}},
 		{"Nodes and certificates", []*cobra.Command{newPkiCmd(con), newJoinTokenCmd(con), newRaftCmd(con), newCellsCmd(con), newLeaveCmd(con), newUpgradeCmd(con), newKeysCmd(con), newWebCmd(con)}},
 		{"Back up and recover", []*cobra.Command{newSnapshotCmd(con), newRecoverCmd(con), newFenceCmd(con), newTimeJumpCmd(con)}},
-		{"Measure", []*cobra.Command{newBenchCmd(con), newDrillCmd(con)}},
+		{"Measure", nil},
 	}
+	if cliext.Commands != nil {
+		further := cliext.Commands(extensionConsole{con})
+		for i, g := range groups {
+			groups[i].commands = append(g.commands, further[g.title]...)
+		}
+	}
+	return slices.DeleteFunc(groups, func(g commandGroup) bool { return len(g.commands) == 0 })
 }
 
 // requireSubcommand is the RunE of commands that only have subcommands. It reports a missing or

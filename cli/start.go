@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/server"
@@ -67,59 +68,88 @@ func (p *program) newStartCmd() *cobra.Command {
 			"    --join 127.0.0.1:7401,127.0.0.1:7411,127.0.0.1:7421 --bootstrap-expect 3 --pki ./pki --profile local",
 		Args: cobra.NoArgs,
 	}
-	f := cmd.Flags()
-	f.BoolVar(&s.init, "init", false, "be the first node of a new cluster: create its CA, and print the command with which other machines\njoin; later starts continue that cluster. The first start listens for an existing cluster for ten seconds")
+	addFlagGroups(cmd, []flagGroup{
+		{"Node", s.addNodeFlags},
+		{"Cluster", s.addClusterFlags},
+		{"Addresses", s.addAddressFlags},
+		{"Access of clients", s.addAccessFlags},
+		{"Application", func(f *pflag.FlagSet) { s.addApplicationFlags(f, p.mux != nil) }},
+		{"Browsers and HTTP", s.addWebFlags},
+		{"Redis", s.redis.addFlags},
+		{"Backups", s.backup.register},
+		{"Traces", s.trace.register},
+		{"Tuning", s.addTuningFlags},
+	})
+	cmd.RunE = p.console.wrapRun(func(ctx context.Context, _ []string) error { return p.start(ctx, s) })
+	return cmd
+}
+
+func (s *startFlags) addNodeFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.name, "name", "", "the node's name; PKI holds NAME.crt and NAME.key (default: its name so far, or the host name)")
 	f.StringVar(&s.data, "data", "", "data directory, for this node alone (default: ~/.local/state/baton; for root "+systemDataDir+")")
-	f.StringVar(&s.userAddr, "user-addr", defaultUserListen, "where clients connect (QUIC, UDP)")
-	f.StringVar(&s.mgmtAddr, "mgmt-addr", defaultMgmtListen, "where nodes and operators connect (TCP and UDP)")
-	f.StringVar(&s.http, "http", "", "HTTP port with /livez, /readyz, /metrics and, on loopback, profiles, for example 127.0.0.1:7402 (default: none)")
-	f.StringVar(&s.auth, "auth", authTokens, "which clients may open sessions: tokens (those with a token of baton open-token), anyone, or those with a\nJSON Web Token that is signed with a key in this PEM file or JWKS URL")
-	f.StringVar(&s.authIssuer, "auth-issuer", "", "required iss claim of a JSON Web Token")
-	f.StringVar(&s.authAudience, "auth-audience", "", "required aud claim of a JSON Web Token; set it if other applications use the same issuer")
-	f.StringSliceVar(&s.authSessions, "auth-sessions", nil, "ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside generated ids\nand those in the token's claim baton_sessions")
-	f.Var(&s.userRate, "user-rate", "the work that one user may cause at this node in a second, as bytes of calls, or none (0: 2MiB)")
-	f.BoolVar(&s.authExpire, "auth-expire", false, "make clients present a new JSON Web Token when theirs expires")
-	f.BoolVar(&s.web, "web", false, "serve browsers, the HTTP API and apps on the TCP port with the number of --user-addr, and WebTransport\non --user-addr")
-	f.StringVar(&s.webCert, "web-cert", "", "public certificate for browsers, loaded again when it changes (default: one for development, see baton web hashes)")
-	f.StringVar(&s.webKey, "web-key", "", "private key of --web-cert")
-	f.StringVar(&s.webPage, "web-page", "", "directory whose files the web port serves to everyone")
-	f.StringVar(&s.webURL, "advertise-web-url", "", "URL at which apps reach this node through a proxy, such as https://node-1.example.com")
-	f.StringSliceVar(&s.webOrigins, "web-origin", nil, "pages that may connect beside those from this node's host, for example https://app.example.com,\nhttps://*.example.com or *")
-	s.trace.register(f)
-	s.backup.register(f)
-	f.StringVar(&s.advertiseHost, "advertise-host", "", "host that others reach this node at (default: that of --mgmt-addr, or this machine's as the nodes in --join see it)")
-	f.StringVar(&s.advertiseUser, "advertise-user-addr", "", "whole user address, for a node behind a forwarder")
-	f.StringVar(&s.advertiseMgmt, "advertise-mgmt-addr", "", "whole management address, for a node behind a forwarder")
+	f.StringVar(&s.pki, "pki", "", "directory with the cluster's certificates (default: pki in --data, or ./pki if it has the node's)")
+	f.StringVar(&s.zone, "zone", "", "failure zone")
+	f.Uint64Var(&s.capacity, "capacity", 0, "relative weight when sessions are placed (0 counts as 1)")
+	f.StringVar(&s.logLevel, "log-level", "warn", "debug, info, warn or error; with --json the log is in JSON")
+}
+
+func (s *startFlags) addClusterFlags(f *pflag.FlagSet) {
+	f.BoolVar(&s.init, "init", false, "be the first node of a new cluster: create its CA, and print the command with which other machines\njoin; later starts continue that cluster. The first start listens for an existing cluster for ten seconds")
 	f.StringSliceVar(&s.join, "join", nil, "management addresses of the cluster's nodes, this one's may be among them")
 	f.StringVar(&s.joinTokenFile, "join-token-file", "", "file with the token of baton join-token create, for a node whose certificate is not in --pki yet;\n- is standard input (default: BATON_JOIN_TOKEN)")
 	f.IntVar(&s.expect, "bootstrap-expect", 0, "how many empty nodes form a new cluster together (0: only join one)")
 	f.StringVar(&s.cell, "cell", "", "the node's cell, in a cluster that has outgrown one Raft group; --bootstrap-expect empty nodes with a new\nname form a new cell (default: its cell so far, or first)")
+	f.StringSliceVar(&s.roles, "role", []string{"server", "worker"}, "server,worker: votes and owns sessions; worker: does not vote")
+	f.StringSliceVar(&s.voterNames, "voter-names", nil, "names of the only nodes that may vote, for nodes that share their flags: any other node runs as with\n--role worker and without --bootstrap-expect")
 	f.IntVar(&s.targetVoters, "target-voters", 0, "how many servers vote; further ones follow, as spares (0: three, or --bootstrap-expect if that is more)")
 	f.DurationVar(&s.replaceAfter, "replace-dead-after", 0, "how long a node must be dead before a spare gets its vote and the cluster forgets it (0: 5m; negative: never)")
-	f.BoolVar(&s.spread, "spread", true, "while this node leads, move sessions gradually to nodes that have less than their share; set it alike on all nodes")
-	f.StringVar(&s.pki, "pki", "", "directory with the cluster's certificates (default: pki in --data, or ./pki if it has the node's)")
-	f.StringVar(&s.zone, "zone", "", "failure zone")
-	f.StringVar(&s.profile, "profile", defaultProfile, "timing: local, lan or wan")
-	if p.mux != nil {
+}
+
+func (s *startFlags) addAddressFlags(f *pflag.FlagSet) {
+	f.StringVar(&s.userAddr, "user-addr", defaultUserListen, "where clients connect (QUIC, UDP)")
+	f.StringVar(&s.mgmtAddr, "mgmt-addr", defaultMgmtListen, "where nodes and operators connect (TCP and UDP)")
+	f.StringVar(&s.http, "http", "", "HTTP port with /livez, /readyz, /metrics and, on loopback, profiles, for example 127.0.0.1:7402 (default: none)")
+	f.StringVar(&s.advertiseHost, "advertise-host", "", "host that others reach this node at (default: that of --mgmt-addr, or this machine's as the nodes in --join see it)")
+	f.StringVar(&s.advertiseUser, "advertise-user-addr", "", "whole user address, for a node behind a forwarder")
+	f.StringVar(&s.advertiseMgmt, "advertise-mgmt-addr", "", "whole management address, for a node behind a forwarder")
+}
+
+func (s *startFlags) addAccessFlags(f *pflag.FlagSet) {
+	f.StringVar(&s.auth, "auth", authTokens, "which clients may open sessions: tokens (those with a token of baton open-token), anyone, or those with a\nJSON Web Token that is signed with a key in this PEM file or JWKS URL")
+	f.StringVar(&s.authIssuer, "auth-issuer", "", "required iss claim of a JSON Web Token")
+	f.StringVar(&s.authAudience, "auth-audience", "", "required aud claim of a JSON Web Token; set it if other applications use the same issuer")
+	f.StringSliceVar(&s.authSessions, "auth-sessions", nil, "ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside generated ids\nand those in the token's claim baton_sessions")
+	f.BoolVar(&s.authExpire, "auth-expire", false, "make clients present a new JSON Web Token when theirs expires")
+	f.Var(&s.userRate, "user-rate", "the work that one user may cause at this node in a second, as bytes of calls, or none (0: 2MiB)")
+}
+
+func (s *startFlags) addApplicationFlags(f *pflag.FlagSet, hasOwn bool) {
+	if hasOwn {
 		f.StringVar(&s.app, "app", appOwn, "application: own (the handlers of this program), kv or none")
 	} else {
 		f.StringVar(&s.app, "app", "kv", "application: kv or none")
 	}
-	f.StringSliceVar(&s.roles, "role", []string{"server", "worker"}, "server,worker: votes and owns sessions; worker: does not vote")
-	f.StringSliceVar(&s.voterNames, "voter-names", nil, "names of the only nodes that may vote, for nodes that share their flags: any other node runs as with\n--role worker and without --bootstrap-expect")
-	f.BoolVar(&s.confirmedReads, "confirmed-reads", false, "have every read confirmed by a majority of the voters: where a hypervisor stops machines without their noticing, on every node")
-	f.Uint64Var(&s.capacity, "capacity", 0, "relative weight when sessions are placed (0 counts as 1)")
-	f.Var((*sizeFlag)(&s.byteBudget), "byte-budget", "total size of all sessions, for example 8GiB, set by the first leader (0: the default)")
-	f.DurationVar(&s.lease, "lease", 0, "how long leases last, 200ms to 5s, set by the first leader; then see baton limits set (0: as the profile has it)")
 	f.DurationVar(&s.handlerTimeout, "handler-timeout", server.HandlerTimeoutDefault, "time limit of one run of a handler (negative: none)")
 	f.DurationVar(&s.taskGrace, "task-grace", server.TaskGraceDefault, "how long a stopping node lets its tasks finish; keep it 30s below the stop timeout")
+}
+
+func (s *startFlags) addWebFlags(f *pflag.FlagSet) {
+	f.BoolVar(&s.web, "web", false, "serve browsers, the HTTP API and apps on the TCP port with the number of --user-addr, and WebTransport\non --user-addr")
+	f.StringVar(&s.webCert, "web-cert", "", "public certificate for browsers, loaded again when it changes (default: one for development, see baton web hashes)")
+	f.StringVar(&s.webKey, "web-key", "", "private key of --web-cert")
+	f.StringSliceVar(&s.webOrigins, "web-origin", nil, "pages that may connect beside those from this node's host, for example https://app.example.com,\nhttps://*.example.com or *")
+	f.StringVar(&s.webPage, "web-page", "", "directory whose files the web port serves to everyone")
+	f.StringVar(&s.webURL, "advertise-web-url", "", "URL at which apps reach this node through a proxy, such as https://node-1.example.com")
+}
+
+func (s *startFlags) addTuningFlags(f *pflag.FlagSet) {
+	f.StringVar(&s.profile, "profile", defaultProfile, "timing: local, lan or wan")
+	f.DurationVar(&s.lease, "lease", 0, "how long leases last, 200ms to 5s, set by the first leader; then see baton limits set (0: as the profile has it)")
+	f.Var((*sizeFlag)(&s.byteBudget), "byte-budget", "total size of all sessions, for example 8GiB, set by the first leader (0: the default)")
+	f.BoolVar(&s.confirmedReads, "confirmed-reads", false, "have every read confirmed by a majority of the voters: where a hypervisor stops machines without their noticing, on every node")
+	f.BoolVar(&s.spread, "spread", true, "while this node leads, move sessions gradually to nodes that have less than their share; set it alike on all nodes")
 	f.BoolVar(&s.tuneScheduler, "tune-scheduler", true, "restart this process once with GODEBUG=schedtrace, which saves a sixth of its processor time")
 	f.BoolVar(&s.supervise, "supervise", true, "keep a small process beside this one that reports its end to the other nodes at once (Linux)")
-	f.StringVar(&s.logLevel, "log-level", "warn", "debug, info, warn or error; with --json the log is in JSON")
-	s.redis.addFlags(f)
-	cmd.RunE = p.console.wrapRun(func(ctx context.Context, _ []string) error { return p.start(ctx, s) })
-	return cmd
 }
 
 // appOwn is the value of --app that selects the Mux of Main.

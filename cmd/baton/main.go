@@ -1,10 +1,16 @@
 // Command baton runs and operates the nodes of a Baton cluster. Package cli has its commands.
 package main
 
-import "github.com/baton-cluster/baton/cli"
+import (
+	"github.com/baton-cluster/baton/cli"
+	"github.com/baton-cluster/baton/internal/lab/commands"
+)
 
 // version is set by the build: -ldflags "-X main.version=…". Without it the program reports the
 // version of its module.
 var version string
 
-func main() { cli.Main(nil, cli.Version(version)) }
+func main() {
+	commands.Register()
+	cli.Main(nil, cli.Version(version))
+}

@@ -52,6 +52,16 @@ func TestServerLinksNoS3Client(t *testing.T) {
 	}
 }
 
+// TestApplicationsLinkNoDemo: only Baton's own programs have the commands demo, bench and drill.
+func TestApplicationsLinkNoDemo(t *testing.T) {
+	t.Chdir(root)
+	out, err := exec.Command("go", "list", "-deps", "./examples/server", "./examples/agent").Output()
+	must(t, err)
+	if strings.Contains(string(out), module+"/internal/lab/demo") {
+		t.Error("a program that calls cli.Main links package demo")
+	}
+}
+
 func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {

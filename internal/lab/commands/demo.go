@@ -1,4 +1,4 @@
-package cli
+package commands
 
 import (
 	"context"
@@ -9,11 +9,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-cluster/baton/internal/lab/cliext"
 	"github.com/baton-cluster/baton/internal/lab/demo"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
-func newDemoCmd(con *console) *cobra.Command {
+func newDemoCmd(con cliext.Console) *cobra.Command {
 	var d demo.Options
 	cmd := &cobra.Command{
 		Use:   "demo",
@@ -44,8 +45,8 @@ func newDemoCmd(con *console) *cobra.Command {
 	for _, hidden := range []string{"baton", "min-acked", "min-pivots"} {
 		_ = f.MarkHidden(hidden)
 	}
-	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
-		if err := checkDemoOptions(d); err != nil {
+	cmd.RunE = con.Run(func(ctx context.Context, _ []string) error {
+		if err := checkDemoOptions(con, d); err != nil {
 			return err
 		}
 		return runDemo(ctx, con, d)
@@ -53,7 +54,7 @@ func newDemoCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-func checkDemoOptions(d demo.Options) error {
+func checkDemoOptions(con cliext.Console, d demo.Options) error {
 	var errs []error
 	if d.Sessions < localcluster.Size || d.Sessions > 10_000 {
 		errs = append(errs, fmt.Errorf("--sessions must be %d to 10000", localcluster.Size))
@@ -62,46 +63,44 @@ func checkDemoOptions(d demo.Options) error {
 		errs = append(errs, fmt.Errorf("--duration must be at most %s: a demo ends within two minutes", demo.DurationMax))
 	}
 	if d.HTTPAddr != "" {
-		if err := checkAddrs("--http", []string{d.HTTPAddr}); err != nil {
+		if err := con.CheckAddr("--http", d.HTTPAddr); err != nil {
 			errs = append(errs, err)
 		}
 	}
 	if len(errs) > 0 {
-		return usageError{errors.Join(errs...), "baton demo"}
+		return con.UsageError(errors.Join(errs...), "baton demo")
 	}
 	return nil
 }
 
 // runDemo runs the demo and prints its result.
-func runDemo(ctx context.Context, con *console, o demo.Options) error {
-	if !con.global.quiet {
-		o.Progress, o.ProgressBar = con.Stderr, isTerminal(con.Stderr)
-	}
+func runDemo(ctx context.Context, con cliext.Console, o demo.Options) error {
+	o.Progress, o.ProgressBar = con.Progress()
 	out, err := demo.Run(ctx, o)
 	if err != nil {
-		return err
+		return markIfLocal(con, err)
 	}
-	con.print(out, func(w io.Writer) { printDemo(con, w, out) })
+	con.Print(out, func(w io.Writer) { printDemo(con, w, out) })
 	if !out.OK {
-		return violation{fmt.Sprintf("the demo is not ok; `baton demo --seed %d --keep` keeps the nodes' logs", out.Seed)}
+		return con.Violation(fmt.Sprintf("the demo is not ok; `baton demo --seed %d --keep` keeps the nodes' logs", out.Seed))
 	}
 	return nil
 }
 
-func printDemo(con *console, w io.Writer, out demo.Result) {
-	word := con.colorize(w, ansiGreen, "OK")
+func printDemo(con cliext.Console, w io.Writer, out demo.Result) {
+	word := con.Colorize(w, true, "OK")
 	if !out.OK {
-		word = con.colorize(w, ansiRed, "NOT OK")
+		word = con.Colorize(w, false, "NOT OK")
 	}
 	fmt.Fprintf(w, "\n%s after %s\n\n", word, (time.Duration(out.DurationUS) * time.Microsecond).Round(100*time.Millisecond))
 	fmt.Fprintf(w, "  acknowledged   %d operations on %d sessions (%d needed a second attempt)\n", out.Acked, out.Sessions, out.Retried)
 	fmt.Fprintf(w, "  lost           %d\n  duplicated     %d\n  double owned   %d\n  stale reads    %d\n", out.Lost, out.Duplicated, out.DoubleOwned, out.StaleReads)
-	fmt.Fprintf(w, "  pivots         %d live moves, clients paused %s p50, %s p99, %s at most\n", out.Pivots, formatMicros(out.PivotPauseUS.P50), formatMicros(out.PivotPauseUS.P99), formatMicros(out.PivotPauseUS.Max))
-	fmt.Fprintf(w, "  failovers      %d sessions, answered again after %s p50, %s p99, %s at most\n", out.Failovers, formatMicros(out.FailoverUS.P50), formatMicros(out.FailoverUS.P99), formatMicros(out.FailoverUS.Max))
+	fmt.Fprintf(w, "  pivots         %d live moves, clients paused %s p50, %s p99, %s at most\n", out.Pivots, con.FormatMicros(out.PivotPauseUS.P50), con.FormatMicros(out.PivotPauseUS.P99), con.FormatMicros(out.PivotPauseUS.Max))
+	fmt.Fprintf(w, "  failovers      %d sessions, answered again after %s p50, %s p99, %s at most\n", out.Failovers, con.FormatMicros(out.FailoverUS.P50), con.FormatMicros(out.FailoverUS.P99), con.FormatMicros(out.FailoverUS.Max))
 	fmt.Fprintf(w, "  nodes          %d killed, %d stalled past failover, %d paused leaders, %d drained, %d restarted in turn\n", out.Kills, out.Stalls, out.LeaderPauses, out.Drains, out.Rolled)
 	fmt.Fprintf(w, "  compared       %d final reads through other nodes, %d serving intervals, %d state hashes at index %d\n", out.FinalReads, out.Verify.Checked, len(out.Verify.Hashes), out.Verify.Index)
 	for _, v := range out.Violations {
-		fmt.Fprintf(w, "  %s %s\n", con.colorize(w, ansiRed, "!"), v)
+		fmt.Fprintf(w, "  %s %s\n", con.Colorize(w, false, "!"), v)
 	}
 	if out.Dir != "" {
 		fmt.Fprintf(w, "  kept           %s\n", out.Dir)

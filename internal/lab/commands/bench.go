@@ -1,4 +1,4 @@
-package cli
+package commands
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-cluster/baton/internal/lab/cliext"
 	"github.com/baton-cluster/baton/internal/lab/demo"
 )
 
@@ -32,9 +33,8 @@ They call as fast as responses arrive, or at the rate of --target. The operation
 
 Moves, drains and failovers are measured by "go run ./test/scenario" in Baton's repository.`
 
-func newBenchCmd(con *console) *cobra.Command {
+func newBenchCmd(con cliext.Console) *cobra.Command {
 	var b demo.BenchOptions
-	var u clientFlags
 	cmd := &cobra.Command{
 		Use:     "bench",
 		Short:   "Measure operations per second and their latency",
@@ -42,7 +42,7 @@ func newBenchCmd(con *console) *cobra.Command {
 		Example: "  baton bench --self --op put --clients 64\n  baton bench --addr 127.0.0.1:7401 --op mixed --duration 30s --json",
 		Args:    cobra.NoArgs,
 	}
-	u.addFlags(cmd)
+	findCluster := con.AddClientFlags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&b.Op, "op", "put", strings.Join(benchOps, ", "))
 	f.BoolVar(&b.Self, "self", false, "start three nodes on this machine for the benchmark")
@@ -50,29 +50,30 @@ func newBenchCmd(con *console) *cobra.Command {
 	f.IntVar(&b.Conns, "conns", 8, "number of connections that the clients share")
 	f.IntVar(&b.ValueBytes, "value-bytes", 64, "size of values")
 	f.DurationVar(&b.Duration, "duration", 10*time.Second, "how long to measure")
-	addConfirmedFlag(cmd, &b.Confirmed)
+	f.BoolVar(&b.Confirmed, "confirmed", false, "have reads confirmed by a majority of the voters, not answered under the owner's lease")
 	f.StringVar(&b.LedgerFile, "ledger", "", "write every operation to this file, for baton verify --ledger; the sessions are then kept for an hour")
 	f.IntVar(&b.Rate, "target", 0, "calls per second of all clients together; latency then counts from when a call was due (0: unlimited)")
 	f.Uint64Var(&b.Seed, "seed", 0, "seed of the mix of operations (0: random)")
 	// With a flag that only scenarios have, parsing fails before the command runs. Name the
 	// scenario command then, too.
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return cmp.Or(rejectScenario(b.Op), err) })
-	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.Run(func(ctx context.Context, _ []string) error {
 		b.Conns = min(b.Conns, max(b.Clients, 1))
 		if err := cmp.Or(rejectScenario(b.Op), checkBenchOptions(b)); err != nil {
-			return usageError{err, "baton bench"}
+			return con.UsageError(err, "baton bench")
 		}
-		if err := u.checkAddrs(); err != nil && !b.Self {
+		cluster, err := findCluster()
+		if err != nil && !b.Self {
 			return err
 		}
-		b.Cluster, b.Logf = u.target(), con.logf
+		b.Cluster, b.Logf = demo.Target(cluster), con.Logf
 		out, err := demo.Bench(ctx, b)
 		if err != nil {
-			return err
+			return markIfLocal(con, err)
 		}
-		con.print(out, func(w io.Writer) { printBench(w, out) })
+		con.Print(out, func(w io.Writer) { printBench(con, w, out) })
 		if out.Ops == 0 {
-			return printedError{errors.New("no operation succeeded")}
+			return con.PrintedError(errors.New("no operation succeeded"))
 		}
 		return nil
 	})
@@ -96,7 +97,7 @@ func checkBenchOptions(b demo.BenchOptions) error {
 		}
 	}
 	need(slices.Contains(benchOps, b.Op), "--op %q: want one of %s", b.Op, strings.Join(benchOps, ", "))
-	need(b.LedgerFile != standardStream, "--ledger cannot be standard output: name a file")
+	need(b.LedgerFile != "-", "--ledger cannot be standard output: name a file")
 	need(!b.Confirmed || b.Op != "put", "--confirmed requires --op get, mixed or echo")
 	need(b.Clients >= 1 && b.Clients <= demo.ClientsMax, "--clients must be 1 to %d", demo.ClientsMax)
 	need(b.Conns >= 1 && b.Conns <= b.Clients, "--conns must be 1 to --clients")
@@ -106,12 +107,12 @@ func checkBenchOptions(b demo.BenchOptions) error {
 	return errors.Join(errs...)
 }
 
-func printBench(w io.Writer, b demo.BenchResult) {
+func printBench(con cliext.Console, w io.Writer, b demo.BenchResult) {
 	fmt.Fprintf(w, "%s: %d operations in %s, %.0f/s, %d errors, %d clients over %d connections, %d-byte values\n",
 		b.Op, b.Ops, (time.Duration(b.DurationUS) * time.Microsecond).Round(time.Millisecond), b.OpsPerS, b.Errors, b.Clients, b.Conns, b.ValueBytes)
 	fmt.Fprintf(w, "latency p50 %s, p90 %s, p99 %s, max %s; %.1f s of processor time\n",
-		formatMicros(b.LatencyUS.P50), formatMicros(b.LatencyUS.P90), formatMicros(b.LatencyUS.P99), formatMicros(b.LatencyUS.Max), b.CPUS)
-	printMinutes(w, b.MinutesP99US)
+		con.FormatMicros(b.LatencyUS.P50), con.FormatMicros(b.LatencyUS.P90), con.FormatMicros(b.LatencyUS.P99), con.FormatMicros(b.LatencyUS.Max), b.CPUS)
+	printMinutes(con, w, b.MinutesP99US)
 	if b.Leased > 0 {
 		fmt.Fprintf(w, "%d reads were answered under a lease\n", b.Leased)
 	}
@@ -124,13 +125,13 @@ func printBench(w io.Writer, b demo.BenchResult) {
 	}
 }
 
-func printMinutes(w io.Writer, p99 []int64) {
+func printMinutes(con cliext.Console, w io.Writer, p99 []int64) {
 	if len(p99) == 0 {
 		return
 	}
 	fmt.Fprint(w, "p99 minute by minute:")
 	for _, us := range p99 {
-		fmt.Fprintf(w, " %s", formatMicros(us))
+		fmt.Fprintf(w, " %s", con.FormatMicros(us))
 	}
 	fmt.Fprintln(w)
 }

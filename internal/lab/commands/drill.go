@@ -1,4 +1,4 @@
-package cli
+package commands
 
 import (
 	"context"
@@ -8,25 +8,25 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-cluster/baton/internal/lab/cliext"
 	"github.com/baton-cluster/baton/internal/lab/demo"
 )
 
-func newDrillCmd(con *console) *cobra.Command {
+func newDrillCmd(con cliext.Console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "drill",
 		Short:   "Rehearse a failover",
 		Long:    "Makes something fail on a live cluster, and reports how the cluster recovered.",
 		Example: "  baton drill kill leader --yes",
-		RunE:    requireSubcommand,
+		RunE:    con.RequireSubcommand,
 	}
 	cmd.AddCommand(newDrillKillCmd(con))
 	return cmd
 }
 
-func newDrillKillCmd(con *console) *cobra.Command {
+func newDrillKillCmd(con cliext.Console) *cobra.Command {
 	var d demo.DrillOptions
 	var yes bool
-	var u clientFlags
 	cmd := &cobra.Command{
 		Use:   "kill NODE|leader",
 		Short: "Kill a node, and report when its sessions were served again",
@@ -35,51 +35,52 @@ func newDrillKillCmd(con *console) *cobra.Command {
 		Example: "  baton drill kill n2 --yes\n  baton drill kill leader --yes --json",
 		Args:    cobra.ExactArgs(1),
 	}
-	u.addFlags(cmd)
+	findCluster := con.AddClientFlags(cmd)
 	f := cmd.Flags()
 	f.BoolVar(&yes, "yes", false, "confirm that the node is to be killed")
 	f.IntVar(&d.Sessions, "sessions", 100, "how many sessions to open and call")
 	f.BoolVar(&d.Standby, "standby", true, "the drill's clients keep a connection to their session's successor")
-	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.Run(func(ctx context.Context, args []string) error {
 		if d.Sessions < 1 || d.Sessions > 10_000 {
-			return usageError{errors.New("--sessions must be 1 to 10000"), "baton drill kill"}
+			return con.UsageError(errors.New("--sessions must be 1 to 10000"), "baton drill kill")
 		}
 		if !yes {
-			return usageError{fmt.Errorf("this kills %s on a live cluster: confirm with --yes", args[0]), "baton drill kill"}
+			return con.UsageError(fmt.Errorf("this kills %s on a live cluster: confirm with --yes", args[0]), "baton drill kill")
 		}
-		if err := u.checkAddrs(); err != nil {
+		cluster, err := findCluster()
+		if err != nil {
 			return err
 		}
-		d.Cluster, d.Node, d.Logf = u.target(), args[0], con.logf
+		d.Cluster, d.Node, d.Logf = demo.Target(cluster), args[0], con.Logf
 		return runDrill(ctx, con, d)
 	})
 	return cmd
 }
 
 // runDrill runs the drill and prints its result.
-func runDrill(ctx context.Context, con *console, o demo.DrillOptions) error {
+func runDrill(ctx context.Context, con cliext.Console, o demo.DrillOptions) error {
 	out, err := demo.Drill(ctx, o)
 	if err != nil {
-		return err
+		return markIfLocal(con, err)
 	}
-	con.print(out, func(w io.Writer) { printDrill(w, out) })
+	con.Print(out, func(w io.Writer) { printDrill(con, w, out) })
 	switch {
 	case out.Lost+out.Duplicated > 0 || !out.Verify.OK:
-		return violation{"the drill found a violation: " + out.Why}
+		return con.Violation("the drill found a violation: " + out.Why)
 	case out.Unserved > 0 || out.Refused > 0 || out.Unread:
-		return printedError{errors.New("sessions were not served again in time")}
+		return con.PrintedError(errors.New("sessions were not served again in time"))
 	}
 	return nil
 }
 
-func printDrill(w io.Writer, out demo.DrillResult) {
+func printDrill(con cliext.Console, w io.Writer, out demo.DrillResult) {
 	role := ""
 	if out.Leader {
 		role = ", the leader,"
 	}
 	fmt.Fprintf(w, "%s%s was killed; %d sessions with clients moved\n", out.Node, role, out.Moved)
 	fmt.Fprintf(w, "%d sessions of this drill were served again after %s p50, %s p99, %s at most; %d were not\n",
-		out.Sessions, formatMicros(out.ServedUS.P50), formatMicros(out.ServedUS.P99), formatMicros(out.ServedUS.Max), out.Unserved)
+		out.Sessions, con.FormatMicros(out.ServedUS.P50), con.FormatMicros(out.ServedUS.P99), con.FormatMicros(out.ServedUS.Max), out.Unserved)
 	fmt.Fprintln(w, out.Timeline)
 	fmt.Fprintf(w, "%d lost, %d counted twice, %d refused; verify ok: %v\n", out.Lost, out.Duplicated, out.Refused, out.Verify.OK)
 	fmt.Fprintf(w, "start %s again: it comes back without sessions; `baton rebalance` gives it some\n", out.Node)

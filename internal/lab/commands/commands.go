@@ -1,0 +1,26 @@
+// Package commands has the flags and the output of the commands demo, bench and drill. Package demo does their work.
+package commands
+
+import (
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/internal/lab/cliext"
+	"github.com/baton-cluster/baton/internal/lab/demo"
+)
+
+// Register adds the commands to this program. Call it before cli.Main.
+func Register() {
+	cliext.Commands = func(con cliext.Console) map[string][]*cobra.Command {
+		return map[string][]*cobra.Command{"Run": {newDemoCmd(con)}, "Measure": {newBenchCmd(con), newDrillCmd(con)}}
+	}
+}
+
+// markIfLocal gives a demo.LocalError the exit code of a failure on this machine.
+func markIfLocal(con cliext.Console, err error) error {
+	if _, local := errors.AsType[demo.LocalError](err); local {
+		return con.LocalError(err)
+	}
+	return err
+}
