@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -224,5 +225,17 @@ func TestBackEndFollowsFailover(t *testing.T) {
 		want(t, "sum", fmt.Sprint(n, err), "2 <nil>")
 		want(t, "close", backend.CloseSession(t.Context(), id), nil)
 		want(t, "owner", c.Owner(id), "")
+	})
+}
+
+func TestLostResultsRepeatNoCall(t *testing.T) {
+	batontest.Run(t, counter(nil), func(t *testing.T, c *batontest.Cluster) {
+		c.Log().Inject(memlog.Any, memlog.LoseResults)
+		s := c.Open("ada", baton.OpenOptions{})
+		batontest.Call(s, add, 1)
+		c.Move(s.ID())
+		batontest.Call(s, add, 2)
+		c.CrashOwner(s.ID())
+		want(t, "the sum", batontest.Call(s, add, 4), 7)
 	})
 }

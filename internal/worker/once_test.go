@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
@@ -247,4 +248,13 @@ func TestQueriesBehindARefusedWrite(t *testing.T) {
 		t.Fatalf("%v", r)
 	}
 	first.ok(query, fmt.Sprint(wire.RepliesMax))
+}
+
+func TestLostResultsRepeatNoWrite(t *testing.T) {
+	w := newWorld(t, "a")
+	w.log.Inject(memlog.Any, memlog.LoseResults)
+	c := w.open("a", "s", false)
+	for _, sum := range []string{"1", "2", "3"} {
+		c.ok(c.write("incr", "n"), sum)
+	}
 }

@@ -85,6 +85,7 @@ var (
 		{"second-director", []string{"unaware", "competing"}},
 		{"session", []string{"closed", "expired"}},
 		{"drain", []string{"cancelled"}},
+		{"log", []string{"lost-results"}},
 	}
 )
 

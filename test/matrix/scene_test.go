@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/migrate"
@@ -100,6 +101,9 @@ func (s *scene) strike() {
 		return
 	case "session":
 		s.strikeSession()
+		return
+	case "log":
+		w.log.Inject(memlog.Any, memlog.LoseResults)
 		return
 	case "drain":
 		s.setState(s.source, wire.WorkerState_WORKER_STATE_ACTIVE)

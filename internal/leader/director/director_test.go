@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
 )
@@ -426,6 +427,19 @@ func TestNoRandomness(t *testing.T) {
 		}
 		if _, err := d.Migrate(t.Context(), request("s", "n2")); wire.CodeOf(err) != wire.Code_INTERNAL {
 			t.Errorf("the second time: %v", err)
+		}
+	})
+}
+
+func TestLostResultsRepeatNoMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, "n1", "n2")
+		w.open("s", "n1", true)
+		w.log.Inject(memlog.Any, memlog.LoseResults)
+		d, end := w.director()
+		defer end()
+		if rep, err := d.Migrate(t.Context(), request("s", "n2")); err != nil || rep.State != migrate.Completed || len(w.history(10)) != 1 {
+			t.Errorf("ended %v with %v, after the migrations %v", rep.State, err, w.history(10))
 		}
 	})
 }
