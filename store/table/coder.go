@@ -1,0 +1,161 @@
+package table
+
+import (
+	"encoding/binary"
+	"errors"
+	"math"
+
+	"google.golang.org/protobuf/proto"
+)
+
+// Coder encodes or decodes a row. One function describes both directions: it passes a pointer to each
+// field, in a fixed order.
+//
+// Fields at the end of a row that hold zero take no bytes. So a field can be appended to a released
+// format, and the encoding and the hash of the existing rows stay the same. Decoded byte slices share
+// the engine's memory, and must not be modified.
+type Coder struct {
+	decoding bool
+	buf      []byte // the bytes so far, or the whole row
+	at       int    // the end of the last field that is not zero, or the start of the next field
+	text     string // a copy of a small row, which its decoded strings share
+	key      Key
+	err      error
+}
+
+var errMalformed = errors.New("the row is malformed")
+
+// sharedTextMax bounds the rows whose strings share one allocation.
+const sharedTextMax = 16 << 10
+
+// Decoding reports whether the coder fills the fields, and if so returns the row's key.
+func (c *Coder) Decoding() (key Key, ok bool) { return c.key, c.decoding }
+
+// Fail makes the decoding of the row fail.
+func (c *Coder) Fail() { c.err, c.at = errMalformed, len(c.buf) }
+
+// Uint codes a number in as few bytes as it needs.
+func (c *Coder) Uint(p *uint64) {
+	switch {
+	case !c.decoding:
+		if c.buf = binary.AppendUvarint(c.buf, *p); *p != 0 {
+			c.at = len(c.buf)
+		}
+	case c.at == len(c.buf):
+		*p = 0
+	case c.buf[c.at] < 0x80:
+		*p = uint64(c.buf[c.at])
+		c.at++
+	default:
+		var n int
+		if *p, n = binary.Uvarint(c.buf[c.at:]); n <= 0 {
+			c.Fail()
+			return
+		}
+		c.at += n
+	}
+}
+
+// Number codes a small number that is not negative, such as a count or an enum.
+func Number[T ~int | ~int32 | ~uint32](c *Coder, p *T) {
+	v := uint64(*p)
+	if c.Uint(&v); c.decoding {
+		if *p = T(v); *p < 0 || uint64(*p) != v {
+			c.Fail()
+		}
+	}
+}
+
+// Int codes a number that may be negative.
+func (c *Coder) Int(p *int64) {
+	v := uint64(*p<<1) ^ uint64(*p>>63)
+	if c.Uint(&v); c.decoding {
+		*p = int64(v>>1) ^ -int64(v&1)
+	}
+}
+
+// Bool codes a truth value.
+func (c *Coder) Bool(p *bool) {
+	var v uint64
+	if *p {
+		v = 1
+	}
+	if c.Uint(&v); c.decoding {
+		*p = v != 0
+	}
+}
+
+// span decodes a length, and returns the range of that many following bytes.
+func (c *Coder) span() (from, to int) {
+	var n uint64
+	if c.Uint(&n); n > uint64(len(c.buf)-c.at) {
+		c.Fail()
+		return 0, 0
+	}
+	c.at += int(n)
+	return c.at - int(n), c.at
+}
+
+func encodeText[T string | []byte](c *Coder, v T) {
+	if c.buf = append(binary.AppendUvarint(c.buf, uint64(len(v))), v...); len(v) > 0 {
+		c.at = len(c.buf)
+	}
+}
+
+// Bytes codes a byte slice. An empty one is decoded as nil.
+func (c *Coder) Bytes(p *[]byte) {
+	if !c.decoding {
+		encodeText(c, *p)
+	} else if from, to := c.span(); from < to {
+		*p = c.buf[from:to:to]
+	}
+}
+
+// String codes a string.
+func (c *Coder) String(p *string) {
+	if !c.decoding {
+		encodeText(c, *p)
+		return
+	}
+	switch from, to := c.span(); {
+	case from == to:
+	case len(c.buf) > sharedTextMax:
+		*p = string(c.buf[from:to])
+	default:
+		if c.text == "" {
+			c.text = string(c.buf)
+		}
+		*p = c.text[from:to]
+	}
+}
+
+// List codes the length of a slice, and then each element. Decoding fails above math.MaxUint16 elements.
+func List[T any](c *Coder, p *[]T, code func(*T, *Coder)) {
+	n := len(*p)
+	if Number(c, &n); c.decoding && n > 0 {
+		if n > math.MaxUint16 || c.err != nil {
+			c.Fail()
+			return
+		}
+		*p = make([]T, n)
+	}
+	for i := range *p {
+		code(&(*p)[i], c)
+	}
+}
+
+// Message codes a row that is a protobuf message. It takes all remaining bytes of the row.
+//
+// Replicas compare hashes of these bytes. Protobuf has no canonical encoding, so a test in package store holds the
+// library to the one that it has now.
+func Message[V any, P interface {
+	*V
+	proto.Message
+}](v *V, c *Coder) {
+	if c.decoding {
+		c.err = errors.Join(c.err, proto.Unmarshal(c.buf[c.at:], P(v)))
+	} else {
+		c.buf, c.err = proto.MarshalOptions{Deterministic: true}.MarshalAppend(c.buf, P(v))
+	}
+	c.at = len(c.buf)
+}

@@ -1,0 +1,138 @@
+package table
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// ErrUnknownTable is the error for a row of a table that this build does not declare.
+var ErrUnknownTable = errors.New("the row belongs to an unknown table")
+
+func tableOf(key []byte) (declared, error) {
+	if len(key) == 0 || key[0] < firstFreeID {
+		return nil, errMalformed
+	}
+	if byID[key[0]] == nil {
+		return nil, fmt.Errorf("%w: %d", ErrUnknownTable, key[0])
+	}
+	return byID[key[0]], nil
+}
+
+// Export calls write for each row, until write returns an error. The tables follow each other by id, and their rows by
+// key. After each row come the rows of its spaces.
+//
+// With release, a reader from Tx.View frees large values once they are written. It cannot be used again.
+func (r *Reader) Export(release bool, write func(Row) error) (err error) {
+	var written [][]byte // keys of large values
+	visit := func(key, value []byte) bool {
+		if release && len(value) > blockBytesMax {
+			written = append(written, key)
+		}
+		err = write(Row{key, value})
+		return err == nil
+	}
+	for _, t := range tables {
+		// The scan starts again after each release, which is a change of the view.
+		for from, id := (Key{t.describe().id}), t.describe().id; from != nil && err == nil; written = written[:0] {
+			start := from
+			from = nil
+			r.src.Scan(start, func(key, value []byte) bool {
+				if key[0] != id || !visit(key, value) {
+					return false
+				}
+				for _, s := range t.spacesOf(key[1:], value) {
+					r.exportSpace(s, func(key, value []byte) bool { return err == nil && visit(key, value) })
+				}
+				if len(written) > 0 {
+					from = Key(key).Next()
+				}
+				return from == nil && err == nil
+			})
+			for _, key := range written {
+				r.src.(View).Release(key)
+			}
+			clear(written)
+		}
+	}
+	return err
+}
+
+func (r *Reader) exportSpace(s *Space, visit func(key, value []byte) bool) {
+	if prefix := s.prefix(nil); s.id != 0 {
+		r.src.Scan(prefix, func(key, value []byte) bool {
+			return len(key) > len(prefix) && slices.Equal(key[:len(prefix)], prefix) && visit(key, value)
+		})
+	}
+}
+
+// Loader fills an empty engine with the rows of an Export, and builds their indexes and sums.
+type Loader struct {
+	tx   *Tx
+	last Key // of the last row that is in no space
+	// The spaces of that row as it describes them, and as their rows have built them so far.
+	want, got []*Space
+	suspended bool
+}
+
+// NewLoader returns a loader that adds rows to tx.
+func NewLoader(tx *Tx) *Loader { return &Loader{tx: tx} }
+
+// Add adds the next row. It fails if the row is malformed, repeated or out of place.
+func (l *Loader) Add(row Row) error {
+	if len(row.Key) > 0 && row.Key[0] == spacesID {
+		return l.addToSpace(row)
+	}
+	if err := l.checkSpaces(); err != nil {
+		return err
+	}
+	t, err := tableOf(row.Key)
+	if err != nil {
+		return err
+	}
+	if t.describe().inSpace || slices.Compare(row.Key, l.last) <= 0 {
+		return fmt.Errorf("row %q is out of order or repeated", row.Key)
+	}
+	l.last, l.suspended, l.got = append(l.last[:0], row.Key...), t.describe().suspended, l.got[:0]
+	l.want, _, err = t.putEncoded(l.tx, nil, row.Key[1:], row.Value, true)
+	for _, s := range l.want {
+		l.got = append(l.got, &Space{id: s.id, holder: s.holder})
+		l.tx.r.totals.lastSpace = max(l.tx.r.totals.lastSpace, s.id)
+	}
+	return err
+}
+
+func (l *Loader) addToSpace(row Row) error {
+	id, key := Key(row.Key[1:]).CutUint()
+	t, err := tableOf(key)
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(l.got, func(s *Space) bool { return s.id == id })
+	if i < 0 || id == 0 || !t.describe().inSpace {
+		return fmt.Errorf("row %q does not follow the holder of its space", row.Key)
+	}
+	_, existed, err := t.putEncoded(l.tx, l.got[i], key[1:], row.Value, !l.suspended)
+	if existed {
+		return fmt.Errorf("row %q is repeated", row.Key)
+	}
+	return err
+}
+
+func (l *Loader) checkSpaces() error {
+	for i, want := range l.want {
+		if !want.HasSameRows(l.got[i]) {
+			return fmt.Errorf("the rows that follow %q are not those of its space", l.last)
+		}
+	}
+	return nil
+}
+
+// Finish checks the last row's spaces. lastSpace is that of the exporting reader. The caller compares the hash, and commits.
+func (l *Loader) Finish(lastSpace uint64) error {
+	if lastSpace < l.tx.r.totals.lastSpace {
+		return errors.New("a space is above the counter of spaces")
+	}
+	l.tx.r.totals.lastSpace = lastSpace
+	return l.checkSpaces()
+}

@@ -1,0 +1,210 @@
+package table
+
+import (
+	"errors"
+	"slices"
+)
+
+const (
+	// spacePrefixMax bounds the bytes that the keys of a space begin with.
+	spacePrefixMax = 1 + 9
+	// collectMax bounds the rows of dropped spaces that one commit deletes.
+	collectMax = 4096
+)
+
+// Space is a range of keys that holds the rows of one session, of any number of tables. The zero value is empty.
+//
+// A space is a field of a row, its holder, and has the hash and the charge of its rows. They count towards the
+// totals only through the holder's encoding and Charge. So a space leaves the state when its holder does, and each
+// node deletes the rows later. A space may pass from one holder to another without any change of its rows.
+type Space struct {
+	id uint64 // 0 until the space has had a row
+	tally
+	holder string
+}
+
+// Code passes the space to a Coder. holder is the name that indexes and Sweep report for the space.
+func (s *Space) Code(c *Coder, holder string) {
+	if s.holder = holder; !c.decoding && s.id == 0 {
+		c.Uint(&s.id)
+		return
+	}
+	if c.Uint(&s.id); s.id != 0 {
+		c.Uint(&s.hash)
+		c.Uint(&s.bytes)
+	}
+}
+
+// Holder returns the name that Code was given. s may be nil.
+func (s *Space) Holder() string {
+	if s == nil {
+		return ""
+	}
+	return s.holder
+}
+
+// Bytes returns the charge of the space's rows.
+func (s *Space) Bytes() int { return int(s.bytes) }
+
+// Hash returns a hash of the space's rows. It is 0 for an empty space, and does not depend on the cell.
+func (s *Space) Hash() uint64 { return s.hash }
+
+// HasSameRows reports whether two spaces have the same hash and the same charge.
+func (s *Space) HasSameRows(other *Space) bool { return s.tally == other.tally }
+
+// prefix appends to k the bytes with which the space's keys begin. s may be nil.
+func (s *Space) prefix(k Key) Key {
+	if s == nil {
+		return k
+	}
+	return append(k, spacesID).Uint(s.id)
+}
+
+// Suspend takes the space's rows out of all indexes and sums, and keeps them from expiring. A suspended space must not
+// be changed. The cost grows only with the rows of the tables that have an index, a sum or an expiry.
+func (s *Space) Suspend(w Writable) {
+	for _, t := range tables {
+		t.suspend(w.writer(), s)
+	}
+}
+
+func (t *Table[V]) suspend(tx *Tx, in *Space) {
+	if !t.InSpace || !t.hasDerived() || in.id == 0 {
+		return
+	}
+	for _, v := range slices.Collect(t.In(in).All(&tx.r)) {
+		t.In(in).updateDerived(tx, t.Key(NewKey(), v), v, nil)
+	}
+}
+
+// Resume undoes Suspend for a space whose rows have the times of another log, and converts them.
+func (s *Space) Resume(w Writable, shift Shift) {
+	for _, t := range tables {
+		t.resume(w.writer(), s, shift)
+	}
+}
+
+func (t *Table[V]) resume(tx *Tx, in *Space, s Shift) {
+	if !t.InSpace || !t.hasDerived() && t.Rebase == nil || in.id == 0 {
+		return
+	}
+	for _, v := range slices.Collect(t.In(in).All(&tx.r)) {
+		t.In(in).updateDerived(tx, t.Key(NewKey(), v), nil, v)
+		t.rebase(v, s)
+		t.In(in).Put(tx, v)
+	}
+}
+
+// Drop empties a suspended space in constant time.
+func (s *Space) Drop(w Writable) {
+	if tx := w.writer(); s.id != 0 {
+		tx.engine.Set(Key{garbageID}.Uint(s.id), nil)
+		tx.hasGarbage = true
+	}
+	*s = Space{holder: s.holder}
+}
+
+// collectGarbage deletes some rows of dropped spaces. They are no part of the state, so replicas may differ in them.
+func (tx *Tx) collectGarbage() {
+	for room := collectMax; tx.hasGarbage && room > 0; room-- {
+		var marker Key
+		Range{}.scan(tx.engine, Key{garbageID}, func(rest Key, _ []byte) bool {
+			marker = rest
+			return false
+		})
+		if tx.hasGarbage = marker != nil; !tx.hasGarbage {
+			return
+		}
+		prefix := append(Key{spacesID}, marker...)
+		var keys []Key
+		Range{}.scan(tx.engine, prefix, func(rest Key, _ []byte) bool {
+			keys = append(keys, rest)
+			return len(keys) < room
+		})
+		for _, key := range keys {
+			tx.engine.Delete(append(append(tx.key[:0], prefix...), key...))
+		}
+		if room -= len(keys); room > 0 {
+			tx.engine.Delete(append(Key{garbageID}, marker...))
+		}
+	}
+}
+
+// Row is a row in its encoded form. Its key begins with the id of its table.
+type Row struct{ Key, Value []byte }
+
+// Page returns the rows of the space that follow the key after, until they have maxBytes. more is false if no
+// further row follows.
+func (s *Space) Page(r Readable, after []byte, maxBytes int) (rows []Row, more bool) {
+	if s.id == 0 {
+		return nil, false
+	}
+	Range{From: Key(after).Next()}.scan(r.reader().src, s.prefix(nil), func(key Key, value []byte) bool {
+		if more = maxBytes <= 0; !more {
+			rows, maxBytes = append(rows, Row{key, value}), maxBytes-len(key)-len(value)
+		}
+		return !more
+	})
+	return rows, more
+}
+
+// Stage adds a row of another cell's Page to a suspended space. A repeat changes nothing. It fails, and changes
+// nothing, if the row is malformed.
+func (s *Space) Stage(w Writable, row Row) error {
+	t, err := tableOf(row.Key)
+	if err != nil {
+		return err
+	}
+	if !t.describe().inSpace {
+		return errors.New("the row does not belong in a space")
+	}
+	_, _, err = t.putEncoded(w.writer(), s, row.Key[1:], row.Value, false)
+	return err
+}
+
+// Traveling returns the rows of all tables with Travels whose keys lie in [from, to), and follow the row with the key
+// after, until they have maxBytes. more is false if no further row follows.
+func Traveling(r Readable, from, to Key, after []byte, maxBytes int) (rows []Row, more bool) {
+	for _, t := range tables {
+		d := t.describe()
+		if !d.travels || more {
+			continue
+		}
+		start, end := append(Key{d.id}, from...), append(Key{d.id}, to...)
+		if slices.Compare(start, after) <= 0 {
+			start = Key(after).Next()
+		}
+		r.reader().src.Scan(start, func(key, value []byte) bool {
+			if slices.Compare(key, end) >= 0 {
+				return false
+			}
+			if more = maxBytes <= 0; !more {
+				rows, maxBytes = append(rows, Row{key, value}), maxBytes-len(key)-len(value)
+			}
+			return !more
+		})
+	}
+	return rows, more
+}
+
+// Adopt adds a row that Traveling returned in another cell, unless its key exists. It fails, and changes nothing, if
+// the row is malformed.
+func Adopt(w Writable, row Row, s Shift) error {
+	t, err := tableOf(row.Key)
+	if err != nil {
+		return err
+	}
+	if !t.describe().travels {
+		return errors.New("the row does not travel")
+	}
+	return t.adopt(w.writer(), row.Key[1:], row.Value, s)
+}
+
+func (t *Table[V]) adopt(tx *Tx, key Key, value []byte, s Shift) error {
+	v, err := t.decodeForeign(key, value)
+	if err == nil && !t.Has(&tx.r, key) {
+		t.rebase(v, s)
+		t.Put(tx, v)
+	}
+	return err
+}

@@ -1,0 +1,326 @@
+package table
+
+import (
+	"bytes"
+	"fmt"
+	"iter"
+)
+
+// The first bytes of keys that belong to no table; see the package's documentation.
+const (
+	totalsID = iota
+	garbageID
+	expiryID
+	spacesID
+	firstFreeID
+)
+
+// Table is the declaration of a table whose rows have the type V. Pass it to Declare.
+type Table[V any] struct {
+	// ID is the first byte of the table's keys. Tables, indexes and sums share the numbers from 4 to 255. They
+	// are part of the format of snapshots.
+	ID   byte
+	Name string
+	// Key appends the row's key to k.
+	Key func(k Key, v *V) Key
+	// Code passes the row's fields to c. Use Message for a protobuf message.
+	Code func(v *V, c *Coder)
+	// Valid, if set, reports whether a row from a snapshot or from another cell is well formed.
+	Valid func(v *V) bool
+	// Charge, if set, returns the bytes that the row counts against the byte budget. The charge of a row in a
+	// space goes to that space.
+	Charge func(v *V) int
+	// Expiry, if set, removes rows when their time has come.
+	Expiry *Expiry[V]
+	// Rebase, if set, converts the times and positions in a row that has come from another cell's log. The time
+	// of Expiry is converted in any case.
+	Rebase  func(v *V, s Shift)
+	Indexes []*Index[V]
+	Sums    []*Sum[V]
+
+	// InSpace is set if the rows belong to a session. Reach them with In.
+	InSpace bool
+	// Spaces, if set, returns the spaces that a row holds.
+	Spaces func(v *V) []*Space
+	// Suspended is set if these spaces are suspended; see Space.Suspend.
+	Suspended bool
+	// Travels is set for rows about a session that outlive it. Their keys begin with the session's slot and id,
+	// and a handoff copies them to the slot's new cell; see Traveling.
+	Travels bool
+	// Cached keeps all rows decoded in memory. Readers then share the rows, and must not modify them. Put keeps
+	// the row that it is given.
+	Cached bool
+}
+
+// declared is the part of a table that does not depend on the type of its rows.
+type declared interface {
+	describe() description
+	putEncoded(tx *Tx, in *Space, key Key, value []byte, indexed bool) (spaces []*Space, existed bool, err error)
+	adopt(tx *Tx, key Key, value []byte, s Shift) error
+	spacesOf(key Key, value []byte) []*Space
+	fillCache(r *Reader)
+	sweep(w Writable, now Times, spaceOf func(holder string) *Space)
+	suspend(tx *Tx, in *Space)
+	resume(tx *Tx, in *Space, s Shift)
+}
+
+type description struct {
+	id                          byte
+	name                        string
+	inSpace, suspended, travels bool
+	expiry                      *expiryRule
+}
+
+var (
+	names  [256]string   // of all tables, indexes and sums, by id
+	byID   [256]declared // the tables
+	tables []declared    // in the order of their ids
+)
+
+func claimID(id byte, name string) {
+	if id < firstFreeID || names[id] != "" {
+		panic(fmt.Sprintf("table: %q cannot have the id %d, which is reserved or belongs to %q", name, id, names[id]))
+	}
+	names[id] = name
+}
+
+// Declare registers a table, and returns it. Call it while packages are initialized. It panics if an id is in use.
+func Declare[V any](t *Table[V]) *Table[V] {
+	claimID(t.ID, t.Name)
+	for _, x := range t.Indexes {
+		claimID(x.ID, "an index of "+t.Name)
+	}
+	for _, s := range t.Sums {
+		claimID(s.ID, "a sum of "+t.Name)
+	}
+	byID[t.ID], tables = t, nil
+	for _, d := range byID {
+		if d != nil {
+			tables = append(tables, d)
+		}
+	}
+	return t
+}
+
+func (t *Table[V]) describe() description {
+	d := description{id: t.ID, name: t.Name, inSpace: t.InSpace, suspended: t.Suspended, travels: t.Travels}
+	if t.Expiry != nil {
+		d.expiry = &expiryRule{t.Expiry.Clock, t.Expiry.Prompt}
+	}
+	return d
+}
+
+// Get returns the row with a key, or nil. The caller may modify it, unless the table is cached.
+func (t *Table[V]) Get(r Readable, key Key) *V { return t.In(nil).Get(r, key) }
+
+// Has reports whether there is a row with a key, without decoding it.
+func (t *Table[V]) Has(r Readable, key Key) bool {
+	_, ok := r.reader().src.Get(t.In(nil).fullKey(nil, key))
+	return ok
+}
+
+// Scan returns the rows of a range in the order of their keys. The loop must not change any table.
+func (t *Table[V]) Scan(r Readable, keys Range) iter.Seq[*V] { return t.In(nil).Scan(r, keys) }
+
+// All is Scan for all rows.
+func (t *Table[V]) All(r Readable) iter.Seq[*V] { return t.Scan(r, Range{}) }
+
+// Put adds a row, or replaces the row that has the same key.
+func (t *Table[V]) Put(w Writable, v *V) { t.In(nil).Put(w, v) }
+
+// Delete removes the row that has the key of v, and returns that row or nil. It does not drop the row's spaces.
+func (t *Table[V]) Delete(w Writable, v *V) *V { return t.In(nil).Delete(w, v) }
+
+// In returns the table's rows in a space. Their changes update the space, so the caller must put the row that
+// holds the space afterwards.
+func (t *Table[V]) In(s *Space) Rows[V] {
+	if t.InSpace != (s != nil) {
+		panic(fmt.Sprintf("table: %q is used with a space, or without one, against its declaration", t.Name))
+	}
+	return Rows[V]{t, s}
+}
+
+// Rows is the part of a table that lies in one space.
+type Rows[V any] struct {
+	t     *Table[V]
+	space *Space // nil for a table that is in no space
+}
+
+// fullKey appends to k the key that a row has in the engine.
+func (p Rows[V]) fullKey(k, key Key) Key {
+	if k == nil {
+		k = make(Key, 0, len(key)+spacePrefixMax+1)
+	}
+	return append(append(p.space.prefix(k), p.t.ID), key...)
+}
+
+// Get is like Table.Get.
+func (p Rows[V]) Get(r Readable, key Key) *V {
+	from := r.reader()
+	if cache := from.cacheOf(p.t.ID); cache != nil {
+		v, _ := cache[string(key)].(*V)
+		return v
+	}
+	full := p.fullKey(nil, key)
+	value, ok := from.src.Get(full)
+	if !ok {
+		return nil
+	}
+	return p.t.mustDecode(new(Coder), full[len(full)-len(key):], value)
+}
+
+// Scan is like Table.Scan.
+func (p Rows[V]) Scan(r Readable, keys Range) iter.Seq[*V] {
+	return func(yield func(*V) bool) {
+		from, c := r.reader(), new(Coder)
+		cache := from.cacheOf(p.t.ID)
+		start := append(p.fullKey(nil, keys.Prefix), keys.From...)
+		prefix := start[:len(start)-len(keys.From)]
+		from.src.Scan(start, func(full, value []byte) bool {
+			if !bytes.HasPrefix(full, prefix) {
+				return false
+			}
+			key := full[len(prefix)-len(keys.Prefix):]
+			if cache != nil {
+				return yield(cache[string(key)].(*V))
+			}
+			return yield(p.t.mustDecode(c, key, value))
+		})
+	}
+}
+
+// All is like Table.All.
+func (p Rows[V]) All(r Readable) iter.Seq[*V] { return p.Scan(r, Range{}) }
+
+// Put is like Table.Put. It returns the row that it replaces, or nil.
+func (p Rows[V]) Put(w Writable, v *V) (old *V) {
+	tx := w.writer()
+	tx.key = p.t.Key(tx.key[:0], v)
+	tx.coder = Coder{buf: tx.value[:0]}
+	if p.t.Code(v, &tx.coder); tx.coder.err != nil {
+		panic(fmt.Sprintf("table: cannot encode a row of %q: %v", p.t.Name, tx.coder.err))
+	}
+	value := tx.coder.buf[:tx.coder.at]
+	if len(value) <= scratchBytesMax {
+		tx.value = tx.coder.buf
+	}
+	return p.change(tx, tx.key, v, value, true)
+}
+
+// Delete is like Table.Delete.
+func (p Rows[V]) Delete(w Writable, v *V) *V {
+	tx := w.writer()
+	tx.key = p.t.Key(tx.key[:0], v)
+	return p.change(tx, tx.key, nil, nil, true)
+}
+
+// change replaces the row at key by v, whose encoding is value, or deletes it if v is nil. All changes of rows
+// pass through here. It returns the former row.
+func (p Rows[V]) change(tx *Tx, key Key, v *V, value []byte, indexed bool) (old *V) {
+	t, totals := p.t, &tx.r.totals.tally
+	if p.space != nil {
+		if p.space.id == 0 && v != nil {
+			tx.r.totals.lastSpace++
+			p.space.id = tx.r.totals.lastSpace
+		}
+		totals = &p.space.tally
+	}
+	tx.fullKey = p.fullKey(tx.fullKey[:0], key)
+	relative := tx.fullKey[len(tx.fullKey)-len(key)-1:] // without the space, whose number differs between cells
+	var oldValue []byte
+	var existed bool
+	if v != nil {
+		oldValue, existed = tx.engine.Set(tx.fullKey, value)
+		totals.add(relative, value, t.charge(v))
+	} else {
+		oldValue, existed = tx.engine.Delete(tx.fullKey)
+	}
+	cache := tx.r.cacheOf(t.ID)
+	if existed {
+		if old, _ = cache[string(key)].(*V); old == nil || old == v {
+			old = t.mustDecode(&tx.coder, key, oldValue)
+		}
+		totals.add(relative, oldValue, -t.charge(old))
+	}
+	if cache != nil {
+		if cache[string(key)] = v; v == nil {
+			delete(cache, string(key))
+		}
+	}
+	if indexed {
+		p.updateDerived(tx, key, old, v)
+	}
+	return old
+}
+
+func (t *Table[V]) charge(v *V) int {
+	if t.Charge == nil {
+		return 0
+	}
+	return t.Charge(v)
+}
+
+func (t *Table[V]) decode(c *Coder, key Key, value []byte) (*V, error) {
+	v := new(V)
+	*c = Coder{decoding: true, buf: value, key: key}
+	if t.Code(v, c); c.at != len(value) {
+		c.Fail()
+	}
+	return v, c.err
+}
+
+// mustDecode decodes a row that the engine holds. Each such row was encoded or checked by this package.
+func (t *Table[V]) mustDecode(c *Coder, key Key, value []byte) *V {
+	v, err := t.decode(c, key, value)
+	if err != nil {
+		panic(fmt.Sprintf("table: row %q of %q: %v", key, t.Name, err))
+	}
+	return v
+}
+
+// decodeForeign decodes and checks a row from a snapshot or from another cell. The row does not share value's memory
+// if the table would keep it.
+func (t *Table[V]) decodeForeign(key Key, value []byte) (*V, error) {
+	if t.Cached {
+		value = bytes.Clone(value)
+	}
+	v, err := t.decode(new(Coder), key, value)
+	if err == nil && (!bytes.Equal(t.Key(NewKey(), v), key) || t.Valid != nil && !t.Valid(v)) {
+		err = errMalformed
+	}
+	if err != nil {
+		return nil, fmt.Errorf("row %q of %s: %w", key, t.Name, err)
+	}
+	return v, nil
+}
+
+// putEncoded adds a row from a snapshot or from another cell. It keeps the row's encoding, and so its hash.
+func (t *Table[V]) putEncoded(tx *Tx, in *Space, key Key, value []byte, indexed bool) (spaces []*Space, existed bool, err error) {
+	v, err := t.decodeForeign(key, value)
+	if err != nil {
+		return nil, false, err
+	}
+	if t.Spaces != nil {
+		spaces = t.Spaces(v)
+	}
+	return spaces, t.In(in).change(tx, key, v, value, indexed) != nil, nil
+}
+
+func (t *Table[V]) spacesOf(key Key, value []byte) []*Space {
+	if t.Spaces == nil {
+		return nil
+	}
+	return t.Spaces(t.mustDecode(new(Coder), key, value))
+}
+
+func (t *Table[V]) fillCache(r *Reader) {
+	if !t.Cached {
+		return
+	}
+	cache := map[string]any{}
+	Range{}.scan(r.src, Key{t.ID}, func(key Key, value []byte) bool {
+		cache[string(key)] = t.mustDecode(new(Coder), key, bytes.Clone(value))
+		return true
+	})
+	r.caches[t.ID] = cache
+}

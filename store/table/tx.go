@@ -1,0 +1,111 @@
+package table
+
+import (
+	"encoding/binary"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// scratchBytesMax bounds the buffer that a Tx keeps for encoding rows.
+const scratchBytesMax = 64 << 10
+
+// tally holds the hash and the charge of a set of rows. The hash is the xor of the rows' hashes, so a change costs
+// as much as the changed row.
+type tally struct{ hash, bytes uint64 }
+
+// add adds a row to the set, or removes it if it is there. The charge of a removal is negative.
+func (t *tally) add(key, value []byte, charge int) {
+	var pair [16]byte
+	binary.LittleEndian.PutUint64(pair[:], xxhash.Sum64(key))
+	binary.LittleEndian.PutUint64(pair[8:], xxhash.Sum64(value))
+	t.hash ^= xxhash.Sum64(pair[:])
+	t.bytes += uint64(charge)
+}
+
+// totals describes all rows that are in no space.
+type totals struct {
+	tally
+	lastSpace uint64
+}
+
+func (t *totals) code(c *Coder) {
+	c.Uint(&t.hash)
+	c.Uint(&t.bytes)
+	c.Uint(&t.lastSpace)
+}
+
+// Readable is a Reader, or a type that embeds one.
+type Readable interface{ reader() *Reader }
+
+// Writable is a Tx, or a type that embeds a Writable.
+type Writable interface{ writer() *Tx }
+
+// Reader reads the tables: those of a Tx between its changes, or those of a view.
+type Reader struct {
+	src    Source
+	totals totals
+	caches *[256]map[string]any // decoded rows by table and key; nil in a view
+}
+
+func (r *Reader) reader() *Reader { return r }
+
+func (r *Reader) cacheOf(id byte) map[string]any {
+	if r.caches == nil {
+		return nil
+	}
+	return r.caches[id]
+}
+
+// Hash returns the hash of all rows.
+func (r *Reader) Hash() uint64 { return r.totals.hash }
+
+// Bytes returns the charge of all rows.
+func (r *Reader) Bytes() uint64 { return r.totals.bytes }
+
+// LastSpace returns the number of spaces that have been in use. It is part of the state.
+func (r *Reader) LastSpace() uint64 { return r.totals.lastSpace }
+
+// Tx changes the tables of an engine. One goroutine uses it, while none uses its Reader.
+type Tx struct {
+	r      Reader
+	engine Engine
+	// nextExpiry holds for each table a time before which none of its rows expires.
+	nextExpiry [256]uint64
+	hasGarbage bool // a dropped space may have rows
+
+	// Buffers that one change uses.
+	key, fullKey Key
+	value        []byte
+	derived      [2][2048]byte
+	counts       [4 * binary.MaxVarintLen64]byte
+	coder        Coder
+}
+
+// Open returns the tables of an engine, which is empty or holds the state at a commit. It reads only the totals and
+// the cached tables.
+func Open(e Engine) *Tx {
+	tx := &Tx{r: Reader{src: e, caches: new([256]map[string]any)}, engine: e, hasGarbage: true, key: NewKey(), fullKey: NewKey()}
+	value, _ := e.Get(Key{totalsID})
+	tx.r.totals.code(&Coder{decoding: true, buf: value})
+	for _, t := range tables {
+		t.fillCache(&tx.r)
+	}
+	return tx
+}
+
+func (tx *Tx) writer() *Tx { return tx }
+
+// Reader returns the reader of the present state.
+func (tx *Tx) Reader() *Reader { return &tx.r }
+
+// Commit ends the changes of a log entry.
+func (tx *Tx) Commit() {
+	tx.collectGarbage()
+	tx.coder = Coder{buf: tx.value[:0]}
+	tx.r.totals.code(&tx.coder)
+	tx.engine.Set(append(tx.key[:0], totalsID), tx.coder.buf)
+	tx.engine.Commit()
+}
+
+// View returns a reader of the state at the last commit, in constant time. It may be used while the tables change.
+func (tx *Tx) View() *Reader { return &Reader{src: tx.engine.View(), totals: tx.r.totals} }
