@@ -87,7 +87,7 @@ func (c *Cluster) AwaitTasks(session string) {
 		c.Settle()
 		applied := c.world.log.NextEntry()
 		var timers []*wire.Timer
-		c.world.log.View(func(st *store.Store) { timers = st.Row(session).GetTimers() })
+		c.world.log.View(func(st *store.Reader) { timers = st.Row(session).GetTimers() })
 		if !slices.ContainsFunc(timers, func(t *wire.Timer) bool { return t.GetId().IsTask() && !t.KeepsFailure() }) {
 			return
 		}

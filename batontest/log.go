@@ -12,7 +12,7 @@ import (
 func newLog(clock *nodeClock) *memlog.Log {
 	return memlog.New(memlog.Config{
 		Stamp: func() (uint64, int64) { return clock.logTimeUS(), clock.Wall().UnixMicro() },
-		OnCommit: func(cmds []*wire.Command, _ []*wire.Result, _ *store.Store) {
+		OnCommit: func(cmds []*wire.Command, _ []*wire.Result, _ *store.Reader) {
 			if cmds[0].GetTick() == nil {
 				clock.noteActivity()
 			}
@@ -31,13 +31,13 @@ func (w *world) commit(cmd *wire.Command) (*wire.Result, error) {
 }
 
 func (w *world) location(session string) (loc *wire.Location) {
-	w.log.View(func(st *store.Store) { loc = st.Location(session) })
+	w.log.View(func(st *store.Reader) { loc = st.Location(session) })
 	return loc
 }
 
 // untilDeadline returns the time until the next alarm or expiry, if there is one.
 func (w *world) untilDeadline() (left time.Duration, ok bool) {
 	var at uint64
-	w.log.View(func(st *store.Store) { at, ok = st.NextDeadline() })
+	w.log.View(func(st *store.Reader) { at, ok = st.NextDeadline() })
 	return time.Duration(int64(at-w.clock.logTimeUS())) * time.Microsecond, ok
 }

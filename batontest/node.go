@@ -56,7 +56,7 @@ type node struct {
 func newNode(w *world, index int, parts muxparts.Parts) (*node, error) {
 	n, name := &node{world: w, index: index}, nodeName(index)
 	var predecessor uint64
-	w.log.View(func(st *store.Store) { predecessor = st.Worker(name).GetIncarnation() })
+	w.log.View(func(st *store.Reader) { predecessor = st.Worker(name).GetIncarnation() })
 	res, err := w.commit(&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{
 		Id: name, Name: name, Nonce: []byte(rand.Text()), Predecessor: predecessor, StateVersion: parts.App.Hooks().StateVersion,
 		Endpoint: &wire.Endpoint{Host: memnet.Host, UserPort: n.info().GetUserPort(), MgmtPort: n.info().GetUserPort()},

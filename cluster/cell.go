@@ -100,12 +100,12 @@ func (s survey) firstLeader() *wire.FindResp {
 func (f *cellFinder) describe(req *wire.FindReq, resp *wire.FindResp) {
 	resp.Cell, resp.LogId, resp.CellRemoved = f.name, f.c.record.LogID(), f.c.record.isCellRemoved()
 	if resp.Leads = f.c.group.LeaderTerm() != nil; resp.Leads {
-		f.c.fsm.View(func(st *store.Store) { resp.HasCells = st.Cells().Enabled() })
+		f.c.fsm.View(func(st *store.Reader) { resp.HasCells = st.Cells().Enabled() })
 	}
 	if req.GetCell() == f.name || len(resp.GetClusterId()) == 0 {
 		return
 	}
-	f.c.fsm.View(func(st *store.Store) {
+	f.c.fsm.View(func(st *store.Reader) {
 		cells := st.Cells()
 		var workers []*wire.WorkerRow
 		for _, m := range cells.List().GetMembers() {
@@ -265,7 +265,7 @@ func (f *cellFinder) serveAddCell(ctx context.Context, req *wire.AddCell) (*wire
 	}
 	begin := &wire.InitCluster{Cell: &wire.NewCell{Id: res.GetCell(), Name: req.GetName(), LogId: req.GetLogId(), Epochs: res.GetEpoch()}}
 	roster := &wire.CopyRoster{ClockUs: c.LogTimeUS()}
-	c.fsm.View(func(st *store.Store) {
+	c.fsm.View(func(st *store.Reader) {
 		row, cells := st.Cluster(), st.Cells()
 		begin.ClusterId, begin.ByteBudget, begin.FeatureLevel = row.GetClusterId(), row.GetByteBudget(), st.FeatureLevel()
 		begin.LeaseUs = uint64(st.LeaseDuration().Microseconds())
@@ -282,7 +282,7 @@ func (f *cellFinder) serveAddCell(ctx context.Context, req *wire.AddCell) (*wire
 // running, because it may still pass its clients on to other cells.
 func (f *cellFinder) recordRemoval() error {
 	var removed bool
-	f.c.fsm.View(func(st *store.Store) { removed = st.Cells().List().HasRemoved(st.Cells().ID()) })
+	f.c.fsm.View(func(st *store.Reader) { removed = st.Cells().List().HasRemoved(st.Cells().ID()) })
 	if !removed || f.c.record.isCellRemoved() {
 		return nil
 	}

@@ -147,10 +147,10 @@ func (c *Cluster) FSM() *fsm.FSM { return c.fsm }
 // onApplied runs on raft's FSM goroutine after each entry.
 func (c *Cluster) onApplied(index uint64, events []store.Event) {
 	if len(events) > 0 && events[0].Kind == store.EventRestored {
-		c.fsm.View(func(s *store.Store) { c.group.NotifyRestored(s.EntryTimeUS()) })
+		c.fsm.View(func(s *store.Reader) { c.group.NotifyRestored(s.EntryTimeUS()) })
 	}
 	if slices.ContainsFunc(events, func(e store.Event) bool { return e.Kind == store.EventTimeJumped || e.Kind == store.EventRestored }) {
-		c.fsm.View(func(s *store.Store) { c.jumpedUS.Store(s.JumpedUS()) })
+		c.fsm.View(func(s *store.Reader) { c.jumpedUS.Store(s.JumpedUS()) })
 	}
 	c.group.NotifyApplied(index)
 	c.recordVoters(events)
@@ -180,7 +180,7 @@ func (c *Cluster) recordVoters(events []store.Event) {
 		now := env.BootTime(c.cfg.Clock)
 		var config uint64
 		var voters []string
-		c.fsm.View(func(s *store.Store) {
+		c.fsm.View(func(s *store.Reader) {
 			config, voters = s.Voters()
 			c.formerVoters.applyConfig(now, config, voters, e.Kind == store.EventRestored)
 		})
@@ -198,7 +198,7 @@ func (c *Cluster) recordVoters(events []store.Event) {
 func (c *Cluster) recordClusterID() error {
 	var row *wire.ClusterRow
 	var logID []byte
-	c.fsm.View(func(s *store.Store) { row, logID = s.Cluster(), s.Cells().Row().GetLogId() })
+	c.fsm.View(func(s *store.Reader) { row, logID = s.Cluster(), s.Cells().Row().GetLogId() })
 	if len(row.GetClusterId()) == 0 {
 		return nil
 	}
@@ -208,7 +208,7 @@ func (c *Cluster) recordClusterID() error {
 // initCluster commits InitCluster if the log has none.
 func (c *Cluster) initCluster(commit func([]*wire.Command) ([]*wire.Result, error)) error {
 	var row *wire.ClusterRow
-	c.fsm.View(func(s *store.Store) { row = s.Cluster() })
+	c.fsm.View(func(s *store.Reader) { row = s.Cluster() })
 	if len(row.GetClusterId()) > 0 {
 		return nil
 	}

@@ -232,7 +232,7 @@ func TestRestartOfAllWithData(t *testing.T) {
 	// The committed time counts. A leader's own time runs ahead of it, and what
 	// it had not committed ends with its term.
 	cluster, before := nodes[0].c.record.ClusterID(), uint64(0)
-	nodes[0].c.FSM().View(func(st *store.Store) { before = st.TimeUS() })
+	nodes[0].c.FSM().View(func(st *store.Reader) { before = st.TimeUS() })
 	if err := nodes[0].c.TakeSnapshot(); err != nil {
 		t.Fatal(err)
 	}
@@ -453,7 +453,7 @@ func TestLogTimeIsElapsedTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	var us uint64
-	n.c.FSM().View(func(s *store.Store) { us = s.TimeUS() })
+	n.c.FSM().View(func(s *store.Reader) { us = s.TimeUS() })
 	if us >= uint64(testTime.Microseconds()) {
 		t.Errorf("log time %d µs took a clock's figure for elapsed time", us)
 	}
@@ -544,7 +544,7 @@ func TestFollowersLearnOfWhatTheyAwait(t *testing.T) {
 	for _, n := range others {
 		eventually(t, "the follower has the worker", func() bool {
 			found := false
-			n.c.FSM().View(func(s *store.Store) { found = s.Worker("worker") != nil })
+			n.c.FSM().View(func(s *store.Reader) { found = s.Worker("worker") != nil })
 			return found
 		})
 		// Its own barrier.

@@ -20,7 +20,7 @@ const (
 	lockFile = "lock"
 	nodeFile = "node.json"
 	// dirFormat is the format version of the data directory. Lower versions were never released.
-	dirFormat = 2
+	dirFormat = 3
 )
 
 // Identity names the node that owns a data directory. The id is generated when

@@ -308,7 +308,7 @@ func TestNewerSnapshot(t *testing.T) {
 	later.Apply(&raft.Log{Index: 1000, Data: data})
 	_, _, snaps, closer, err := raftlog.WALDisk{}.Open(n.dir)
 	must(t, err)
-	later.View(func(st *store.Store) {
+	later.View(func(st *store.Reader) {
 		must(t, writeRecoverySnapshot(snaps, 1000, 9, raft.Server{ID: raft.ServerID(n.id.ID), Address: raft.ServerAddress(n.addr)}, st))
 	})
 	must(t, closer.Close())

@@ -413,7 +413,7 @@ func (w *testWorker) write(id string, epoch, seq uint64) *wire.Command {
 }
 
 func rowOf(n *testNode, id string) (row *wire.SessionRow) {
-	n.c.FSM().View(func(s *store.Store) { row = s.Row(id) })
+	n.c.FSM().View(func(s *store.Reader) { row = s.Row(id) })
 	return row
 }
 

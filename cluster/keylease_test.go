@@ -53,7 +53,7 @@ func keyOp(kind wire.KeyOpKind) []*wire.KeyOp {
 }
 
 func (n *testNode) readKeys(ops []*wire.KeyOp) (a *wire.KeyAnswer) {
-	n.c.keyspace.ReadIfLeased(func(s *store.Store, clock uint64) { a = s.QueryKeys(&wire.KeyQuery{Ops: ops}, clock) })
+	n.c.keyspace.ReadIfLeased(func(s *store.Reader, clock uint64) { a = s.QueryKeys(&wire.KeyQuery{Ops: ops}, clock) })
 	return a
 }
 

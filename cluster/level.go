@@ -30,13 +30,13 @@ type Levels struct {
 	cfg     *Config
 	record  *Record
 	group   *group.Group
-	view    func(func(*store.Store))
+	view    func(func(*store.Reader))
 	applied atomic.Uint32 // the cluster's level in the local state machine
 }
 
 // recordApplied reads the cluster's level after it may have changed.
 func (l *Levels) recordApplied() error {
-	l.view(func(st *store.Store) { l.applied.Store(st.FeatureLevel()) })
+	l.view(func(st *store.Reader) { l.applied.Store(st.FeatureLevel()) })
 	return l.record.raiseLevel(l.applied.Load())
 }
 
@@ -47,7 +47,7 @@ func (l *Levels) checkCommands(cmds []*wire.Command) error {
 		return nil
 	}
 	for _, c := range cmds {
-		if err := wire.CheckLevel(c, level); err != nil {
+		if err := store.CheckLevel(c, level); err != nil {
 			return err
 		}
 	}
@@ -119,7 +119,7 @@ func (l *Levels) callServers(ctx context.Context, prepare uint32) error {
 			continue
 		}
 		name := s.ID
-		l.view(func(st *store.Store) { name = cmp.Or(st.Worker(s.ID).GetName(), name) })
+		l.view(func(st *store.Reader) { name = cmp.Or(st.Worker(s.ID).GetName(), name) })
 		ctx, cancel := context.WithTimeout(ctx, levelTimeout)
 		resp, err := methodLevel.Call(ctx, l.cfg.Peers, s.Addr, &wire.LevelReq{Prepare: prepare})
 		cancel()

@@ -91,7 +91,7 @@ func (c *Cluster) answerMarker(ctx context.Context, r *group.Term, m *wire.ReadM
 	if !c.group.ConfirmTermWithQuorum(ctx, r.Number(), asker, theirs) {
 		return nil
 	}
-	c.fsm.View(func(s *store.Store) {
+	c.fsm.View(func(s *store.Reader) {
 		if s.Index() >= committed {
 			res = s.CheckReadMarker(m)
 		}

@@ -140,7 +140,7 @@ func (c *Cluster) GrantRenewal(worker string, r lease.Renewal) lease.Grant {
 func (c *Cluster) leaseFacts(worker string, incarnation uint64) (f lease.Facts) {
 	var applied uint64
 	var in VoterConfig
-	c.fsm.View(func(s *store.Store) {
+	c.fsm.View(func(s *store.Reader) {
 		applied = s.Index()
 		in.Index, in.Voters = s.Voters()
 		row := s.Worker(worker)
@@ -165,8 +165,8 @@ func (c *Cluster) hasQuorum() bool {
 func (c *Cluster) forgetEndedIncarnations() {
 	var applied, epochs uint64
 	current := map[uint64]bool{}
-	c.fsm.View(func(s *store.Store) {
-		applied, epochs = s.Index(), s.Cluster().GetEpochs()
+	c.fsm.View(func(s *store.Reader) {
+		applied, epochs = s.Index(), s.Epochs()
 		for _, w := range s.Workers() {
 			if w.GetState() != wire.WorkerState_WORKER_STATE_FENCED {
 				current[w.GetIncarnation()] = true

@@ -146,7 +146,7 @@ func (s *Survivor) load(dir string, logs raft.LogStore, snaps raft.SnapshotStore
 		if p := recover(); p != nil { // the state machine stops at an entry that it cannot read
 			err = wire.Errorf(wire.Code_INTERNAL, "%v", p)
 		}
-		f.View(func(st *store.Store) { s.State = st })
+		s.State = f.TakeStore()
 	}()
 	if s.snapshot != "" {
 		meta, r, err := snaps.Open(s.snapshot)
@@ -340,7 +340,7 @@ func (o *Offline) writeRecovered(st *store.Store, index, term uint64, id Identit
 	return o.record.updateAndSync(func(d *recordData) {
 		*d = recordData{ClusterID: hex.EncodeToString(st.Cluster().GetClusterId()), Member: true, Level: st.FeatureLevel()}
 		if d.LogID = st.Cells().Row().GetLogId(); st.Cells().ID() != wire.FirstCell {
-			d.Cell = st.Cells().Row().GetRecord().GetName()
+			d.Cell = st.Cells().Own().GetName()
 		}
 	})
 }

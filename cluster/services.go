@@ -169,7 +169,7 @@ func (c *Cluster) serveJoin(ctx context.Context, req *wire.JoinReq) (*wire.JoinR
 // voted, and must not vote again.
 func (c *Cluster) checkIDReuse(req *wire.JoinReq) error {
 	var row *wire.WorkerRow
-	c.fsm.View(func(st *store.Store) { row = st.Worker(req.GetNode()) })
+	c.fsm.View(func(st *store.Reader) { row = st.Worker(req.GetNode()) })
 	if !req.GetFresh() || row == nil {
 		return nil
 	}
@@ -181,7 +181,7 @@ func (c *Cluster) checkIDReuse(req *wire.JoinReq) error {
 // id), and refuses a name that another live node has.
 func (c *Cluster) removeReplacedServer(ctx context.Context, req *wire.JoinReq) error {
 	var foreign []string
-	c.fsm.View(func(st *store.Store) { foreign = foreignNodeNames(st.Cells()) })
+	c.fsm.View(func(st *store.Reader) { foreign = foreignNodeNames(st.Cells()) })
 	if slices.Contains(foreign, req.GetName()) {
 		return nodeNameError(req.GetName())
 	}
@@ -220,7 +220,7 @@ func (c *Cluster) resolveServerName(ctx context.Context, s Server, wanted string
 		return c.cfg.Name, true
 	}
 	var row *wire.WorkerRow
-	c.fsm.View(func(st *store.Store) { row = st.Worker(s.ID) })
+	c.fsm.View(func(st *store.Reader) { row = st.Worker(s.ID) })
 	if row != nil && (c.group.SeemsDead(s.ID) || row.GetName() != wanted) {
 		return row.GetName(), false
 	}

@@ -37,7 +37,7 @@ var methodWallClock = peer.Method[*wire.WallClockReq, *wire.WallClockResp]{Name:
 type timeKeeper struct {
 	self  string
 	group *group.Group
-	view  func(func(*store.Store))
+	view  func(func(*store.Reader))
 	clock env.Clock
 	log   *slog.Logger
 	// votersChanged has capacity 1.
@@ -62,7 +62,7 @@ func (k *timeKeeper) serveWallClock(context.Context, *wire.WallClockReq) (*wire.
 // precedes them. It delays the leader only if its own clock shows an outage.
 func (k *timeKeeper) checkAtElection(r *group.Term, commit commitFunc) {
 	var recorded *wire.WallClock
-	k.view(func(s *store.Store) { recorded, k.sinceUS = s.WallClock(), s.TimeUS() })
+	k.view(func(s *store.Reader) { recorded, k.sinceUS = s.WallClock(), s.TimeUS() })
 	own := k.clock.Wall().UnixMicro() - int64(r.LogTimeUS(k.clock))
 	if recorded == nil || own-recorded.GetOffsetUs() >= wire.TimeJumpMin.Microseconds() {
 		k.check(k.group.Context(), r, wallReadTimeoutElected, commit)
@@ -103,7 +103,7 @@ func (k *timeKeeper) check(ctx context.Context, r *group.Term, timeout time.Dura
 	var recorded *wire.WallClock
 	var voters []string
 	var nowUS uint64
-	k.view(func(s *store.Store) {
+	k.view(func(s *store.Reader) {
 		_, voters = s.Voters()
 		recorded, nowUS = s.WallClock(), s.TimeUS()
 	})
@@ -127,7 +127,7 @@ func (k *timeKeeper) check(ctx context.Context, r *group.Term, timeout time.Dura
 // logOutcome logs a jump or a pending jump that was committed since the record before.
 func (k *timeKeeper) logOutcome(before *wire.WallClock) {
 	var now *wire.WallClock
-	k.view(func(s *store.Store) { now = s.WallClock() })
+	k.view(func(s *store.Reader) { now = s.WallClock() })
 	if jump := now.GetJumpedUs() - before.GetJumpedUs(); jump > 0 {
 		k.log.Info("log time has jumped ahead to make up for an outage", "jump", time.Duration(jump)*time.Microsecond)
 	} else if now.GetPendingUs() > 0 {

@@ -141,13 +141,16 @@ func (f *FSM) Subscribe(fn func(index uint64, ev []store.Event)) { f.subs.add(fn
 // that have such events.
 func (f *FSM) SubscribeKeys(fn func(index uint64, ev []store.KeyEvent)) { f.keys.add(fn) }
 
-// View runs fn under the read lock. fn must be quick, and must neither modify nor
-// retain the store. It may retain the values that the store's methods return.
-func (f *FSM) View(fn func(*store.Store)) {
+// View runs fn under the read lock. fn must be quick, and must not
+// retain the reader. It may retain the values that the reader's methods return.
+func (f *FSM) View(fn func(*store.Reader)) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	fn(f.store)
+	fn(f.store.Reader)
 }
+
+// TakeStore returns the state, for changes outside the log. f must not be used afterwards.
+func (f *FSM) TakeStore() *store.Store { return f.store }
 
 // HashAt returns the state hash after the last entry at or before index, and that
 // entry's index. Index 0 means the newest entry. Replicas are equal if they return the

@@ -44,7 +44,7 @@ func TestUnreadableEntryHalts(t *testing.T) {
 		t.Fatal("something was applied")
 	}
 	// The lock is free: the node can still be looked at while it stops.
-	f.View(func(*store.Store) {})
+	f.View(func(*store.Reader) {})
 }
 
 func TestOtherLogTypesAreIgnored(t *testing.T) {
@@ -67,7 +67,7 @@ func TestSubscribe(t *testing.T) {
 	f := New(nil)
 	var got []string
 	f.Subscribe(func(index uint64, ev []store.Event) {
-		f.View(func(s *store.Store) { // outside the lock, and after the entry
+		f.View(func(s *store.Reader) { // outside the lock, and after the entry
 			got = append(got, fmt.Sprint("a", index, s.Index(), ev))
 		})
 	})
@@ -163,7 +163,7 @@ func TestFailedRestoreChangesNothing(t *testing.T) {
 	if h, i, _ := f.HashAt(0); h != hash || i != at {
 		t.Fatal("a failed restore changed the tables")
 	}
-	f.View(func(s *store.Store) {
+	f.View(func(s *store.Reader) {
 		if s.Counts().Sessions != 5 {
 			t.Fatal("sessions are missing")
 		}
@@ -239,7 +239,7 @@ func TestConcurrentReaders(t *testing.T) {
 					return
 				default:
 				}
-				f.View(func(s *store.Store) {
+				f.View(func(s *store.Reader) {
 					s.Row("s000001")
 					s.Sessions(store.Page{Limit: 5})
 					s.OwnerlessSessions(store.Page{Limit: 5})

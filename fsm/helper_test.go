@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 var owner = &wire.Owner{Worker: "w1", Incarnation: 1}
@@ -61,10 +62,10 @@ func encodeFor(t testing.TB, f *FSM, index uint64, cmds ...*wire.Command) []byte
 	for place, c := range cmds {
 		if w := c.GetWrite(); w != nil {
 			var sum store.Summary
-			f.View(func(s *store.Store) { sum, _ = s.Session(w.Session) })
+			f.View(func(s *store.Reader) { sum, _ = s.Session(w.Session) })
 			w.Seen = max(sum.Change, changed[w.Session])
 		}
-		changed[c.Session()] = store.CommandPosition(index, place)
+		changed[c.Session()] = state.CommandPosition(index, place)
 	}
 	return encode(t, cmds...)
 }

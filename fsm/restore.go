@@ -68,7 +68,7 @@ func reopenerOf(rc io.ReadCloser) reopener {
 }
 
 func (f *FSM) hasLargeState() (large bool) {
-	f.View(func(s *store.Store) {
+	f.View(func(s *store.Reader) {
 		used, limit := s.ByteBudget()
 		large = used > limit/keptDivisor
 	})

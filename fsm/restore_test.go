@@ -48,7 +48,7 @@ func nearlyFull(t *testing.T) *FSM {
 func TestLargeStateIsDroppedBeforeTheNextIsLoaded(t *testing.T) {
 	f, source := nearlyFull(t), populated(t, 3000, 500)
 	var old weak.Pointer[store.Store]
-	f.View(func(s *store.Store) { old = weak.Make(s) })
+	f.View(func(s *store.Reader) { old = weak.Make(s) })
 	loaded := false
 	err := f.Restore(newReopenable(snapshotFile(t, source), func() {
 		if loaded = true; old.Value() != nil {
@@ -85,7 +85,7 @@ func TestLargeStateSurvivesABadSnapshot(t *testing.T) {
 func TestSnapshotReleasesWrittenSessions(t *testing.T) {
 	f := populated(t, 200, 8<<10)
 	var replaced weak.Pointer[byte]
-	f.View(func(s *store.Store) { replaced = weak.Make(&s.Row("s000000").GetState()[0].GetValue()[0]) })
+	f.View(func(s *store.Reader) { replaced = weak.Make(&s.Row("s000000").GetState()[0].GetValue()[0]) })
 	snap, err := f.Snapshot()
 	if err != nil {
 		t.Fatal(err)

@@ -17,7 +17,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The snapshot file, version 4. Numbers are big-endian.
+// The snapshot file, version 5. Numbers are big-endian.
 //
 //	magic    8 bytes "BATONSNP"
 //	version  u32
@@ -33,15 +33,14 @@ import (
 // from another file.
 const (
 	fileMagic   = "BATONSNP"
-	fileVersion = 4 // 1 to 3 were never released
+	fileVersion = 5 // 1 to 4 were never released
 
 	blockHeaderBytes = 4 + 4 + 8
 	// blockBytes is the size at which a block is flushed: large enough to compress
 	// well, and small enough that damage is detected early.
 	blockBytes = 256 << 10
-	// RecordBytesMax bounds every record except a KeyWriter. The largest is a session
-	// whose state, outbox, replies and windows are all full: below 12 MiB.
-	RecordBytesMax = 16 << 20
+	// RecordBytesMax bounds every record except a KeyWriter. The largest is a parcel.
+	RecordBytesMax = wire.ParcelBytesMax + 1<<20
 	// writerBytesMax bounds a KeyWriter record, which holds all results that a gateway
 	// has not acknowledged. The keyspace refuses the gateway's writes once these
 	// results reach 16 MiB, but the last result can add more than that again.
@@ -171,7 +170,7 @@ func verifySnapshot(r io.Reader) error {
 			return err
 		}
 		for _, rec := range records {
-			if level := rec.GetCluster().GetFeatureLevel(); level > wire.FeatureLevel {
+			if level := rec.GetBegin().GetFeatureLevel(); level > wire.FeatureLevel {
 				return errNewerFile(fmt.Errorf("feature level %d, this build knows %d", level, wire.FeatureLevel))
 			}
 			count, end = count+1, rec.GetEnd()

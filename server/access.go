@@ -28,7 +28,7 @@ import (
 type Access struct {
 	node    string // this node's name
 	worker  *worker.Worker
-	view    func(func(*store.Store))
+	view    func(func(*store.Reader))
 	cells   *cells.Client
 	catchUp func(context.Context) error
 	// broadcast runs Access.serve on all workers that are not fenced and may have
@@ -174,7 +174,7 @@ func (a *Access) ReplaceSecret(ctx context.Context, req admin.ReplaceSecretReque
 // identity, starting after the given key. The zero key selects the first page.
 func (a *Access) Revocations(ctx context.Context, after admin.RevocationKey) ([]admin.Revocation, error) {
 	var members []*wire.CellMember
-	a.view(func(st *store.Store) { members = st.Cells().List().GetMembers() })
+	a.view(func(st *store.Reader) { members = st.Cells().List().GetMembers() })
 	start := &wire.Revocation{Session: after.Session, Identity: after.Identity}
 	own, err := a.serveRevocations(ctx, start)
 	if err != nil {
@@ -209,7 +209,7 @@ func (a *Access) serveRevocations(ctx context.Context, after *wire.Revocation) (
 		return nil, err
 	}
 	page := &wire.RevocationPage{}
-	a.view(func(st *store.Store) {
+	a.view(func(st *store.Reader) {
 		session := after.GetSession()
 		if st.Cells().ID() != wire.FirstCell {
 			session = cmp.Or(session, "\x00") // before all ids

@@ -21,7 +21,7 @@ func (n *Node) openApps() (handler.Application, task.Apps) {
 		scheme = "https://"
 	}
 	n.apps = app.NewPool(app.Config{Self: n.cfg.Name, View: view, Log: n.cfg.Log, Nodes: func() (nodes []app.Node) {
-		view(func(st *store.Store) { nodes = listWebPorts(st, scheme) })
+		view(func(st *store.Reader) { nodes = listWebPorts(st, scheme) })
 		return nodes
 	}})
 	n.onClose.add(n.apps.Close)
@@ -30,7 +30,7 @@ func (n *Node) openApps() (handler.Application, task.Apps) {
 
 // listWebPorts returns the web ports of the workers of all cells. It includes fenced workers, so that an app
 // reconnects to a restarted node before that node gets sessions.
-func listWebPorts(st *store.Store, scheme string) (nodes []app.Node) {
+func listWebPorts(st *store.Reader, scheme string) (nodes []app.Node) {
 	for _, w := range append(st.Workers(), listForeignWorkers(st)...) {
 		e := w.GetEndpoint()
 		nodes = append(nodes, app.Node{Name: w.GetName(), URL: cmp.Or(e.GetWebUrl(), scheme+e.UserAddr())})
@@ -39,7 +39,7 @@ func listWebPorts(st *store.Store, scheme string) (nodes []app.Node) {
 }
 
 // listForeignWorkers returns the workers of the other cells.
-func listForeignWorkers(st *store.Store) (rows []*wire.WorkerRow) {
+func listForeignWorkers(st *store.Reader) (rows []*wire.WorkerRow) {
 	for _, r := range st.Cells().Others() {
 		rows = append(rows, r.GetWorkers()...)
 	}

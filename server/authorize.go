@@ -128,7 +128,7 @@ type authorizer struct {
 	authorize func(context.Context, AuthRequest) (Identity, error)
 	identity  *pki.Identity
 	keys      *keyring.Keyring
-	view      func(func(*store.Store))
+	view      func(func(*store.Reader))
 	clock     env.Clock
 	wall      func() time.Time
 	log       *slog.Logger
@@ -138,7 +138,7 @@ type authorizer struct {
 // admit authorizes the client whose stream begins with first. If ok is false, it has ended the stream.
 func (a *authorizer) admit(st *rpcnet.Stream, first *wire.ClientFrame) (who worker.Admission, ok bool) {
 	var err error
-	a.view(func(s *store.Store) { err = s.Cells().CheckServing() })
+	a.view(func(s *store.Reader) { err = s.Cells().CheckServing() })
 	r := AuthRequest{Remote: st.Remote(), Transport: st.ALPN()}
 	switch open, attach := first.GetOpen(), first.GetAttach(); {
 	case err != nil:
@@ -198,7 +198,7 @@ func (a *authorizer) admitAttach(ctx context.Context, r AuthRequest, f *wire.Att
 // attachment), and enforces the rate quotas of its address and its identity.
 func (a *authorizer) admitNew(ctx context.Context, r AuthRequest) (who worker.Admission, err error) {
 	var ofIdentity, ofAddress *wire.Quota
-	a.view(func(st *store.Store) { ofIdentity, ofAddress = st.Quotas() })
+	a.view(func(st *store.Reader) { ofIdentity, ofAddress = st.Quotas() })
 	if a.opens.exceeds(a.clock.Now(), "address "+string(quotaAddress(r.Remote)), ofAddress.GetOpens()) {
 		return who, wire.Errorf(wire.Code_QUOTA_EXCEEDED, "too many sessions were opened or resumed from this address within a second: retry later")
 	}

@@ -49,8 +49,8 @@ func (n *Node) scheduleBackups(context.Context) error {
 		Target: b.To, Every: cmp.Or(b.Every, BackupEveryDefault), Keep: cmp.Or(b.Keep, BackupKeepDefault), Timeout: cmp.Or(b.Timeout, BackupTimeoutDefault),
 		ClusterID: n.record.ClusterID(), Spool: n.operator.SpoolBackup, Wall: n.wall, Clock: n.cfg.Clock, Log: n.cfg.Log,
 		Cells: func() (own string, all []string) {
-			n.cluster.FSM().View(func(st *store.Store) {
-				own = st.Cells().Row().GetRecord().GetName()
+			n.cluster.FSM().View(func(st *store.Reader) {
+				own = st.Cells().Own().GetName()
 				for _, m := range st.Cells().List().GetMembers() {
 					all = append(all, m.GetName())
 				}
@@ -59,7 +59,7 @@ func (n *Node) scheduleBackups(context.Context) error {
 		},
 		CatchUp: func(ctx context.Context) (index uint64, err error) {
 			if err = n.catchUpBriefly(ctx); err == nil {
-				n.cluster.FSM().View(func(st *store.Store) { index = st.Index() })
+				n.cluster.FSM().View(func(st *store.Reader) { index = st.Index() })
 			}
 			return index, err
 		},

@@ -16,9 +16,9 @@ const dashboardTimeout = 10 * time.Second
 
 // newDashboard returns the dashboard of the HTTP port. It checks tokens against the local state
 // only, so that a stranger causes no log entry.
-func newDashboard(o *operator.Operator, view func(func(*store.Store)), log *slog.Logger) http.Handler {
+func newDashboard(o *operator.Operator, view func(func(*store.Reader)), log *slog.Logger) http.Handler {
 	findToken := func(hash []byte) (t *wire.APIToken, err error) {
-		view(func(st *store.Store) { t, err = st.APITokenByHash(hash), st.Cells().CheckServing() })
+		view(func(st *store.Reader) { t, err = st.APITokenByHash(hash), st.Cells().CheckServing() })
 		return t, err
 	}
 	return dashboard.Handler(dashboard.RequireToken(dashboard.API(operator.NewViewer(o), dashboardTimeout), findToken, log))

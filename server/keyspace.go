@@ -25,7 +25,7 @@ func (k keySpace) Read(q *wire.KeyQuery) (a *wire.KeyAnswer) {
 			return nil
 		}
 	}
-	k.cluster.Keyspace().ReadIfLeased(func(s *store.Store, clock uint64) { a = s.QueryKeys(q, clock) })
+	k.cluster.Keyspace().ReadIfLeased(func(s *store.Reader, clock uint64) { a = s.QueryKeys(q, clock) })
 	return a
 }
 
@@ -34,7 +34,7 @@ func (k keySpace) Get(key []byte) (value string, ok bool) {
 	if k.cluster.Keyspace().HasPendingWrite(key) {
 		return "", false
 	}
-	k.cluster.Keyspace().ReadIfLeased(func(s *store.Store, clock uint64) { value, ok = s.GetKey(key, clock) })
+	k.cluster.Keyspace().ReadIfLeased(func(s *store.Reader, clock uint64) { value, ok = s.GetKey(key, clock) })
 	return value, ok
 }
 
@@ -67,7 +67,7 @@ func (k keySpace) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 func (k keySpace) changesNothing(q *wire.KeyQuery) bool {
 	var a *wire.KeyAnswer
 	clock := k.cluster.LogTimeUS()
-	k.cluster.FSM().View(func(s *store.Store) { a = s.QueryKeys(q, clock) })
+	k.cluster.FSM().View(func(s *store.Reader) { a = s.QueryKeys(q, clock) })
 	return a != nil && !mustWrite(a) // nil: a key has expired, and the write must delete it
 }
 
@@ -112,6 +112,6 @@ const contendedUS = 5_000_000
 // contended implements redis.Config.Contended.
 func (k keySpace) contended(prefix string) (yes bool) {
 	now := k.cluster.LogTimeUS()
-	k.cluster.FSM().View(func(s *store.Store) { yes = s.OthersWrote(prefix, now-min(now, contendedUS)) })
+	k.cluster.FSM().View(func(s *store.Reader) { yes = s.OthersWrote(prefix, now-min(now, contendedUS)) })
 	return yes
 }

@@ -18,7 +18,7 @@ type clusterLimit struct {
 	name       string // the name of its command-line flag
 	configured uint64 // 0: not set
 	initial    uint64 // the default of a new cluster
-	inForce    func(*store.Store) uint64
+	inForce    func(*store.Reader) uint64
 	command    func(by string) *wire.Command
 	readable   func(uint64) string
 }
@@ -26,14 +26,14 @@ type clusterLimit struct {
 func clusterLimits(leaseUS, byteBudget, initialLeaseUS uint64) []clusterLimit {
 	return []clusterLimit{{
 		name: "byte-budget", configured: byteBudget, initial: wire.ByteBudgetDefault,
-		inForce: func(st *store.Store) uint64 { return st.Cluster().GetByteBudget() },
+		inForce: func(st *store.Reader) uint64 { return st.Cluster().GetByteBudget() },
 		command: func(by string) *wire.Command {
 			return &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: byteBudget, By: by}}}
 		},
 		readable: func(v uint64) string { return fmt.Sprint(v) },
 	}, {
 		name: "lease", configured: leaseUS, initial: initialLeaseUS,
-		inForce: func(st *store.Store) uint64 { return uint64(st.LeaseDuration().Microseconds()) },
+		inForce: func(st *store.Reader) uint64 { return uint64(st.LeaseDuration().Microseconds()) },
 		command: func(by string) *wire.Command {
 			return &wire.Command{Kind: &wire.Command_SetLease{SetLease: &wire.SetLease{LeaseUs: leaseUS, By: by}}}
 		},
@@ -47,7 +47,7 @@ const limitsFile = "limits.json"
 
 // rememberLimits records the limits of a restored cluster as if its first node had been
 // configured with them, so that a different value in that node's configuration changes them.
-func rememberLimits(lock *cluster.DirLock, st *store.Store) error {
+func rememberLimits(lock *cluster.DirLock, st *store.Reader) error {
 	configured := map[string]uint64{}
 	for _, l := range clusterLimits(0, 0, 0) {
 		configured[l.name] = l.inForce(st)
@@ -93,7 +93,7 @@ func (n *Node) applyLimits(ctx context.Context) error {
 	for _, l := range clusterLimits(uint64(n.cfg.Lease.Microseconds()), n.cfg.ByteBudget, uint64(initial.leaseDuration().Microseconds())) {
 		var inForce uint64
 		var isNew bool
-		n.cluster.FSM().View(func(st *store.Store) { inForce, isNew = l.inForce(st), st.Worker(n.id) == nil })
+		n.cluster.FSM().View(func(st *store.Reader) { inForce, isNew = l.inForce(st), st.Worker(n.id) == nil })
 		configured[l.name] = l.configured
 		attrs := []any{"limit", l.name, "asked", l.readable(l.configured), "in_force", l.readable(inForce)}
 		switch resolveLimit(l.configured, last[l.name], inForce, l.initial, remembered, isNew) {

@@ -281,7 +281,7 @@ func (n *Node) openMembership(context.Context) error {
 	}
 	n.deaths = incarnation.NewDeaths(incarnation.DeathsConfig{
 		Self: n.id, Ready: n.serves.Load, Log: n.cfg.Log,
-		View: func(fn func(*store.Store)) { n.cluster.FSM().View(fn) },
+		View: func(fn func(*store.Reader)) { n.cluster.FSM().View(fn) },
 		OnDeath: func(worker string) {
 			n.cluster.ReportServerEnded(worker)
 			n.director.RequestScan()
@@ -536,7 +536,7 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 func (n *Node) joinCluster(ctx context.Context) error {
 	n.members.SetPeers(func() []string {
 		var addrs []string
-		n.cluster.FSM().View(func(st *store.Store) {
+		n.cluster.FSM().View(func(st *store.Reader) {
 			if n.record.Cell() == "" && !st.Cells().Enabled() { // otherwise Join may name the nodes of all cells
 				addrs = append(addrs, n.cfg.Join...)
 			}
@@ -612,7 +612,7 @@ func (n *Node) nodeInfo() *wire.NodeInfo {
 
 func (n *Node) hello() *wire.HelloOK {
 	h := &wire.HelloOK{Version: wire.Version, ClusterId: n.record.ClusterID(), Self: n.nodeInfo()}
-	n.cluster.FSM().View(func(st *store.Store) {
+	n.cluster.FSM().View(func(st *store.Reader) {
 		for _, r := range st.Workers() {
 			if r.GetState() != wire.WorkerState_WORKER_STATE_FENCED {
 				h.Nodes = append(h.Nodes, worker.NodeInfo(r))

@@ -102,7 +102,7 @@ func (c workerCalls) Relay(link worker.Link, first *wire.ClientFrame, to *wire.N
 // relayAddrs returns the addresses at which this node reaches the user port of another node.
 func (c workerCalls) relayAddrs(to *wire.NodeInfo) []string {
 	at := &wire.Endpoint{Host: to.GetHost(), UserPort: to.GetUserPort()}
-	c.cluster.FSM().View(func(st *store.Store) {
+	c.cluster.FSM().View(func(st *store.Reader) {
 		if e := st.Cells().AnyWorker(to.GetId()).GetEndpoint(); e.UserAddr() == at.UserAddr() {
 			at = e
 		}

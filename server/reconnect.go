@@ -53,8 +53,8 @@ func (n *Node) reconnectSpread() (s worker.Spread) {
 }
 
 // countOtherWorkers returns how many other nodes accept sessions.
-func countOtherWorkers(view func(func(*store.Store)), self string) (others int) {
-	view(func(st *store.Store) {
+func countOtherWorkers(view func(func(*store.Reader)), self string) (others int) {
+	view(func(st *store.Reader) {
 		for _, r := range st.Workers() {
 			if r.GetId() != self && r.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE {
 				others++

@@ -46,12 +46,12 @@ type SnapshotInfo struct {
 func snapshotInfo(s *store.Store) SnapshotInfo {
 	row, counts := s.Cluster(), s.Counts()
 	info := SnapshotInfo{
-		ClusterID: hex.EncodeToString(row.GetClusterId()), Index: s.Index(), LogTimeUS: s.TimeUS(), Epoch: row.GetEpochs(),
+		ClusterID: hex.EncodeToString(row.GetClusterId()), Index: s.Index(), LogTimeUS: s.TimeUS(), Epoch: s.Epochs(),
 		FeatureLevel: row.GetFeatureLevel(), StateHash: fmt.Sprintf("%016x", s.Hash()), Sessions: counts.Sessions, Attached: counts.Attached,
 		Migrations: counts.Migrating, Workers: []string{}, ByteBudget: budgetOf(s),
 	}
 	info.Keys, _ = s.KeyCount()
-	record := s.Cells().Row().GetRecord()
+	record := s.Cells().Own()
 	info.Cell = record.GetName()
 	var first uint32
 	for i, run := range record.GetSlots() {
@@ -238,7 +238,7 @@ func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 		return SnapshotInfo{}, err
 	}
 	info := snapshotInfo(st)
-	return info, rememberLimits(lock, st)
+	return info, rememberLimits(lock, st.Reader)
 }
 
 // readCell returns the state that Restore begins with.
@@ -255,7 +255,7 @@ func (c NewCluster) readCell(r io.Reader) (st *store.Store, err error) {
 		return nil, err
 	case st != nil && c.Empty:
 		return st.EmptyCell(c.Cell)
-	case st == nil || c.Cell != "" && c.Cell != cmp.Or(st.Cells().Row().GetRecord().GetName(), wire.FirstCellName):
+	case st == nil || c.Cell != "" && c.Cell != cmp.Or(st.Cells().Own().GetName(), wire.FirstCellName):
 		return nil, wire.Errorf(wire.Code_UNKNOWN_CELL, "the backup does not have cell %s: use another, or --empty if that cell has none", wanted)
 	}
 	return st, nil

@@ -55,7 +55,7 @@ func (n *Node) openRedis(context.Context) error {
 // appliedIndex returns the index of the last log entry that this node has
 // applied.
 func (n *Node) appliedIndex() (index uint64) {
-	n.cluster.FSM().View(func(st *store.Store) { index = st.Index() })
+	n.cluster.FSM().View(func(st *store.Reader) { index = st.Index() })
 	return index
 }
 

@@ -162,7 +162,7 @@ func gatherSubscribers[Q, A any](p *redisPort, call peer.Method[Q, A], req Q) ma
 // listUnfencedWorkers returns the workers that are not fenced, in one list for each cell.
 func (p *redisPort) listUnfencedWorkers() [][]*wire.WorkerRow {
 	byCell := [][]*wire.WorkerRow{p.roster.UnfencedWorkers()}
-	p.roster.View(func(st *store.Store) {
+	p.roster.View(func(st *store.Reader) {
 		for _, r := range st.Cells().Others() {
 			byCell = append(byCell, slices.DeleteFunc(slices.Clone(r.GetWorkers()), func(w *wire.WorkerRow) bool {
 				return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED
@@ -193,7 +193,7 @@ func (p *redisPort) redirectClients(ctx context.Context) <-chan struct{} {
 // are redirected to an unreachable node.
 func (p *redisPort) findRedirectTarget(ctx context.Context) string {
 	var others []*wire.WorkerRow
-	p.roster.View(func(st *store.Store) {
+	p.roster.View(func(st *store.Reader) {
 		for _, w := range st.Workers() {
 			if w.GetId() != p.roster.Self && w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE {
 				others = append(others, w)

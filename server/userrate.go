@@ -41,7 +41,7 @@ const (
 type userRates struct {
 	perSecond int64 // not positive: no limit
 	clock     env.Clock
-	view      func(func(*store.Store))
+	view      func(func(*store.Reader))
 	log       *slog.Logger
 	delayed   atomic.Int64 // nanoseconds
 
@@ -80,7 +80,7 @@ func (r *userRates) serve(st *rpcnet.Stream, first *wire.ClientFrame, g *wire.Gr
 // attachWork returns the cost of an attach, or of an open if f is nil.
 func (r *userRates) attachWork(f *wire.AttachReq) int {
 	var s store.Summary
-	r.view(func(st *store.Store) { s, _ = st.Session(f.GetSession()) })
+	r.view(func(st *store.Reader) { s, _ = st.Session(f.GetSession()) })
 	switch {
 	case !f.GetListen():
 		return workAttach + int(s.Bytes)/readDivisor

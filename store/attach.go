@@ -3,202 +3,163 @@ package store
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
-// detachAllClients ends all attachments when the owner changes, because they belong to an
-// epoch (S7). If the session was attached, its TTL starts after returnUS, the time that
-// clients need to reconnect. Otherwise the TTL keeps running (S8).
-func (s *Store) detachAllClients(r *row, returnUS uint64) {
-	attached := r.hasAttachedClient()
-	r.attachments = nil
-	r.attachHigh = 0
-	if attached {
-		r.resetTTL(saturatingAdd(s.timeUS, returnUS))
-	}
+func init() {
+	declare((*wire.Command).GetAttach, applyAttach, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetDetach, applyDetach, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
-func (s *Store) applyAttach(c *wire.Attach, res *wire.Result) {
-	r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
-	if r == nil {
-		return
-	}
-	if s.isExpiryAnnounced(r) {
-		res.Code = wire.Code_SESSION_EXPIRED
-		return
-	}
+func applyAttach(tx *state.Tx, c *wire.Attach, res *wire.Result) {
 	client := string(c.GetClient())
-	if client == "" || len(client) > wire.IDBytes || c.GetNumber() == 0 || len(c.GetIdentity()) > wire.IdentityBytesMax {
+	switch s := findOwnedSession(tx, c, res); {
+	case s == nil:
+	case tx.IsExpiryAnnounced(s):
+		res.Code = wire.Code_SESSION_EXPIRED
+	case client == "" || len(client) > wire.IDBytes || c.GetNumber() == 0 || len(c.GetIdentity()) > wire.IdentityBytesMax:
 		res.Code = wire.Code_BAD_REQUEST
-		return
-	}
-	// A delayed or repeated Attach must not undo a later Detach or Attach, so only a
-	// number above the highest seen creates an attachment (S7).
-	if c.GetNumber() <= r.attachHigh {
-		i, ok := r.attachmentOf(client)
-		if !ok || r.attachments[i].number != c.GetNumber() {
-			res.Code = wire.Code_NOT_ATTACHED
-			return
+	// A delayed or repeated Attach must not undo a later Detach or Attach, so only a number above the highest seen
+	// creates an attachment (S7).
+	case c.GetNumber() > s.AttachHigh:
+		if res.Code = admitClient(tx, s, c); res.Code == wire.Code_OK {
+			attachClient(tx, s, client, c.GetNumber())
+			markChanged(tx, s, res)
+			reportSession(tx, s, res)
 		}
+	case slices.Contains(s.Attachments, state.Attachment{Number: c.GetNumber(), Client: client}):
 		res.Duplicate = true
-		res.Epoch = r.epoch
-		res.Row = r.proto()
-		return
+		reportSession(tx, s, res)
+	default:
+		res.Code = wire.Code_NOT_ATTACHED
 	}
-	if res.Code = s.checkAttach(r, c); res.Code != wire.Code_OK {
-		return
-	}
-	isNew, drop := r.window(client) == nil, ""
-	if isNew {
-		var ok bool
-		switch drop, ok = r.windowToDrop(c.GetIdentity()); {
-		case !c.GetFresh():
-			res.Code = wire.Code_CLIENT_GONE
-			return
-		case !ok:
-			res.Code = wire.Code_TOO_MANY
-			return
-		}
-	}
-	r, keys := s.beginRowEdit(r)
-	if drop != "" {
-		r.attachments = slices.DeleteFunc(r.attachments, func(a attachment) bool { return a.client == drop })
-		r.dropWindow(drop)
-	}
-	if isNew {
-		r.addWindow(&s.h, window{client: client, identity: c.GetIdentity()})
-	}
-	s.attachClient(r, client, c.GetNumber())
-	s.markChanged(r, res)
-	s.endRowEdit(r, keys)
-	res.Epoch = r.epoch
-	res.Row = r.proto()
 }
 
-// checkAttach returns OK, or the code that denies the client access to the session
-// (P7).
-func (s *Store) checkAttach(r *row, c *wire.Attach) wire.Code {
+// admitClient makes sure that the client of an Attach has a window, or returns the code that refuses it (P7).
+func admitClient(tx *state.Tx, s *state.Session, c *wire.Attach) wire.Code {
 	client, identity := string(c.GetClient()), c.GetIdentity()
-	w := r.window(client)
-	switch {
-	case c.GetSecretVersion() != r.secretVersion:
-		return wire.Code_BAD_SECRET
-	case s.Revoked(r.id, identity, c.GetIssuedUs()):
-		return wire.Code_REVOKED
-	case c.GetReturns() && r.isClientDisplaced(client):
+	access := state.CheckAccess(tx, s.ID, state.Access{Identity: identity, IssuedUS: c.GetIssuedUs(), SecretVersion: c.GetSecretVersion()})
+	switch w := s.Window(client); {
+	case access != wire.Code_OK:
+		return access
+	case c.GetReturns() && isDisplaced(s, client):
 		return wire.Code_DISPLACED
-	case w != nil && w.identity != identity, !r.shared && r.identity != "" && r.identity != identity:
+	case w != nil && w.Identity != identity, !s.Shared && s.Identity != "" && s.Identity != identity:
 		return wire.Code_NOT_AUTHORISED
+	case w != nil:
+		return wire.Code_OK
+	case !c.GetFresh():
+		return wire.Code_CLIENT_GONE
 	}
+	drop, ok := windowToDrop(s, identity)
+	if !ok {
+		return wire.Code_TOO_MANY
+	}
+	s.Attachments = slices.DeleteFunc(s.Attachments, func(a state.Attachment) bool { return a.Client == drop })
+	tx.DropWindow(s, drop)
+	s.AddWindow(client, identity)
 	return wire.Code_OK
 }
 
-// isClientDisplaced reports whether the session is not shared and another instance attached
-// after client did. This stays true after the other instance has left, as it would for a
-// client that had stayed connected. A client without a deduplication window counts as having
-// attached first.
-func (r *row) isClientDisplaced(client string) bool {
+// isDisplaced reports whether the session is not shared and another instance attached after client did. This stays true
+// after the other instance has left, as it would for a client that had stayed connected. A client without a window
+// counts as having attached first.
+func isDisplaced(s *state.Session, client string) bool {
 	attached := uint64(0)
-	if w := r.window(client); w != nil {
-		attached = w.attached
+	if w := s.Window(client); w != nil {
+		attached = w.Attached
 	}
-	return !r.shared && slices.ContainsFunc(r.windows, func(o window) bool { return o.attached > attached })
+	return !s.Shared && slices.ContainsFunc(s.Windows, func(o state.Window) bool { return o.Attached > attached })
 }
 
-// attachClient attaches a client that has a deduplication window, replacing its earlier
-// attachment. In a session that is not shared it displaces any other client.
-func (s *Store) attachClient(r *row, client string, number uint64) {
-	r.attachments = slices.DeleteFunc(r.attachments, func(a attachment) bool {
-		return !r.shared || a.client == client
-	})
-	r.attachments = append(r.attachments, attachment{number, client})
-	r.attachHigh = number
-	r.expiresUS = 0
-	w := r.window(client)
-	w.attached = s.position
-	r.rehashWindow(&s.h, w)
-	s.dropStaleWindows(r)
+// attachClient attaches a client that has a window, replacing its earlier attachment. In a session that is not shared it
+// displaces any other client.
+func attachClient(tx *state.Tx, s *state.Session, client string, number uint64) {
+	s.Attachments = slices.DeleteFunc(s.Attachments, func(a state.Attachment) bool { return !s.Shared || a.Client == client })
+	s.Attachments = append(s.Attachments, state.Attachment{Number: number, Client: client})
+	s.AttachHigh, s.ExpiresUS, s.Pushes.Held = number, 0, true
+	s.Window(client).Attached = tx.Position()
+	dropStaleWindows(tx, s)
 }
 
-// dropStaleWindows drops the deduplication windows of displaced clients and of nodes whose
-// incarnation has ended. A session that lives for months would otherwise keep the last replies
-// to dozens of them.
-func (s *Store) dropStaleWindows(r *row) {
+// dropStaleWindows drops the windows of displaced clients and of nodes whose incarnation has ended. A session that lives
+// for months would otherwise keep the last replies to dozens of them.
+func dropStaleWindows(tx *state.Tx, s *state.Session) {
 	var past []string
-	for i := range r.windows {
-		w := &r.windows[i]
-		if forCalls := strings.HasPrefix(w.client, callerPrefix); forCalls && !s.isWindowOfValidNode(w) || !forCalls && r.isClientDisplaced(w.client) {
-			past = append(past, w.client)
+	for i := range s.Windows {
+		if w := &s.Windows[i]; w.IsOfNode() && !tx.IsWindowOfValidNode(w) || !w.IsOfNode() && isDisplaced(s, w.Client) {
+			past = append(past, w.Client)
 		}
 	}
 	for _, client := range past {
-		r.dropWindow(client)
+		tx.DropWindow(s, client)
 	}
 }
 
-// windowToDrop chooses the client whose deduplication window is evicted to admit a new client
-// with the given identity. It returns "" if there is room. The identity with the most windows
-// loses its least recently attached window, so that one user cannot crowd out others (P9).
-// Detached clients are evicted first, unless another user has more than half of the windows:
-// then that user loses a window, but anonymous clients are not evicted for a named client. An
-// attached client is evicted only if its identity has at least two more windows than the
-// newcomer's. ok is false if no window may be evicted.
-func (r *row) windowToDrop(identity string) (client string, ok bool) {
-	if len(r.windows) < wire.ClientWindowsMax {
+// windowToDrop chooses the client whose window is evicted to admit a new client with the given identity. It returns "" if
+// there is room. The identity with the most windows loses its least recently attached window, so that one user cannot
+// crowd out others (P9). Detached clients are evicted first, unless another user has more than half of the windows: then
+// that user loses a window, but anonymous clients are not evicted for a named client. An attached client is evicted only
+// if its identity has at least two more windows than the newcomer's. ok is false if no window may be evicted.
+func windowToDrop(s *state.Session, identity string) (client string, ok bool) {
+	if len(s.Windows) < wire.ClientWindowsMax {
 		return "", true
 	}
-	var detached, attached []*window
+	var detached, attached []*state.Window
 	count := map[string]int{}
-	for i := range r.windows {
-		w := &r.windows[i]
+	for i := range s.Windows {
+		w := &s.Windows[i]
 		switch {
-		case strings.HasPrefix(w.client, callerPrefix):
+		case w.IsOfNode():
 			continue
-		case r.shared && r.isAttached(w.client):
+		case s.Shared && s.IsAttached(w.Client):
 			attached = append(attached, w)
 		default:
 			detached = append(detached, w)
 		}
-		count[w.identity]++
+		count[w.Identity]++
 	}
 	if len(detached)+len(attached) < wire.ClientWindowsMax {
 		return "", true
 	}
-	first := func(a, b *window) int {
-		return cmp.Or(cmp.Compare(count[b.identity], count[a.identity]), cmp.Compare(a.attached, b.attached))
+	first := func(a, b *state.Window) int {
+		return cmp.Or(cmp.Compare(count[b.Identity], count[a.Identity]), cmp.Compare(a.Attached, b.Attached))
 	}
 	if len(detached) > 0 {
 		w := slices.MinFunc(detached, first)
-		if w.identity == identity || len(attached) == 0 {
-			return w.client, true
+		if w.Identity == identity || len(attached) == 0 {
+			return w.Client, true
 		}
-		most := slices.MinFunc(attached, first).identity
-		if count[most] <= wire.ClientWindowsMax/2 || most == w.identity || most == "" && identity != "" {
-			return w.client, true
+		most := slices.MinFunc(attached, first).Identity
+		if count[most] <= wire.ClientWindowsMax/2 || most == w.Identity || most == "" && identity != "" {
+			return w.Client, true
 		}
 	}
 	w := slices.MinFunc(attached, first)
-	return w.client, count[w.identity] >= count[identity]+2
+	return w.Client, count[w.Identity] >= count[identity]+2
 }
 
-func (s *Store) applyDetach(c *wire.Detach, res *wire.Result) {
-	r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
-	if r == nil {
+func applyDetach(tx *state.Tx, c *wire.Detach, res *wire.Result) {
+	s := findOwnedSession(tx, c, res)
+	if s == nil {
 		return
 	}
-	i := slices.IndexFunc(r.attachments, func(a attachment) bool { return a.number == c.GetNumber() })
-	if i < 0 {
-		res.Duplicate = true
+	i := slices.IndexFunc(s.Attachments, func(a state.Attachment) bool { return a.Number == c.GetNumber() })
+	if res.Duplicate = i < 0; res.Duplicate {
 		return
 	}
-	r, keys := s.beginRowEdit(r)
-	r.attachments = slices.Delete(r.attachments, i, i+1)
-	if !r.hasAttachedClient() {
-		r.resetTTL(s.timeUS)
-		r.releaseSpareCapacity()
+	s.Attachments = slices.Delete(s.Attachments, i, i+1)
+	s.ResetTTL(tx.TimeUS())
+	markChanged(tx, s, res)
+}
+
+// detachAllClients ends all attachments when the owner changes, because they belong to an epoch (S7). If the session was
+// attached, its TTL starts after returnUS, the time that clients need to reconnect. Otherwise the TTL keeps running (S8).
+func detachAllClients(tx *state.Tx, s *state.Session, returnUS uint64) {
+	attached := s.HasAttachedClient()
+	if s.Attachments, s.AttachHigh = nil, 0; attached {
+		s.ResetTTL(state.SaturatingAdd(tx.TimeUS(), returnUS))
 	}
-	s.markChanged(r, res)
-	s.endRowEdit(r, keys)
 }

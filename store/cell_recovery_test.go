@@ -13,7 +13,7 @@ import (
 // trio is a cluster of three cells, indexed by id, whose leaders' steps a test takes one by one.
 type trio struct {
 	t     *testing.T
-	cells []*Store
+	cells []*testStore
 	floor uint64
 }
 
@@ -26,7 +26,7 @@ func newTrio(t *testing.T) *trio {
 			c.must(0, &wire.SetCellState{Cell: added.Cell, State: wire.CellState_CELL_STATE_ACTIVE})
 			init.Cell = &wire.NewCell{Id: added.Cell, Name: name, LogId: []byte(name), Epochs: added.Epoch}
 		}
-		c.cells = append(c.cells, New())
+		c.cells = append(c.cells, newTestStore())
 		c.must(uint32(id), init)
 		c.register(uint32(id))
 	}
@@ -36,7 +36,7 @@ func newTrio(t *testing.T) *trio {
 
 func (c *trio) apply(cell uint32, m proto.Message) *wire.Result {
 	s := c.cells[cell]
-	results, _ := s.Apply(s.index+1, &wire.Entry{TimeUs: s.assignAfterUS, Commands: []*wire.Command{commandOf(m)}})
+	results, _ := s.Apply(s.Index()+1, &wire.Entry{TimeUs: s.AssignAfterUS(), Commands: []*wire.Command{commandOf(m)}})
 	return results[0]
 }
 
@@ -65,7 +65,7 @@ func (c *trio) register(cell uint32) {
 }
 
 func (c *trio) openCmd(cell uint32, id string) *wire.OpenSession {
-	return &wire.OpenSession{Session: id, Nonce: []byte("nonce"), SecretHash: []byte("hash"), TtlUs: ttl, Owner: c.worker(cell), DeadlineUs: c.cells[cell].openClockUS() + second}
+	return &wire.OpenSession{Session: id, Nonce: []byte("nonce"), SecretHash: []byte("hash"), TtlUs: ttl, Owner: c.worker(cell), DeadlineUs: c.cells[cell].Cells().OpenClockUS() + second}
 }
 
 // exchange copies the record of each cell to all others.
@@ -90,8 +90,9 @@ func (c *trio) export(h *wire.Handoff, id string) {
 }
 
 func (c *trio) importParcel(h *wire.Handoff, id string) {
-	if p, _ := c.cells[h.Source].Cells().Parcel(id); p != nil {
-		c.must(h.Target, &wire.ImportSessions{Handoff: h, Parcels: []*wire.Parcel{p}})
+	for _, page := range readParcels(c.cells[h.Source], h, 1<<20, id) {
+		page.Roster = nil
+		c.must(h.Target, page)
 	}
 }
 
@@ -113,7 +114,7 @@ func (c *trio) handoffSteps(h *wire.Handoff, ids []string) []func() {
 
 // resumeHandoff finishes a cell's outgoing handoff, if it has one.
 func (c *trio) resumeHandoff(cell uint32, ids []string) {
-	h := c.cells[cell].cells.record().GetOutgoing()
+	h := c.cells[cell].Cells().Own().GetOutgoing()
 	if h == nil {
 		return
 	}
@@ -134,10 +135,7 @@ func (c *trio) save() (backups [][]*wire.SnapshotRecord) {
 }
 
 func (c *trio) load(cell uint32, backup []*wire.SnapshotRecord) {
-	var err error
-	if c.cells[cell], err = Load(source(backup)); err != nil {
-		c.t.Fatalf("cell %d: %v", cell, err)
-	}
+	c.cells[cell] = load(c.t, backup)
 }
 
 // recover gives a cell a new log, which begins with its present state.
@@ -145,7 +143,7 @@ func (c *trio) recover(cell uint32) {
 	s := c.cells[cell]
 	c.floor++
 	b := recovery(s, c.floor)
-	b.ClusterID, b.LogID = s.clusterID, fmt.Append(nil, "log ", c.floor)
+	b.ClusterID, b.LogID = s.Cluster().GetClusterId(), fmt.Append(nil, "log ", c.floor)
 	if err := s.RecoverAsNewCluster(b); err != nil {
 		c.t.Fatal(err)
 	}
@@ -172,12 +170,12 @@ func (c *trio) survey(cell uint32) *wire.ReconcileCell {
 
 // reconcile takes the steps of the recovering cells in turns, the highest id first, until all of them serve.
 func (c *trio) reconcile(ids []string) {
-	for round := 0; slices.ContainsFunc(c.cells, func(s *Store) bool { return s.Cells().Recovering() }); round++ {
+	for round := 0; slices.ContainsFunc(c.cells, func(s *testStore) bool { return s.Cells().Recovering() }); round++ {
 		if round == 8 {
 			c.t.Fatal("the recovering cells wait for each other")
 		}
 		for _, s := range slices.Backward(c.cells) {
-			cell := s.cells.id()
+			cell := s.Cells().ID()
 			if !s.Cells().Unreconciled() {
 				c.must(cell, &wire.PurgeSessions{})
 				continue
@@ -236,7 +234,7 @@ func TestRestoredCells(t *testing.T) {
 					continue
 				}
 				t.Run(fmt.Sprint(fates, " at step ", now, " from ", then), func(t *testing.T) {
-					c := &trio{t: t, cells: make([]*Store, 3)}
+					c := &trio{t: t, cells: make([]*testStore, 3)}
 					for cell, fate := range fates {
 						if c.load(uint32(cell), backups[now][cell]); fate == 'b' {
 							c.load(uint32(cell), backups[then][cell])
@@ -254,12 +252,14 @@ func (c *trio) checkRecovery(fates string, ids []string) {
 	t := c.t
 	epochs, highest := map[string]uint64{}, uint64(0) // of the copies that must not be lost, and of all counters
 	for cell, s := range c.cells {
-		highest = max(highest, s.epochs)
+		highest = max(highest, s.Epochs())
 		for _, id := range ids {
-			p, _ := s.Cells().Parcel(id)
-			epoch := max(s.Row(id).GetEpoch(), p.GetRow().GetEpoch())
+			epoch := s.Row(id).GetEpoch()
+			if header, err := state.HeaderOf(s.Cells().Parcel(id)); err == nil {
+				epoch = max(epoch, header.Epoch)
+			}
 			// A handoff is completed with the copies of its source, and not with the older copies of a third cell.
-			if third := c.cells[2].cells; cell > 0 || third.imported.Len() == 0 || !third.record().GetIncoming().Contains(wire.SlotOf(id)) {
+			if third := c.cells[2].Cells(); cell > 0 || third.Imported() == 0 || !third.Own().GetIncoming().Contains(wire.SlotOf(id)) {
 				epochs[id] = max(epochs[id], epoch)
 			}
 		}
@@ -283,15 +283,15 @@ func (c *trio) checkRecovery(fates string, ids []string) {
 	var homes [wire.Slots]int
 	for cell, s := range c.cells {
 		checkInvariants(t, s)
-		for _, run := range s.cells.record().GetSlots() {
+		for _, run := range s.Cells().Own().GetSlots() {
 			for slot := run.First; slot < run.First+run.Count; slot++ {
-				if homes[slot]++; slices.ContainsFunc(c.cells, func(o *Store) bool { return o.Cells().HomeOf(slot) != uint32(cell) }) {
+				if homes[slot]++; slices.ContainsFunc(c.cells, func(o *testStore) bool { return o.Cells().HomeOf(slot) != uint32(cell) }) {
 					t.Fatalf("cell %d claims slot %d, and another cell disagrees", cell, slot)
 				}
 			}
 		}
-		if fates[cell] != '-' && s.epochs < highest+cellLeap {
-			t.Errorf("the epochs of cell %d go on from %d", cell, s.epochs)
+		if fates[cell] != '-' && s.Epochs() < highest+state.CellLeap {
+			t.Errorf("the epochs of cell %d go on from %d", cell, s.Epochs())
 		}
 	}
 	if slot := slices.IndexFunc(homes[:], func(n int) bool { return n != 1 }); slot >= 0 {
@@ -395,7 +395,8 @@ func TestRestoredFirstCellRegainsItsSettings(t *testing.T) {
 		c.must(0, &wire.SetCellState{Cell: 2, State: wire.CellState_CELL_STATE_LEAVING})
 		c.exchange()
 		if c.load(0, backup); empty {
-			c.cells[0], _ = c.cells[1].EmptyCell(wire.FirstCellName)
+			s, _ := c.cells[1].EmptyCell(wire.FirstCellName)
+			c.load(0, records(t, s.Snapshot()))
 		}
 		c.recover(0)
 		partial := c.survey(0)
@@ -403,9 +404,9 @@ func TestRestoredFirstCellRegainsItsSettings(t *testing.T) {
 		c.expect(wire.Code_RETRY, 0, partial)
 		c.reconcile(nil)
 		first := c.cells[0]
-		if first.byteBudget != 1<<33 || first.Cells().List().Member(2).GetState() != wire.CellState_CELL_STATE_LEAVING ||
-			first.cells.record().SlotCount() != 2048 || first.hasRow(inFirst) == empty {
-			t.Errorf("the first cell has the budget %d, and the record %v", first.byteBudget, first.cells.record())
+		if first.Cluster().ByteBudget != 1<<33 || first.Cells().List().Member(2).GetState() != wire.CellState_CELL_STATE_LEAVING ||
+			first.Cells().Own().SlotCount() != 2048 || first.HasSession(inFirst) == empty {
+			t.Errorf("the first cell has the budget %d, and the record %v", first.Cluster().ByteBudget, first.Cells().Own())
 		}
 	}
 }
@@ -445,7 +446,7 @@ func TestPurgeIsBoundedAndEndsClients(t *testing.T) {
 func TestPartsAddUp(t *testing.T) {
 	c := newTrio(t)
 	c.must(0, c.openCmd(0, "s"))
-	sumOf := func(cells ...*Store) (sum uint64) {
+	sumOf := func(cells ...*testStore) (sum uint64) {
 		for _, s := range cells {
 			sum += s.Snapshot().Part().Sum
 		}

@@ -46,7 +46,7 @@ type sessionEntry struct {
 	// in is the cell that has the row, and parcelIn the cell whose parcel is not imported yet.
 	in, parcelIn *testCell
 	// The following fields describe the row after the last entry of its cell. The times are 0 if there is none.
-	row                *row
+	row                *wire.SessionRow
 	ownerValid         bool
 	expiresUS, alarmUS uint64
 	alarmLeftUS        uint64
@@ -75,7 +75,7 @@ func newLedger() ledger {
 		keys: map[keyOfCall]uint64{}, messages: map[string]*messageEntry{}, handled: map[route]int{},
 	}
 	for _, id := range sessionIDs {
-		l.sessions[id] = &sessionEntry{row: &row{}}
+		l.sessions[id] = &sessionEntry{row: &wire.SessionRow{}}
 	}
 	return l
 }
@@ -102,7 +102,8 @@ func (w *world) audit(c *testCell, cmd *wire.Command, res *wire.Result, events [
 			errs = append(errs, w.auditFailure(e.Message, 0))
 		}
 	}
-	for id, r := range c.s.cells.roster.records {
+	for _, r := range c.s.Cells().Others() {
+		id := r.GetId()
 		if r.GetVersion() < c.versions[id] {
 			errs = append(errs, fmt.Errorf("C8: the record of cell %d has gone back", id))
 		}
@@ -115,12 +116,12 @@ func (w *world) audit(c *testCell, cmd *wire.Command, res *wire.Result, events [
 func (w *world) auditLookups(id string) error {
 	e, homes := w.sessions[id], 0
 	for _, c := range w.cells {
-		if c.s.clusterID == nil || c == e.in {
+		if c.s.Cluster().GetClusterId() == nil || c == e.in {
 			continue
 		}
-		home := c.s.checkHome(id) == wire.Code_OK
+		home := c.s.Cells().CheckHome(id) == wire.Code_OK
 		switch homes += asInt(home); {
-		case e.exists && (home || c.s.missingSessionCode(id) != wire.Code_OTHER_CELL):
+		case e.exists && (home || c.s.MissingSessionCode(id) != wire.Code_OTHER_CELL):
 			return fmt.Errorf("C1: it does not exist for cell %d", c.id)
 		case homes > 1:
 			return errors.New("C1: two cells would open it")
@@ -137,29 +138,29 @@ func (w *world) auditLookups(id string) error {
 // auditRow compares a cell's row of a session with the ledger, and records it.
 func (w *world) auditRow(c *testCell, id string, cmd *wire.Command) (err error) {
 	e := w.sessions[id]
-	if !c.s.hasRow(id) {
+	if !c.s.HasSession(id) {
 		if e.in == c {
 			return w.auditDeparture(c, id, cmd)
 		}
 		return nil
 	}
-	r := c.s.row(id).clone(0)
+	r, h := c.s.Row(id), c.s.Header(id)
 	now := *e
-	now.in, now.parcelIn, now.exists, now.row, now.ownerValid = c, nil, true, r, c.s.isValidOwner(r.owner)
-	now.expiresUS, now.alarmUS, now.alarmLeftUS = w.realTime(c, c.s.expiryOf(r)), w.realTime(c, r.dueUS()), timeLeft(r.dueUS(), c.s.timeUS)
-	if now.inbox = c.s.Inbox(id, 0, 1); c.s.isExpiryAnnounced(r) { // the TTL has ended, so no jump extends it
-		now.expiresUS = w.realTime(c, r.expiresUS)
+	now.in, now.parcelIn, now.exists, now.row, now.ownerValid = c, nil, true, r, c.s.IsValid(h.Owner)
+	now.expiresUS, now.alarmUS, now.alarmLeftUS = w.realTime(c, c.s.ExpiryOf(h)), w.realTime(c, h.DueUS()), state.TimeLeft(h.DueUS(), c.s.TimeUS())
+	if now.inbox = c.s.Inbox(id, 0, 1); c.s.IsExpiryAnnounced(h) { // the TTL has ended, so no jump extends it
+		now.expiresUS = w.realTime(c, h.ExpiresUS)
 	}
 	switch {
-	case now.ownerValid && (e.in != c || r.owner != e.row.owner) && r.epoch <= e.row.epoch:
-		err = fmt.Errorf("C5: epoch %d follows %d", r.epoch, e.row.epoch)
+	case now.ownerValid && (e.in != c || !proto.Equal(r.Owner, e.row.Owner)) && r.Epoch <= e.row.Epoch:
+		err = fmt.Errorf("C5: epoch %d follows %d", r.Epoch, e.row.Epoch)
 	case c.s.Revoked(id, revokedIdentity, 1) != e.revoked:
 		err = fmt.Errorf("C6: revoked is not %v", e.revoked)
 	case e.in == c:
 	case cmd.GetOpen() != nil:
 		err = w.auditOpen(e, r)
 		now.opens, now.pushes = e.opens+1, nil
-		now.opened = &wire.CellVersion{Cell: c.id, Version: c.s.cells.record().GetVersion()}
+		now.opened = &wire.CellVersion{Cell: c.id, Version: c.s.Cells().Own().GetVersion()}
 	default:
 		err = w.auditImport(c, e, &now, cmd.GetImportSessions())
 	}
@@ -172,19 +173,19 @@ func (w *world) realTime(c *testCell, us uint64) uint64 {
 	if us == 0 {
 		return 0
 	}
-	return w.nowUS + timeLeft(us, c.s.timeUS)
+	return w.nowUS + state.TimeLeft(us, c.s.TimeUS())
 }
 
-func (w *world) auditOpen(e *sessionEntry, r *row) error {
+func (w *world) auditOpen(e *sessionEntry, r *wire.SessionRow) error {
 	switch {
 	case e.exists:
 		return errors.New("C1: it is opened while it exists")
-	case w.nonces[string(r.nonce)]:
+	case w.nonces[string(r.OpenNonce)]:
 		return errors.New("C7: an Open has worked twice")
-	case w.firstEpochs[r.firstEpoch]:
+	case w.firstEpochs[r.FirstEpoch]:
 		return errors.New("C5: its first epoch is not unique")
 	}
-	w.nonces[string(r.nonce)], w.firstEpochs[r.firstEpoch] = true, true
+	w.nonces[string(r.OpenNonce)], w.firstEpochs[r.FirstEpoch] = true, true
 	return nil
 }
 
@@ -197,7 +198,7 @@ func (w *world) auditDeparture(c *testCell, id string, cmd *wire.Command) error 
 			w.seen["expiry"]++
 		}
 		return nil
-	case pivot != nil && (e.ownerValid && pivot.Attested == 0 || pivot.Change != e.row.change), pivot == nil && e.row.hasAttachedClient():
+	case pivot != nil && (e.ownerValid && pivot.Attested == 0 || pivot.Change != e.row.Change), pivot == nil && len(e.row.Attachments) > 0:
 		return errors.New("C2: it is exported while its owner may serve it")
 	}
 	e.parcelIn, e.versionsAtExport = c, c.s.Cells().Versions()
@@ -206,18 +207,20 @@ func (w *world) auditDeparture(c *testCell, id string, cmd *wire.Command) error 
 
 // auditImport compares an imported session with the session before its export.
 func (w *world) auditImport(c *testCell, before, now *sessionEntry, cmd *wire.ImportSessions) error {
-	if before.parcelIn == nil || before.row.firstEpoch != now.row.firstEpoch {
+	if before.parcelIn == nil || before.row.FirstEpoch != now.row.FirstEpoch {
 		return errors.New("C4: it is imported again")
 	}
 	w.seen[fmt.Sprintf("import, live %v, with an owner %v", cmd.GetLive(), now.ownerValid)]++
-	content := func(r *row) *wire.SessionRow {
-		p := r.proto()
+	content := func(r *wire.SessionRow) *wire.SessionRow {
+		p := proto.CloneOf(r)
+		if !c.s.Header(r.Id).Pushes.Held { // they may have expired
+			p.Outbox, p.OutboxPushes = nil, 0
+		}
 		p.Owner, p.Epoch, p.Change, p.Migration, p.History, p.Attachments, p.AttachHigh, p.ExpiresUs, p.Bytes = nil, 0, 0, 0, nil, nil, 0, 0, 0
 		p.Clients = slices.DeleteFunc(p.Clients, func(v *wire.ClientWindow) bool {
 			v.Attached = 0
-			return string(v.Client) != testClient && !c.s.isWindowOfValidNode(&window{client: string(v.Client)})
+			return string(v.Client) != testClient && !c.s.IsWindowOfValidNode(&state.Window{Client: string(v.Client)})
 		})
-		p = proto.CloneOf(p)
 		for _, a := range p.Timers {
 			a.DueUs, a.Set, a.State = 0, 0, nil
 		}
@@ -239,8 +242,8 @@ func (w *world) auditImport(c *testCell, before, now *sessionEntry, cmd *wire.Im
 		return fmt.Errorf("C6: its TTL ended at %d, and ends at %d", before.expiresUS, now.expiresUS)
 	}
 	for i, p := range before.pushes {
-		got := c.s.PastPushes(now.row.firstEpoch, uint64(i), 1)
-		if w.nowUS < p.atUS+pastPushLifeUS && len(before.pushes)-i <= wire.PastPushesMax && (len(got) == 0 || string(got[0].Payload) != p.payload) {
+		got, _ := c.s.PushesAfter(now.row.Id, uint64(i), 1)
+		if w.nowUS < p.atUS+state.PushLifeUS && len(before.pushes)-i <= wire.PastPushesMax && (len(got) == 0 || string(got[0].Payload) != p.payload) {
 			return fmt.Errorf("C6: push %d is missing from its history", i+1)
 		}
 	}
@@ -272,7 +275,7 @@ func (w *world) auditWrite(c *testCell, e *sessionEntry, cmd *wire.Write) error 
 		return nil
 	}
 	caller, record := cmd.GetNode().GetCaller(), cmd.GetNode().GetRecord()
-	call := callKey{e.row.firstEpoch, cmd.Reply.Seq, string(cmd.GetClient().GetInstance()) + NodeWindowName(caller)}
+	call := callKey{e.row.FirstEpoch, cmd.Reply.Seq, string(cmd.GetClient().GetInstance()) + state.NodeWindowName(caller)}
 	if w.calls[call] {
 		return errors.New("C6, C8: a call has taken effect twice")
 	}
@@ -283,10 +286,10 @@ func (w *world) auditWrite(c *testCell, e *sessionEntry, cmd *wire.Write) error 
 	if record == nil {
 		return nil
 	}
-	key := keyOfCall{e.row.firstEpoch * uint64(asInt(!wire.IsShareOfBackend(record.Share))), record.KeyLow}
+	key := keyOfCall{e.row.FirstEpoch * uint64(asInt(!wire.IsShareOfBackend(record.Share))), record.KeyLow}
 	if atUS, used := w.keys[key]; !used {
 		w.keys[key] = w.nowUS
-	} else if w.nowUS <= atUS+recordLifeUS {
+	} else if w.nowUS <= atUS+state.RecordLifeUS {
 		return errors.New("C6: an idempotency key has taken effect twice")
 	}
 	return nil
@@ -298,7 +301,7 @@ func (w *world) auditDelivery(e *sessionEntry, d *wire.Delivery) error {
 	case m.ExpiresUs != 0:
 		return nil
 	case m.Failure != wire.Code_OK:
-		return w.auditFailure(m, e.row.firstEpoch)
+		return w.auditFailure(m, e.row.FirstEpoch)
 	}
 	entry, r := w.messages[string(m.Payload)], route{m.FromEpoch, m.To}
 	if entry.handled || entry.finished || entry.number <= w.handled[r] {
@@ -321,7 +324,7 @@ func (w *world) auditFailure(m *wire.Message, firstEpoch uint64) error {
 		return fmt.Errorf("C9: message %s has two outcomes", m.Payload)
 	case !entry.failed && receiver.exists && receiver.opens == entry.receiverOpens && entry.announced:
 		return fmt.Errorf("C9: message %s has failed, although its receiver exists", m.Payload)
-	case firstEpoch == 0 && sender.exists && sender.row.firstEpoch == m.FromEpoch:
+	case firstEpoch == 0 && sender.exists && sender.row.FirstEpoch == m.FromEpoch:
 		return fmt.Errorf("C9: message %s is dropped, although its sender exists", m.Payload)
 	case firstEpoch != 0 && firstEpoch != m.FromEpoch:
 		return fmt.Errorf("C9: message %s has returned to another session", m.Payload)

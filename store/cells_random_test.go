@@ -93,13 +93,13 @@ func (a *actors) run(steps int) {
 func (a *actors) unsettled() string {
 	slots := 0
 	for _, c := range a.cells {
-		own := c.s.cells.record()
+		own := c.s.Cells().Own()
 		switch slots += own.SlotCount(); {
 		case own.GetOutgoing() != nil || own.GetIncoming() != nil:
 			return fmt.Sprintf("a handoff of cell %d does not end: %v", c.id, own)
 		case c.s.Cells().OutgoingMessages()+c.s.WaitingMessages() > 0:
 			return fmt.Sprintf("messages wait in cell %d", c.id)
-		case a.cells[0].s.cells.list().Member(c.id).GetState() == wire.CellState_CELL_STATE_LEAVING:
+		case a.cells[0].s.Cells().List().Member(c.id).GetState() == wire.CellState_CELL_STATE_LEAVING:
 			return fmt.Sprintf("cell %d is not removed", c.id)
 		}
 	}
@@ -115,7 +115,7 @@ func (a *actors) step() {
 		a.passTime(a.rnd.Uint64N(60 * second))
 	}
 	c := pick(a.world, a.cells)
-	if a.cells[0].s.cells.list().HasRemoved(c.id) && !a.calm {
+	if a.cells[0].s.Cells().List().HasRemoved(c.id) && !a.calm {
 		c = a.cells[0]
 	}
 	switch n := a.rnd.IntN(100); {
@@ -135,13 +135,13 @@ func (a *actors) step() {
 		a.disturb(c)
 	case n == 51:
 		a.reload(c)
-	case c.s.cells.row == nil:
+	case c.s.Cells().Row() == nil:
 	case n < 65:
 		a.copyRoster(c, pick(a.world, a.cells))
 	case n < 76:
 		a.carryMessages(c)
-	case c.s.cells.record().GetOutgoing() != nil:
-		a.advanceHandoff(c, c.s.cells.record().GetOutgoing())
+	case c.s.Cells().Own().GetOutgoing() != nil:
+		a.advanceHandoff(c, c.s.Cells().Own().GetOutgoing())
 	default:
 		a.beginHandoff(c)
 	}
@@ -178,7 +178,7 @@ func (a *actors) open(id string) {
 	default:
 		o := &wire.OpenSession{
 			Session: id, Nonce: fmt.Append(nil, a.next()), SecretHash: []byte("hash"), TtlUs: pick(a.world, []uint64{ttl / 4, 10 * ttl}), Owner: a.workerOf(c),
-			DeadlineUs: c.s.openClockUS() + pick(a.world, []uint64{10 * second, 200 * second}),
+			DeadlineUs: c.s.Cells().OpenClockUS() + pick(a.world, []uint64{10 * second, 200 * second}),
 		}
 		a.send(c, o, func(res *wire.Result) {
 			if !res.Duplicate {
@@ -198,11 +198,11 @@ func (a *actors) call(id string) {
 	if c == nil {
 		return
 	}
-	r := c.s.row(w.Session)
+	r := c.s.Header(w.Session)
 	switch {
-	case w.Reply == nil && r.isAttached(testClient) && a.oneIn(2):
-		last := r.window(testClient).last
-		w.Origin = fromClient(&wire.ClientOrigin{Instance: []byte(testClient), Seq: last + 1, Prev: last, PushAck: r.pushNext})
+	case w.Reply == nil && r.IsAttached(testClient) && a.oneIn(2):
+		last := r.Window(testClient).Last
+		w.Origin = fromClient(&wire.ClientOrigin{Instance: []byte(testClient), Seq: last + 1, Prev: last, PushAck: r.Pushes.Last})
 	case w.Reply == nil && a.oneIn(2):
 		w.Origin = fromNode(&wire.NodeOrigin{Record: &wire.KeyedCall{KeyLow: a.next(), Share: pick(a.world, []uint64{2, 3})}})
 		fallthrough
@@ -217,8 +217,8 @@ func (a *actors) call(id string) {
 }
 
 // withEffects addresses a Write to the row's owner, and gives it new effects.
-func (a *actors) withEffects(r *row, w *wire.Write) *wire.Write {
-	w.Session, w.Epoch, w.Owner, w.Seen = r.id, r.epoch, r.owner.proto(), r.change
+func (a *actors) withEffects(r *state.Session, w *wire.Write) *wire.Write {
+	w.Session, w.Epoch, w.Owner, w.Seen = r.ID, r.Epoch, r.Owner.Proto(), r.Change
 	if w.Sends, w.Timers = nil, nil; a.calm {
 		return w
 	}
@@ -240,27 +240,27 @@ func (a *actors) serve(id string) {
 	if c == nil {
 		return
 	}
-	r, inbox := c.s.row(id), c.s.Inbox(id, 0, 1)
-	switch owner := r.owner.proto(); {
-	case !c.s.isValidOwner(r.owner):
-		a.send(c, &wire.Assign{Session: id, Replaces: r.epoch, Owner: a.workerOf(c)}, nil)
-	case r.expiresUS != 0 && r.expiresUS <= c.s.timeUS:
-		a.send(c, &wire.Expire{Session: id, Epoch: r.epoch, Announce: a.oneIn(2)}, nil)
+	r, inbox := c.s.Header(id), c.s.Inbox(id, 0, 1)
+	switch owner := r.Owner.Proto(); {
+	case !c.s.IsValid(r.Owner):
+		a.send(c, &wire.Assign{Session: id, Replaces: r.Epoch, Owner: a.workerOf(c)}, nil)
+	case r.ExpiresUS != 0 && r.ExpiresUS <= c.s.TimeUS():
+		a.send(c, &wire.Expire{Session: id, Epoch: r.Epoch, Announce: a.oneIn(2)}, nil)
 	case a.fault(25):
-		a.send(c, &wire.CloseSession{Session: id, Epoch: r.epoch, Owner: owner}, nil)
+		a.send(c, &wire.CloseSession{Session: id, Epoch: r.Epoch, Owner: owner}, nil)
 	case len(inbox) > 0:
 		d := &wire.Delivery{Id: inbox[0].Id}
 		if inbox[0].Failure == wire.Code_OK && a.oneIn(5) {
 			d.Failure = wire.Code_INTERNAL
 		}
 		a.send(c, a.withEffects(r, &wire.Write{Origin: &wire.Write_Delivery{Delivery: d}}), nil)
-	case len(r.timers) > 0 && a.oneIn(2):
-		a.send(c, a.withEffects(r, &wire.Write{Origin: fromTimer(r.timers[0])}), nil)
+	case r.Timers() > 0 && a.oneIn(2):
+		a.send(c, a.withEffects(r, &wire.Write{Origin: fromTimer(c.s.Row(id).Timers[0])}), nil)
 	case !a.fault(4):
-	case r.hasAttachedClient():
-		a.send(c, &wire.Detach{Session: id, Epoch: r.epoch, Owner: owner, Number: r.attachHigh}, nil)
+	case r.HasAttachedClient():
+		a.send(c, &wire.Detach{Session: id, Epoch: r.Epoch, Owner: owner, Number: r.AttachHigh}, nil)
 	default:
-		a.send(c, &wire.Attach{Session: id, Epoch: r.epoch, Owner: owner, Number: r.attachHigh + 1, Client: []byte(testClient), Fresh: true}, nil)
+		a.send(c, &wire.Attach{Session: id, Epoch: r.Epoch, Owner: owner, Number: r.AttachHigh + 1, Client: []byte(testClient), Fresh: true}, nil)
 	}
 }
 
@@ -274,8 +274,8 @@ func (a *actors) disturb(c *testCell) {
 		a.send(c, registerCmd(w.Worker, fmt.Sprint(a.next()), w.Incarnation), nil)
 	case n < 7:
 		c.down = true
-	case first.down || first.s.cells.row == nil:
-	case n < 9 && len(first.s.cells.list().GetMembers()) < 4:
+	case first.down || first.s.Cells().Row() == nil:
+	case n < 9 && len(first.s.Cells().List().GetMembers()) < 4:
 		if added := a.addCell(); !a.oneIn(4) {
 			a.setState(added, wire.CellState_CELL_STATE_ACTIVE)
 		}
@@ -284,8 +284,8 @@ func (a *actors) disturb(c *testCell) {
 	}
 }
 
-func (a *actors) setState(c *testCell, state wire.CellState) {
-	a.apply(a.cells[0], commandOf(&wire.SetCellState{Cell: c.id, State: state}))
+func (a *actors) setState(c *testCell, to wire.CellState) {
+	a.apply(a.cells[0], commandOf(&wire.SetCellState{Cell: c.id, State: to}))
 }
 
 // copyRoster sends a cell's record, and sometimes its roster and its clock, to another cell.
@@ -337,7 +337,7 @@ func (a *actors) carryMessages(c *testCell) {
 
 // beginHandoff takes one step of the leader of a cell that has no outgoing handoff.
 func (a *actors) beginHandoff(c *testCell) {
-	cells, own := c.s.Cells(), c.s.cells.record()
+	cells, own := c.s.Cells(), c.s.Cells().Own()
 	other, leaving := pick(a.world, cells.Others()), cells.List().Member(c.id).GetState() == wire.CellState_CELL_STATE_LEAVING
 	switch h := other.GetIncoming(); {
 	case other == nil:
@@ -356,10 +356,6 @@ func (a *actors) beginHandoff(c *testCell) {
 		}
 		a.send(a.cell(other.Id), &wire.ExpectSlots{Handoff: h, FeatureLevel: wire.FeatureLevel}, func(*wire.Result) { a.copyRoster(a.cell(other.Id), c) })
 	}
-}
-
-func newImport(source *testCell, h *wire.Handoff) *wire.ImportSessions {
-	return &wire.ImportSessions{Handoff: h, Roster: source.s.Cells().Versions(), ClockUs: source.s.openClockUS()}
 }
 
 // advanceHandoff takes one step of an outgoing handoff, which may be premature.
@@ -384,10 +380,10 @@ func (a *actors) advanceHandoff(c *testCell, h *wire.Handoff) {
 	case a.oneIn(2):
 		a.send(c, &wire.ForgetSlots{Handoff: h}, func(*wire.Result) { a.seen["handoff"]++ })
 	default:
-		page := newImport(c, h)
-		page.Closed, _ = cells.ScanClosed(h, "")
+		page := &wire.ImportSessions{}
 		page.Revocations, _ = cells.ScanRevocations(h, "")
-		page.Records, _ = cells.ScanRecords(h, 0)
+		page.Rows, _ = cells.ScanRecords(h, "")
+		cells.Address(page, h)
 		a.send(to, page, func(*wire.Result) {
 			if own := c.s.Cells().OwnSlots(); proto.Equal(own.GetHandoff(), h) {
 				a.send(to, own, func(*wire.Result) { a.copyRoster(to, c) })
@@ -412,7 +408,7 @@ func (a *actors) export(c *testCell, h *wire.Handoff, sum Summary) {
 		})
 	case sum.Attached > 0 && !a.fault(8) || a.oneIn(4):
 		a.send(c, &wire.BeginMigration{
-			Nonce: fmt.Append(nil, a.next()), Session: sum.ID, SourceEpoch: sum.Epoch, Source: sum.Owner, Target: target, DeadlineUs: c.s.timeUS + 30*second,
+			Nonce: fmt.Append(nil, a.next()), Session: sum.ID, SourceEpoch: sum.Epoch, Source: sum.Owner, Target: target, DeadlineUs: c.s.TimeUS() + 30*second,
 		}, nil)
 	default:
 		a.send(c, &wire.MoveIdle{Source: sum.Owner, Number: a.next(), Moves: []*wire.PlannedMove{{Session: sum.ID, Epoch: sum.Epoch}}, Targets: []*wire.Owner{target}}, nil)
@@ -421,14 +417,43 @@ func (a *actors) export(c *testCell, h *wire.Handoff, sum Summary) {
 
 // importParcels sends exported sessions to the target of h. The import is live unless warm is nil.
 func (a *actors) importParcels(c *testCell, h *wire.Handoff, warm [][]byte, ids ...string) {
-	page := newImport(c, h)
-	page.Live, page.Warm = warm != nil, warm
-	for _, id := range ids {
-		parcel, records := c.s.Cells().Parcel(id)
-		if parcel == nil || !isSameHandoff(c.s.cells.record().GetOutgoing(), h) {
-			return
-		}
-		page.Parcels, page.Records = append(page.Parcels, parcel), append(page.Records, records...)
+	if !isSameHandoff(c.s.Cells().Own().GetOutgoing(), h) {
+		return
 	}
-	a.send(a.cell(h.Target), page, nil)
+	pages := readParcels(c.s, h, pick(a.world, []int{2000, 1 << 20}), ids...)
+	var sendFrom func(i int)
+	sendFrom = func(i int) {
+		if i == len(pages)-1 {
+			pages[i].Live, pages[i].Warm = warm != nil, warm
+		}
+		if i < len(pages) {
+			a.send(a.cell(h.Target), pages[i], func(*wire.Result) { sendFrom(i + 1) })
+		}
+	}
+	sendFrom(0)
+}
+
+// readParcels returns the commands that import sessions, with about maxBytes of one session's rows in each. It returns
+// none if a session is not exported.
+func readParcels(s *testStore, h *wire.Handoff, maxBytes int, ids ...string) []*wire.ImportSessions {
+	page := &wire.ImportSessions{}
+	pages := []*wire.ImportSessions{page}
+	for _, id := range ids {
+		parcel := s.Cells().Parcel(id)
+		if parcel == nil {
+			return nil
+		}
+		for r := (state.ParcelReader{}); ; {
+			if _, more := r.Read(s.Cells(), parcel, page, maxBytes); !more {
+				break
+			}
+			page = &wire.ImportSessions{}
+			pages = append(pages, page)
+		}
+		page.Parcels = append(page.Parcels, parcel)
+	}
+	for _, page := range pages {
+		s.Cells().Address(page, h)
+	}
+	return pages
 }

@@ -11,62 +11,32 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// checkCells adds the state of cells to fresh, and compares the indexes of both stores.
-func checkCells(t fataler, s, fresh *Store) {
+// checkCells checks the invariants of the tables of cells.
+func checkCells(t fataler, s *testStore, tables *storetest.Tables) {
 	t.Helper()
-	c, again := &s.cells, &fresh.cells
-	if c.row != nil {
-		fresh.setCellRow(c.row)
-		for _, r := range s.Cells().Others() {
-			fresh.replaceRecord(nil, r)
-		}
-		again.roster.rebuildClaims(c.record())
-	}
-	c.exported.Scan(func(id string, p *wire.Parcel) bool {
-		if s.hasRow(id) || !c.record().GetOutgoing().Contains(wire.SlotOf(id)) || len(s.revocationsOf(id)) > 0 {
+	cells := s.Cells()
+	parcels := cells.ExportedAfter("", math.MaxInt)
+	for _, id := range parcels {
+		if s.HasSession(id) || !cells.Own().GetOutgoing().Contains(wire.SlotOf(id)) || len(s.SessionRevocations(id)) > 0 {
 			t.Fatalf("parcel %s: it has a row or a revocation, or its slot is not leaving", id)
 		}
-		fresh.addParcel(p)
-		return true
-	})
-	c.imported.Scan(func(id string) bool {
-		if !c.record().GetIncoming().Contains(wire.SlotOf(id)) {
-			t.Fatalf("session %s is marked as imported, but its slot is not arriving", id)
+	}
+	if len(parcels) != cells.Exported() || cells.Imported() > 0 && cells.Own().GetIncoming() == nil {
+		t.Fatalf("%d parcels count as %d, and %d sessions are imported by %v", len(parcels), cells.Exported(), cells.Imported(), cells.Own().GetIncoming())
+	}
+	for _, r := range tables.Sessions {
+		if _, elsewhere := cells.OtherCellOf(r.Id); elsewhere {
+			t.Fatalf("session %s is in a cell that is not its home", r.Id)
 		}
-		fresh.markImported(id)
-		return true
-	})
-	s.sessions.Scan(func(e slot) bool {
-		if _, elsewhere := c.otherCellOf(e.id()); elsewhere {
-			t.Fatalf("session %s is in a cell that is not its home", e.id())
-		}
-		return true
-	})
-	c.outgoing.byInbox.Scan(func(m *message) bool {
-		fresh.addOutgoing(messageOf(m.proto()))
-		return true
-	})
+	}
 	bound := 0
-	for _, l := range c.links {
-		fresh.addLink(l)
-		if bound += len(l.GetBatch()); s.Cells().PendingBatch(l.GetCell()) != nil && c.list().HasRemoved(l.GetCell()) {
+	for l := range state.Links.All(s) {
+		if bound += len(l.GetBatch()); len(l.GetBatch()) > 0 && cells.List().HasRemoved(l.GetCell()) {
 			t.Fatalf("messages are bound to the removed cell %d", l.GetCell())
 		}
 	}
-	a, b := &c.outgoing, &again.outgoing
-	sameID := func(m, n *message) bool { return m.id == n.id }
-	switch {
-	case bound != len(a.boundIDs):
-		t.Fatalf("batches hold %d messages, of which %d differ", bound, len(a.boundIDs))
-	case !maps.Equal(a.sizes, b.sizes) || a.bytes != b.bytes || !maps.Equal(a.slotBytes, b.slotBytes) || !maps.Equal(a.boundIDs, b.boundIDs) || !maps.Equal(a.boundInboxes, b.boundInboxes) ||
-		!slices.EqualFunc(a.byOrigin.Items(), b.byOrigin.Items(), sameID):
-		t.Fatalf("indexes of the outgoing messages %v, recomputed %v", a, b)
-	case c.sessionsIn != again.sessionsIn:
-		t.Fatalf("the counts of sessions by slot are wrong")
-	case c.exportedSum != again.exportedSum || c.exportedBytes != again.exportedBytes || c.importedSum != again.importedSum:
-		t.Fatalf("the totals of parcels or imports are wrong")
-	case !maps.Equal(c.roster.workers, again.roster.workers) || c.row != nil && *c.roster.claims != *again.roster.claims:
-		t.Fatalf("the indexes of the roster are wrong")
+	if n := len(tables.Outgoing) - len(slices.DeleteFunc(tables.Outgoing, cells.IsBound)); n != bound {
+		t.Fatalf("batches hold %d messages, but %d messages are bound", bound, n)
 	}
 }
 
@@ -94,7 +64,7 @@ func newTwoCells(t *testing.T, sessions ...string) *twoCells {
 
 func (w *twoCells) openInSource(id string) {
 	w.mustApply(w.from, &wire.OpenSession{
-		Session: id, Nonce: fmt.Append(nil, w.next()), SecretHash: []byte("hash"), TtlUs: ttl, Owner: w.workerOf(w.from), DeadlineUs: w.from.s.openClockUS() + second,
+		Session: id, Nonce: fmt.Append(nil, w.next()), SecretHash: []byte("hash"), TtlUs: ttl, Owner: w.workerOf(w.from), DeadlineUs: w.from.s.Cells().OpenClockUS() + second,
 	})
 }
 
@@ -142,9 +112,11 @@ func (w *twoCells) carry(from, to *testCell, inbox string) (codes []wire.Code) {
 func TestOutgoingMessagesOfOneSenderAreBounded(t *testing.T) {
 	w := newTwoCells(t, "s0", "s1")
 	w.move("s1")
-	for i := range wire.InboxMax + 1 {
-		w.from.s.enqueueOutgoing(message{inbox: fmt.Sprint("receiver", i), from: "s0", method: "m"})
-	}
+	w.from.s.edit(func(tx *state.Tx) {
+		for i := range wire.InboxMax + 1 {
+			enqueueOutgoing(tx, &wire.Message{To: fmt.Sprint("receiver", i), From: "s0", Method: "m"})
+		}
+	})
 	r := w.from.s.Row("s0")
 	send := &wire.Write{Session: "s0", Epoch: r.Epoch, Owner: r.Owner, Origin: fromHook(), Seen: r.Change, Sends: []*wire.Message{{To: "s1", Method: "m"}}}
 	if results, _ := w.from.s.Apply(w.from.s.Index()+1, &wire.Entry{Commands: []*wire.Command{commandOf(send)}}); results[0].Code != wire.Code_INBOX_FULL {
@@ -166,10 +138,13 @@ func TestMessagesOfEndedSendersAreBounded(t *testing.T) {
 		return results[0].Code
 	}
 	const ofHealthyCell = "s2"
-	s.cells.roster.claims[wire.SlotOf(ofHealthyCell)].cell = 2
-	for i := 0; s.cells.outgoing.bytes <= 1<<20; i++ {
-		s.enqueueOutgoing(message{inbox: "s1", to: "s1", from: fmt.Sprint("ended", i), method: "m"})
-	}
+	s.edit(func(tx *state.Tx) {
+		tx.ReplaceCopy(2, &wire.CellRecord{Id: 2, Slots: []*wire.SlotRange{{First: wire.SlotOf(ofHealthyCell), Count: 1, Generation: 9}}})
+		tx.RebuildClaims()
+		for i := 0; tx.Cells().OutgoingBytes() <= 1<<20; i++ {
+			enqueueOutgoing(tx, &wire.Message{To: "s1", From: fmt.Sprint("ended", i), Method: "m"})
+		}
+	})
 	if code := send("s1"); code != wire.Code_INBOX_FULL {
 		t.Errorf("a message to the cell that is down: %v", code)
 	}
@@ -232,10 +207,10 @@ func TestMessageKeepsItsCause(t *testing.T) {
 
 func TestImportConvertsTheTimeInAnAlarmsState(t *testing.T) {
 	w := newTwoCells(t, "s0")
-	state := &wire.TimerState{Failures: 2, ScheduledUs: w.from.s.timeUS + second, Cause: 7, Traceparent: "span"}
-	w.write("s0", &wire.Write{Timers: []*wire.TimerChange{{Id: &wire.TimerID{Name: "a"}, AfterUs: ttl, State: state}}})
+	before := &wire.TimerState{Failures: 2, ScheduledUs: w.from.s.TimeUS() + second, Cause: 7, Traceparent: "span"}
+	w.write("s0", &wire.Write{Timers: []*wire.TimerChange{{Id: &wire.TimerID{Name: "a"}, AfterUs: ttl, State: before}}})
 	w.move("s0")
-	want := &wire.TimerState{Failures: 2, ScheduledUs: w.to.s.timeUS + second, Cause: 7, Traceparent: "span"}
+	want := &wire.TimerState{Failures: 2, ScheduledUs: w.to.s.TimeUS() + second, Cause: 7, Traceparent: "span"}
 	if got := w.to.s.Row("s0").Timers[0].State; !proto.Equal(got, want) {
 		t.Fatalf("got %v, want %v", got, want)
 	}
@@ -247,39 +222,47 @@ func TestImportConvertsTheTimeInAnAlarmsState(t *testing.T) {
 func TestOutageCountsOnceOnTheOpenClock(t *testing.T) {
 	w := newTwoCells(t)
 	const outage = 600 * second
-	c, before := w.to, w.to.s.openClockUS()
+	c, before := w.to, w.to.s.Cells().OpenClockUS()
 	w.mustApply(c, &wire.CopyRoster{ClockUs: before + outage})
-	offset := c.s.wallClock.GetOffsetUs()
+	offset := c.s.WallClock().GetOffsetUs()
 	w.mustApply(c, &wire.SyncTime{ReplacesUs: offset, OffsetUs: offset + int64(outage), Several: true})
-	if passed := c.s.openClockUS() - before; c.s.JumpedUS() < outage || passed < outage || passed > outage+outage/2 {
+	if passed := c.s.Cells().OpenClockUS() - before; c.s.JumpedUS() < outage || passed < outage || passed > outage+outage/2 {
 		t.Errorf("log time jumped by %d µs and the open clock by %d, want %d", c.s.JumpedUS(), passed, uint64(outage))
 	}
 }
 
-func TestUnacknowledgedRepliesDoNotKeepASessionInItsCell(t *testing.T) {
-	h := newHarness(t)
-	h.openShared("s", "w1")
-	const replyBytes = wire.SharedReplyBytesMax
-	for i := range uint64(wire.ParcelBytesMax/replyBytes + 1) {
-		client := fmt.Sprint("c", i)
-		h.ok(h.attachCmd("s", client, i+1))
-		h.ok(with(h.writeCmd("s", client, 1, 0), largestReply))
+// A session may be larger than a command, for example by the replies that its members have not acknowledged.
+func TestSessionLargerThanACommandChangesCells(t *testing.T) {
+	c, h := newTrio(t), &wire.Handoff{Generation: 1, Target: 1, Count: wire.Slots}
+	open := c.openCmd(0, "s")
+	open.Shared = true
+	r := c.must(0, open).Row
+	for i := range uint64(wire.ParcelBytesMax/wire.SharedReplyBytesMax + 1) {
+		client := fmt.Append(nil, "c", i)
+		seen := c.must(0, &wire.Attach{Session: "s", Epoch: r.Epoch, Owner: r.Owner, Number: i + 1, Client: client, Fresh: true}).After
+		write := &wire.Write{Session: "s", Epoch: r.Epoch, Owner: r.Owner, Seen: seen, Origin: fromClient(&wire.ClientOrigin{Instance: client, Seq: 1}), Reply: &wire.Reply{Seq: 1}}
+		c.must(0, with(commandOf(write), largestReply))
 	}
-	s, to := h.s, owner{"elsewhere", 1}
-	if code := s.exportSession(s.row("s"), to, false, true); code != wire.Code_STATE_TOO_LARGE {
-		t.Fatalf("with a client that follows: %v", code)
+	for _, step := range c.handoffSteps(h, nil)[:2] {
+		step()
 	}
-	if code := s.exportSession(s.row("s"), to, false, false); code != wire.Code_OK {
-		t.Fatalf("without clients: %v", code)
+	before := c.cells[0].Row("s")
+	m := c.must(0, &wire.BeginMigration{Nonce: []byte("n"), Session: "s", SourceEpoch: r.Epoch, Source: r.Owner, Target: c.worker(1), DeadlineUs: ttl}).Migration
+	c.must(0, &wire.CommitPivot{Migration: m.Id, Attested: m.Id, Change: before.Change})
+
+	pages := readParcels(c.cells[0], h, 1<<20, "s")
+	for _, page := range pages[1:] {
+		c.must(1, page)
 	}
-	p, _ := s.Cells().Parcel("s")
-	r, err := loadRow(&s.h, p.GetRow())
-	if err != nil {
-		t.Fatal(err)
+	if c.cells[1].HasSession("s") {
+		t.Fatal("the session has arrived without its first page")
 	}
-	if want := wire.DetachedReplyBytesMax / replyBytes; len(r.windows) != want {
-		t.Errorf("the parcel's row has %d windows, want %d", len(r.windows), want)
+	c.must(1, pages[0])
+	c.must(1, pages[len(pages)-1])
+	if after := c.cells[1].Row("s"); after.GetBytes() != before.Bytes || len(after.Clients[0].Replies) != 1 {
+		t.Errorf("%d of %d bytes have arrived", after.GetBytes(), before.Bytes)
 	}
+	checkInvariants(t, c.cells[1])
 }
 
 func TestExpectSlotsRefusals(t *testing.T) {
@@ -295,7 +278,7 @@ func TestExpectSlotsRefusals(t *testing.T) {
 	refuse(wire.Code_UPGRADE_NOT_FINAL, &wire.ExpectSlots{Handoff: h, FeatureLevel: wire.FeatureLevel + 1})
 	refuse(wire.Code_BUDGET_EXCEEDED, &wire.ExpectSlots{Handoff: h, Bytes: wire.ByteBudgetDefault + 1})
 	w.mustApply(c, &wire.ExpectSlots{Handoff: h})
-	offset := c.s.wallClock.GetOffsetUs()
+	offset := c.s.WallClock().GetOffsetUs()
 	w.mustApply(c, &wire.SyncTime{ReplacesUs: offset, OffsetUs: offset + 2*wire.TimeJumpMax.Microseconds(), Several: true})
 	refuse(wire.Code_CHANGE_MISMATCH, &wire.ExpectSlots{Handoff: h})
 }

@@ -15,7 +15,7 @@ import (
 // testCell is one cell of a world.
 type testCell struct {
 	id uint32
-	s  *Store
+	s  *testStore
 	// replica was loaded from a snapshot of s, and has applied the same entries since.
 	replica *Store
 	// entryUS is the time of entries. It stands still while the cell is down, and missedUS counts that time.
@@ -54,7 +54,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 }
 
 func (w *world) startCell(init *wire.InitCluster) *testCell {
-	c := &testCell{id: init.GetCell().GetId(), s: New(), replica: New(), entryUS: w.rnd.Uint64N(5000) * second, versions: map[uint32]uint64{}}
+	c := &testCell{id: init.GetCell().GetId(), s: newTestStore(), replica: New(), entryUS: w.rnd.Uint64N(5000) * second, versions: map[uint32]uint64{}}
 	w.cells, init.ClusterId = append(w.cells, c), []byte("cluster")
 	w.mustApply(c, init)
 	w.mustApply(c, &wire.SyncTime{OffsetUs: 1 << 50, Several: true})
@@ -156,19 +156,19 @@ func (w *world) mustApply(c *testCell, m proto.Message) *wire.Result {
 func (w *world) apply(c *testCell, cmd *wire.Command) *wire.Result {
 	entry := func(cmds ...*wire.Command) ([]*wire.Result, []Event) {
 		e := &wire.Entry{TimeUs: c.entryUS, WallUs: int64(w.nowUS), Commands: cmds}
-		results, events := c.s.Apply(c.s.index+1, e)
-		replicated, _ := c.replica.Apply(c.s.index, e)
+		results, events := c.s.Apply(c.s.Index()+1, e)
+		replicated, _ := c.replica.Apply(c.s.Index(), e)
 		if c.s.Hash() != c.replica.Hash() || len(cmds) > 0 && !proto.Equal(results[0], replicated[0]) {
 			w.t.Fatalf("cell %d: the replica differs after %v", c.id, cmds)
 		}
 		return results, events
 	}
 	entry() // so that the command's entry sweeps nothing
-	sum, used, epochs := c.s.sum, c.s.used, c.s.epochs
+	before := c.s.version()
 	results, events := entry(cmd)
 	res := results[0]
 	if (res.Code != wire.Code_OK || res.Duplicate && cmd.GetCopyRoster() == nil && cmd.GetWrite().GetDelivery() == nil) &&
-		(c.s.sum != sum || c.s.used != used || c.s.epochs != epochs || len(events) > 0) {
+		(c.s.version() != before || len(events) > 0) {
 		w.t.Fatalf("cell %d: %v has changed the tables, although its result is %v", c.id, cmd, res)
 	}
 	if err := w.audit(c, cmd, res, events); err != nil {
@@ -190,8 +190,8 @@ func (w *world) passTime(us uint64) {
 
 // resume ends a cell's outage. Its log time jumps, or stays behind.
 func (w *world) resume(c *testCell) {
-	offset := c.s.wallClock.GetOffsetUs()
-	sync := &wire.SyncTime{ReplacesUs: offset, OffsetUs: offset + int64(c.missedUS), Several: true, SinceUs: c.s.timeUS}
+	offset := c.s.WallClock().GetOffsetUs()
+	sync := &wire.SyncTime{ReplacesUs: offset, OffsetUs: offset + int64(c.missedUS), Several: true, SinceUs: c.s.TimeUS()}
 	if w.oneIn(3) {
 		sync.Decision = wire.JumpDecision_JUMP_DECISION_DISMISS
 	}
@@ -207,8 +207,5 @@ func (w *world) reload(c *testCell) {
 	if !slices.EqualFunc(list, records(w.t, c.replica.Snapshot()), func(a, b *wire.SnapshotRecord) bool { return proto.Equal(a, b) }) {
 		w.t.Fatalf("cell %d: the replica's snapshot differs:\n%s", c.id, diffRecords(list, records(w.t, c.replica.Snapshot())))
 	}
-	var err error
-	if c.replica, err = Load(source(list)); err != nil {
-		w.t.Fatalf("cell %d: %v", c.id, err)
-	}
+	c.replica = load(w.t, list).Store
 }

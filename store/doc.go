@@ -1,17 +1,11 @@
-// Package store, which is not a stable API, holds the replicated tables and their
-// rules: cluster, workers, sessions, migrations, jobs, and the records of closed
-// sessions. It is a pure function of the log: all replicas that apply the same entries
-// hold the same tables, return the same results and have the same hash.
+// Package store, which is not a stable API, applies the commands of the log to the replicated state. It is a pure
+// function of the log: all replicas that apply the same entries hold the same tables, return the same results and have
+// the same hash.
 //
-// It has no clock (time comes with the entry), no randomness, no goroutine, no lock and
-// no map order in any output, because any of these would let replicas differ. It does
-// not decode entries or write files (package fsm does). It does not choose owners; it
-// only refuses commands that break the rules.
+// It has no clock (time comes with the entry), no randomness, no goroutine and no map order in any output, because any
+// of these would let replicas differ. It does not decode entries or write files (package fsm does). It does not choose
+// owners; it only refuses commands that break the rules.
 //
-// The code map: store.go has the tables and Apply. worker.go, session.go, attach.go,
-// write.go, migration.go, job.go and keyring.go have one function per command. row.go
-// has the session row, index.go the derived indexes and copy-on-write, pack.go the
-// compact form of detached sessions, hash.go the state hash, and read.go the queries.
-// snapshot.go and encode.go write snapshots, and load.go reads them. cell.go,
-// roster.go, slots.go, parcel.go and outgoing.go have the rules of cells.
+// A command is a function over a [state.Tx], declared with its properties; see command.go. Each other file has one
+// family of commands. Package state has the tables and their queries, and package table keeps them on an engine.
 package store

@@ -19,7 +19,7 @@ const (
 // each.
 type harness struct {
 	t      *testing.T
-	s      *Store
+	s      *testStore
 	index  uint64
 	time   uint64
 	wall   int64
@@ -28,7 +28,7 @@ type harness struct {
 
 // newHarness has a cluster and three workers, w1 to w3.
 func newHarness(t *testing.T) *harness {
-	h := &harness{t: t, s: New()}
+	h := &harness{t: t, s: newTestStore()}
 	h.ok(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
 		ClusterId: []byte("cluster"), ByteBudget: 1 << 30, FeatureLevel: 1,
 	}}})
@@ -76,7 +76,7 @@ func (h *harness) ok(c *wire.Command) *wire.Result {
 // changed nothing but log position and time.
 func (h *harness) refuse(code wire.Code, c *wire.Command) *wire.Result {
 	h.t.Helper()
-	sum, used, epochs := h.s.sum, h.s.used, h.s.epochs
+	before := h.s.version()
 	res := h.do(c)
 	if res.Code != code {
 		h.t.Fatalf("%v: got %v, want %v", c, res.Code, code)
@@ -84,31 +84,40 @@ func (h *harness) refuse(code wire.Code, c *wire.Command) *wire.Result {
 	if res.Before != res.After || res.Duplicate || res.Row != nil {
 		h.t.Fatalf("%v: a refusal that reports an effect: %v", c, res)
 	}
-	h.unchanged(c, sum, used, epochs)
+	h.unchanged(c, before)
 	return res
 }
 
 // duplicate applies a command that must be reported as a duplicate.
 func (h *harness) duplicate(c *wire.Command) *wire.Result {
 	h.t.Helper()
-	sum, used, epochs := h.s.sum, h.s.used, h.s.epochs
+	before := h.s.version()
 	res := h.ok(c)
 	if !res.Duplicate || res.Before != res.After {
 		h.t.Fatalf("%v: got %v, want a duplicate without effect", c, res)
 	}
-	h.unchanged(c, sum, used, epochs)
+	h.unchanged(c, before)
 	return res
 }
 
-func (h *harness) unchanged(c *wire.Command, sum, used, epochs uint64) {
+func (h *harness) unchanged(c *wire.Command, before [2]uint64) {
 	h.t.Helper()
-	if h.s.sum != sum || h.s.used != used || h.s.epochs != epochs {
+	if h.s.version() != before {
 		h.t.Fatalf("%v: it changed the tables", c)
 	}
 	if len(h.events) != 0 {
 		h.t.Fatalf("%v: events %v", c, h.events)
 	}
 }
+
+// edit changes the tables without a command.
+func (h *harness) edit(change func(tx *state.Tx)) {
+	h.index++
+	h.s.edit(change)
+}
+
+// useUpBudget leaves room for the given bytes in the byte budget.
+func (h *harness) useUpBudget(room uint64) { h.ok(limitsCmd(h.s.RowBytes() + room)) }
 
 func (h *harness) tick(us uint64) {
 	h.t.Helper()
@@ -336,4 +345,11 @@ func (h *harness) onCurrentState(cmds []*wire.Command) []*wire.Command {
 		}
 	}
 	return cmds
+}
+
+func asInt(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // checkRecordsAndHistory adds the records and past pushes of s to fresh, compares their indexes, and checks I3.
-func checkRecordsAndHistory(t fataler, s, fresh *Store) {
+func checkRecordsAndHistory(t fataler, s, fresh *testStore) {
 	t.Helper()
 	s.records.byPosition.Scan(func(_ uint64, v *record) bool {
 		again := *v
@@ -49,7 +49,7 @@ func keyedCall(credential, key, input string) *wire.KeyedCall {
 
 // nodeCallCmd is a new call of the node w1, which acknowledges the node's earlier calls.
 func (h *harness) nodeCallCmd(id string) *wire.Command {
-	r, seq := h.row(id), h.s.index+1
+	r, seq := h.row(id), h.s.Index()+1
 	return &wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{
 		Session: id, Epoch: r.Epoch, Owner: r.Owner, Origin: fromNode(&wire.NodeOrigin{Caller: h.owner("w1"), Seq: seq, Ack: seq}),
 		Reply: &wire.Reply{Seq: seq, Payload: fmt.Append(nil, "reply ", seq)},
@@ -127,7 +127,7 @@ func TestFullShareRefusesOnlyItsCredential(t *testing.T) {
 	h.ok(with(h.keyedCmd("s", "", "", ""), func(c *wire.Command) {
 		c.GetWrite().GetNode().Record = wire.NewKeyedCall("s", &wire.NodeCall{Key: "0", Caller: &wire.ExternalCaller{Credential: "ada", Backend: true}})
 	}))
-	h.tick(recordLifeUS + 1)
+	h.tick(state.RecordLifeUS + 1)
 	h.ok(h.keyedCmd("s", "ada", "new", "x"))
 }
 
@@ -149,7 +149,7 @@ func TestQuotaBoundsRecordsOfClosedSessions(t *testing.T) {
 	h.refuse(wire.Code_TOO_MANY_KEYS, h.keyedCmd("s", "ada", "k", "x"))
 	h.ok(h.keyedCmd("s", "bob", "k", "x"))
 	h.ok(h.keyedCmd("s", "", "k", "x"))
-	h.tick(recordLifeUS + 1)
+	h.tick(state.RecordLifeUS + 1)
 	h.ok(h.keyedCmd("s", "ada", "k", "x"))
 }
 
@@ -158,7 +158,7 @@ func TestRecordsSurviveRecovery(t *testing.T) {
 	first := h.open("s", "w1").FirstEpoch
 	h.ok(h.keyedCmd("s", "ada", "k", "x"))
 	err := h.s.RecoverAsNewCluster(Recovery{
-		ClusterID: []byte("new"), Index: h.s.index + 1, Voter: "v", Root: make([]byte, wire.WrappedRootBytes), Nonce: []byte("n"),
+		ClusterID: []byte("new"), Index: h.s.Index() + 1, Voter: "v", Root: make([]byte, wire.WrappedRootBytes), Nonce: []byte("n"),
 	})
 	if reply, _ := h.s.LookUpKey(first, keyedCall("ada", "k", "x")); err != nil || reply == nil || h.row("s").FirstEpoch != first {
 		t.Errorf("reply %v, error %v", reply, err)

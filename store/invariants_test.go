@@ -21,203 +21,147 @@ type fataler interface {
 	Fatalf(format string, args ...any)
 }
 
-// checkInvariants recomputes all values that the store maintains incrementally, and
-// checks the documented invariants. It takes no snapshot, so that rows continue to be
-// modified in place.
-func checkInvariants(t fataler, s *Store) {
+// checkInvariants recomputes all values that the store maintains incrementally, and checks the documented invariants.
+func checkInvariants(t fataler, s *testStore) {
 	t.Helper()
-	fresh := New()
-	fresh.gen = s.gen
-	fresh.timeUS = s.timeUS
-	s.workers.Scan(func(w *worker) bool {
-		if w.incarnation > s.epochs {
-			t.Fatalf("worker %s: incarnation above the counter", w.id)
+	checkDerivedEntries(t, s)
+	tables := storetest.Dump(s.Reader)
+	for _, w := range tables.Workers {
+		if w.Incarnation > s.Epochs() {
+			t.Fatalf("worker %s: incarnation above the counter", w.Id)
 		}
-		fresh.setWorker(workerOf(w.proto()))
-		return true
-	})
-	s.sessions.Scan(func(e slot) bool {
-		r := s.rowOf(e)
-		if e.live == nil {
-			r.rehashAll(&fresh.h)
+	}
+	active, ended := map[string]uint64{}, 0
+	for _, m := range tables.Migrations {
+		switch r := s.Header(m.Session); {
+		case m.Phase != wire.Phase_PHASE_BEGUN:
+			ended += asInt(m.Phase != wire.Phase_PHASE_PIVOTED)
+		case r == nil || r.Migration != m.Id:
+			t.Fatalf("migration %d is active, its session does not know", m.Id)
+		default:
+			active[m.Session] = m.Id
 		}
-		checkSlot(t, s, e, r)
+	}
+	for _, r := range tables.Sessions {
+		if active[r.Id] != r.Migration {
+			t.Fatalf("session %s: migration %d is not active", r.Id, r.Migration)
+		}
 		checkRow(t, s, r)
-		again, err := loadRow(&fresh.h, proto.Clone(r.proto()).(*wire.SessionRow))
-		if err != nil {
-			t.Fatalf("session %s: %v", r.id, err)
-		}
-		if again.parts != r.parts || fresh.h.hashRow(again) != r.hash {
-			t.Fatalf("session %s: its hash is not that of its content", r.id)
-		}
-		if again.stateBytes != r.stateBytes || again.replyBytes != r.replyBytes ||
-			again.replyCount != r.replyCount || again.outboxBytes != r.outboxBytes {
-			t.Fatalf("session %s: its sizes are not those of its content", r.id)
-		}
-		fresh.addRow(again)
-		return true
-	})
-	active := map[string]uint64{}
-	s.migrations.Scan(func(m *migration) bool {
-		fresh.setMigration(migrationOf(m.proto()))
-		if m.phase == wire.Phase_PHASE_BEGUN {
-			if active[m.session] != 0 {
-				t.Fatalf("session %s: two active migrations", m.session)
-			}
-			active[m.session] = m.id
-			if r := s.row(m.session); r == nil || r.migration != m.id {
-				t.Fatalf("migration %d is active, its session does not know", m.id)
-			}
-		}
-		return true
-	})
-	s.sessions.Scan(func(e slot) bool {
-		r := s.rowOf(e)
-		if active[r.id] != r.migration {
-			t.Fatalf("session %s: migration %d is not active", r.id, r.migration)
-		}
-		return true
-	})
-	s.closed.Scan(func(c *closed) bool {
-		fresh.addClosed(closedOf(c.proto()))
-		return true
-	})
-	s.jobs.Scan(func(j *job) bool {
+		checkHeader(t, s, r)
+	}
+	for _, j := range tables.Jobs {
 		checkJob(t, s, j)
-		again, ok := fresh.h.loadJob(j.proto())
-		if !ok {
-			t.Fatalf("job %d could not be loaded", j.id)
+	}
+	for _, m := range tables.Messages {
+		if !s.HasSession(state.InboxOf(m)) {
+			t.Fatalf("message %d waits for a session that has ended", m.Id)
 		}
-		fresh.setJob(again)
-		return true
-	})
-	s.revocations.Scan(func(v *revocation) bool {
-		fresh.addRevocation(revocationOf(v.proto()))
-		return true
-	})
-	s.messages.table.Scan(func(m *message) bool {
-		if s.row(m.inbox) == nil {
-			t.Fatalf("message %d waits for a session that has ended", m.id)
-		}
-		fresh.addMessage(messageOf(m.proto()))
-		return true
-	})
-	checkRecordsAndHistory(t, s, fresh)
-	checkCells(t, s, fresh)
-	if keys, ok := loadKeyring(s.Keyring()); !ok || len(keys) != len(s.keys) {
-		t.Fatalf("the key ring could not be loaded: %v", s.Keyring())
 	}
-	if tokens, ok := loadJoinTokens(s.JoinTokens()); !ok || len(tokens) != len(s.joinTokens) {
-		t.Fatalf("the join tokens could not be loaded: %v", s.JoinTokens())
-	}
-	if fresh.sum != s.sum || fresh.used != s.used {
-		t.Fatalf("hash %x or bytes used %d, recomputed %x and %d", s.sum, s.used, fresh.sum, fresh.used)
-	}
-	if diff := cmp.Diff(dumpIndexes(fresh), dumpIndexes(s)); diff != "" {
-		t.Fatalf("indexes (- recomputed, + kept):\n%s", diff)
-	}
-	if n := s.jobs.Len() - s.openJobs.Len(); n > wire.EndedJobsMax {
-		t.Fatalf("%d ended jobs", n)
-	}
-	if s.ended.Len() > wire.EndedMigrationsMax {
-		t.Fatalf("%d ended migrations", s.ended.Len())
+	checkCells(t, s, tables)
+	if jobs := len(tables.Jobs) - s.OpenJobCount(); jobs > wire.EndedJobsMax || ended > wire.EndedMigrationsMax {
+		t.Fatalf("%d ended jobs and %d ended migrations", jobs, ended)
 	}
 }
 
-func checkJob(t fataler, s *Store, j *job) {
+// checkDerivedEntries loads a snapshot, which checks each row and computes hashes, charges, indexes and sums again. Both
+// engines of s must have the same entries as the result.
+func checkDerivedEntries(t fataler, s *testStore) {
 	t.Helper()
-	w := s.worker(j.worker)
-	drain := j.kind == wire.JobKind_JOB_KIND_DRAIN
+	engine := table.NewMemory()
+	fresh := mustOpen(engine)
+	if err := fresh.Load(source(records(t, s.Snapshot()))); err != nil {
+		t.Fatalf("the snapshot does not load: %v", err)
+	}
+	want := storetest.Entries(engine)
+	for _, got := range [][]table.Row{storetest.Entries(s.engine), storetest.Entries(s.secondEngine)} {
+		if !slices.EqualFunc(want, got, func(a, b table.Row) bool { return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value) }) {
+			t.Fatalf("entries (- recomputed, + kept):\n%s", cmp.Diff(want, got))
+		}
+	}
+	for slot := uint32(0); slot < wire.Slots && s.Cells().Enabled(); slot++ {
+		if fresh.Cells().ClaimOn(slot) != s.Cells().ClaimOn(slot) {
+			t.Fatalf("the claim on slot %d is not that of the roster", slot)
+		}
+	}
+}
+
+func checkJob(t fataler, s *testStore, j *wire.Job) {
+	t.Helper()
+	switch w := s.Worker(j.Worker); {
+	case state.IsOpen(j) && j.Kind == wire.JobKind_JOB_KIND_DRAIN && (w.GetJob() != j.Id || w.State == wire.WorkerState_WORKER_STATE_ACTIVE):
+		t.Fatalf("job %d drains a worker that does not know: %v", j.Id, w)
+	case !state.IsOpen(j) && len(j.Plan) > 0:
+		t.Fatalf("job %d has ended and keeps its plan", j.Id)
+	case state.IsOpen(j) && j.EndedUs != 0:
+		t.Fatalf("job %d is open and has an end", j.Id)
+	}
+}
+
+// checkHeader compares the sizes in a session's header with its rows.
+func checkHeader(t fataler, s *testStore, r *wire.SessionRow) {
+	t.Helper()
+	h := s.Header(r.Id)
+	stateBytes, kept, dueUS := 0, 0, uint64(0)
+	for _, c := range r.State {
+		stateBytes += state.EntryBytes(c.Key, c.Value)
+	}
+	for _, timer := range r.Timers {
+		stateBytes, kept = stateBytes+state.TimerBytes(timer), kept+asInt(timer.KeepsFailure())
+		if dueUS == 0 || timer.DueUs < dueUS {
+			dueUS = timer.DueUs
+		}
+	}
+	if r.Closing || len(r.Members) > 0 {
+		dueUS = state.DueAlwaysUS
+	}
+	if sum, _ := s.Session(r.Id); h.StateBytes() != stateBytes || h.Timers() != len(r.Timers) || h.Members() != len(r.Members) || sum.KeptFailures != kept || sum.DueUS != dueUS {
+		t.Fatalf("session %s: its header does not describe its keys, timers and members", r.Id)
+	}
+	for i, c := range r.Clients {
+		var size state.Size
+		for _, p := range c.Replies {
+			size = size.Plus(state.Size{Count: 1, Bytes: len(p.Reply.Message) + len(p.Reply.Payload)})
+		}
+		if size != h.Windows[i].Replies || size.Exceeds(cancelsMax, wire.ReplyBytesMax) {
+			t.Fatalf("session %s: the replies of %q have the size %v, and its window says %v", r.Id, c.Client, size, h.Windows[i].Replies)
+		}
+	}
+	var outbox state.Size
+	for _, p := range r.Outbox {
+		outbox = outbox.Plus(state.PushSize(p.Payload))
+	}
+	if outbox != h.Pushes.Outbox || outbox.Exceeds(wire.OutboxMax, wire.OutboxBytesMax) {
+		t.Fatalf("session %s: its outbox has the size %v, and its header says %v", r.Id, outbox, h.Pushes.Outbox)
+	}
+	if log, next := s.PushesAfter(r.Id, 0, math.MaxInt); len(log) > 0 && (log[len(log)-1].Seq != next-1 || log[0].Seq != next-uint64(len(log))) {
+		t.Fatalf("session %s: its pushes are not consecutive up to the last one", r.Id)
+	}
+}
+
+func checkRow(t fataler, s *testStore, r *wire.SessionRow) {
+	t.Helper()
 	switch {
-	case j.isRunningOrPaused() && drain && (w == nil || w.job != j.id || w.state == wire.WorkerState_WORKER_STATE_ACTIVE):
-		t.Fatalf("job %d drains a worker that does not know: %+v", j.id, w)
-	case !j.isRunningOrPaused() && (len(j.plan) > 0 || j.planSum != 0):
-		t.Fatalf("job %d has ended and keeps its plan", j.id)
-	case j.isRunningOrPaused() != (j.endedUS == 0) && s.timeUS > 0 && j.isRunningOrPaused():
-		t.Fatalf("job %d is open and has an end", j.id)
+	case r.Epoch > s.Epochs():
+		t.Fatalf("session %s: epoch above the counter", r.Id)
+	case r.Change > s.Position():
+		t.Fatalf("session %s: change position from the future", r.Id)
+	case s.IsValidOwner(r.Owner) && s.Worker(r.Owner.Worker).StateVersion < r.StateVersion:
+		t.Fatalf("session %s: its owner cannot read its state version", r.Id)
+	case (len(r.Attachments)+len(r.Timers)+len(r.Members) > 0 || r.Closing) == (r.ExpiresUs != 0):
+		t.Fatalf("session %s: TTL must run exactly while it has neither client nor alarm", r.Id)
+	case !r.Shared && len(r.Attachments) > 1:
+		t.Fatalf("session %s: it is not shared and has %d attachments", r.Id, len(r.Attachments))
+	case r.StateBytes > uint64(stateBytesMax), len(r.Clients) > wire.ClientWindowsMax, len(r.History) > wire.HistoryMax, len(r.Timers) > wire.AlarmsMax:
+		t.Fatalf("session %s: past a limit", r.Id)
 	}
-}
-
-// checkSlot checks that exactly the small detached rows are packed, and that the
-// indexes share the id's memory with the current packed row.
-func checkSlot(t fataler, s *Store, e slot, r *row) {
-	t.Helper()
-	small := r.bytes <= wire.SessionBytesFixed+packedMax
-	if packed := e.live == nil; packed != (small && !r.hasAttachedClient()) {
-		t.Fatalf("session %s: packed %v, of %d bytes, attached %v", r.id, packed, r.bytes, r.hasAttachedClient())
+	if h := r.History[len(r.History)-1]; h.Epoch != r.Epoch || h.Owner.Worker != r.Owner.Worker || r.Owner.Incarnation != 0 && h.Owner.Incarnation != r.Owner.Incarnation { // an import may leave no owner
+		t.Fatalf("session %s: the history's last entry is not its owner", r.Id)
 	}
-	if e.id() != r.id {
-		t.Fatalf("session %s: found as %s", r.id, e.id())
-	}
-	if e.live != nil {
-		return
-	}
-	inGroup, _ := s.byOwner[r.owner].ids.Get(r.id)
-	inExpiry, expires := s.expiry.Get(deadline{r.expiresUS, r.id})
-	inAlarms, alarm := s.byOwner[r.owner].alarms.Get(deadline{r.dueUS(), r.id})
-	if !same(inGroup, e.id()) || expires && !same(inExpiry.id, e.id()) || alarm && !same(inAlarms.id, e.id()) {
-		t.Fatalf("session %s: its row and the indexes do not share the id", r.id)
-	}
-}
-
-// same reports whether two strings are one piece of memory.
-func same(a, b string) bool { return unsafe.StringData(a) == unsafe.StringData(b) }
-
-func checkRow(t fataler, s *Store, r *row) {
-	t.Helper()
-	switch {
-	case r.epoch > s.epochs:
-		t.Fatalf("session %s: epoch above the counter", r.id)
-	case r.gen > s.gen:
-		t.Fatalf("session %s: generation from the future", r.id)
-	case r.change > s.position:
-		t.Fatalf("session %s: change position from the future", r.id)
-	case s.isValidOwner(r.owner) && !s.canRead(r.owner, r):
-		t.Fatalf("session %s: its owner cannot read its state version", r.id)
-	case (r.hasAttachedClient() || len(r.timers)+len(r.members) > 0 || r.closing) == (r.expiresUS != 0):
-		t.Fatalf("session %s: TTL must run exactly while it has neither client nor alarm", r.id)
-	case !r.shared && len(r.attachments) > 1:
-		t.Fatalf("session %s: it is not shared and has %d attachments", r.id, len(r.attachments))
-	case r.stateBytes > wire.StateBytesMax, slices.ContainsFunc(r.windows, overShare),
-		len(r.outbox) > wire.OutboxMax, r.outboxBytes > wire.OutboxBytesMax,
-		len(r.windows) > wire.ClientWindowsMax, len(r.history) > wire.HistoryMax, len(r.timers) > wire.AlarmsMax:
-		t.Fatalf("session %s: past a limit", r.id)
-	}
-	if h := r.history[len(r.history)-1]; h.epoch != r.epoch || h.owner != r.owner && r.owner != (owner{worker: h.owner.worker}) { // an import may leave no owner
-		t.Fatalf("session %s: the history's last entry is not its owner", r.id)
-	}
-	for i, h := range r.history {
-		if i > 0 && h.epoch <= r.history[i-1].epoch {
-			t.Fatalf("session %s: epochs do not rise", r.id)
+	for i, h := range r.History {
+		if i > 0 && h.Epoch <= r.History[i-1].Epoch {
+			t.Fatalf("session %s: epochs do not rise", r.Id)
 		}
 	}
-}
-
-func overShare(w window) bool {
-	return replyBytes(w.replies) > wire.ReplyBytesMax || len(w.replies) > cancelsMax
-}
-
-// dumpIndexes writes the indexes as text.
-func dumpIndexes(s *Store) []string {
-	var lines []string
-	for o, g := range s.byOwner {
-		lines = append(lines, fmt.Sprintf("group %v %v attached %d awake %v alarms %v", o, g.ids.Items(), g.attached, g.awake.Items(), g.alarms.Items()))
-	}
-	slices.Sort(lines)
-	lines = append(lines, fmt.Sprintf("attached %d", s.attached))
-	lines = append(lines, fmt.Sprintf("expiry %v", s.expiry.Items()))
-	lines = append(lines, fmt.Sprintf("begun %v open %v ended %v", s.begun.Items(), s.open.Items(), s.ended.Items()))
-	lines = append(lines, fmt.Sprintf("usage %v idle %v lapsing %d", s.usage, s.idle.Items(), s.lapsing.Len()))
-	lines = append(lines, fmt.Sprintf("revoked identities %v %x", s.identityRevocations.byPlace.Items(), s.identityRevocations.sum))
-	lines = append(lines, fmt.Sprintf("runners %v queues %v", s.runners, s.messages.sizes))
-	lines = append(lines, fmt.Sprintf("kept %d in %v", s.kept.total, s.kept.sessions.Keys()))
-	lines = append(lines, fmt.Sprintf("nonces %v", s.nonces))
-	lines = append(lines, fmt.Sprintf("open jobs %v nonces %v", s.openJobs.Items(), s.jobNonces))
-	s.closedExpiry.Scan(func(c *closed) bool {
-		lines = append(lines, fmt.Sprintf("forget %d %s %s", c.untilUS, c.session, c.nonce))
-		return true
-	})
-	return lines
 }
 
 // records collects a snapshot.
@@ -240,23 +184,29 @@ func diffRecords(want, got []*wire.SnapshotRecord) string {
 }
 
 func TestInvariantsCheckerSeesDamage(t *testing.T) {
-	damage := map[string]func(s *Store, r *row){
-		"value":   func(_ *Store, r *row) { r.state[0].value = []byte("other") },
-		"bytes":   func(_ *Store, r *row) { r.bytes++ },
-		"change":  func(_ *Store, r *row) { r.change-- },
-		"window":  func(_ *Store, r *row) { r.windows[0].last++ },
-		"expiry":  func(s *Store, _ *row) { s.expiry.Set(deadline{1, "x"}) },
-		"counter": func(s *Store, _ *row) { s.epochs = 0 },
-		"slots":   func(s *Store, _ *row) { s.cells.sessionsIn[0]++ },
-		"bound":   func(s *Store, _ *row) { s.cells.outgoing.boundIDs[1] = true },
-		"newest":  func(s *Store, _ *row) { s.records.newest[1] = 1 },
-		"sum":     func(s *Store, _ *row) { s.sum++ },
+	header := func(change func(*state.Session)) func(*testStore) {
+		return func(s *testStore) { s.edit(func(tx *state.Tx) { change(tx.Edit("s")) }) }
+	}
+	entry := func(id byte, change func(s *testStore, row table.Row)) func(*testStore) {
+		return func(s *testStore) {
+			list := storetest.Entries(s.engine)
+			change(s, list[slices.IndexFunc(list, func(row table.Row) bool { return storetest.TableOf(row.Key) == id })])
+		}
+	}
+	damage := map[string]func(*testStore){
+		"value":    entry(state.KeysID, func(s *testStore, row table.Row) { s.engine.Set(row.Key, []byte("\x01w")) }),
+		"lost key": entry(state.KeysID, func(s *testStore, row table.Row) { s.engine.Delete(row.Key) }),
+		"index":    entry(state.Sessions.Indexes[0].ID, func(s *testStore, row table.Row) { s.engine.Delete(row.Key) }),
+		"sum":      entry(state.Sessions.Sums[0].ID, func(s *testStore, row table.Row) { s.secondEngine.Set(row.Key, []byte{4}) }),
+		"window":   header(func(r *state.Session) { r.Windows[0].Replies.Bytes++ }),
+		"epoch":    header(func(r *state.Session) { r.Epoch += 100 }),
+		"TTL":      header(func(r *state.Session) { r.ExpiresUS = 1 }),
 	}
 	for name, f := range damage {
 		t.Run(name, func(t *testing.T) {
 			h := newHarness(t).attached()
 			h.ok(h.writeCmd("s", "c", 1, 0, put("k", "v")))
-			f(h.s, h.s.row("s"))
+			f(h.s)
 			var seen catcher
 			func() {
 				defer func() { _ = recover() }()

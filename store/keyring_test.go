@@ -97,7 +97,7 @@ func TestKeysAreDropped(t *testing.T) {
 	h.ok(rotateCmd(1, "one", 0))
 	h.time += second
 	h.ok(rotateCmd(2, "two", ticketKey))
-	h.time = 5 + keyRetentionUS - 1
+	h.time = 5 + state.KeyRetentionUS - 1
 	h.ok(&wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}})
 	h.wantRing(" 0 1* 2*")
 	if until, ok := h.s.NextKeyringExpiry(); !ok || until != h.time+1 {
@@ -109,11 +109,11 @@ func TestKeysAreDropped(t *testing.T) {
 	if len(h.events) != 1 || h.events[0].Kind != EventKeys {
 		t.Fatalf("events %v", h.events)
 	}
-	h.time += 100 * keyRetentionUS
+	h.time += 100 * state.KeyRetentionUS
 	h.ok(rotateCmd(3, "three", 0))
 	h.wantRing(" 1 2 3*")
 	// The number goes on, whatever was dropped.
-	h.time += 2 * keyRetentionUS
+	h.time += 2 * state.KeyRetentionUS
 	h.ok(rotateCmd(4, "four", 0))
 	h.wantRing(" 3 4*")
 }
@@ -130,7 +130,7 @@ func TestKeysAreBounded(t *testing.T) {
 }
 
 func TestKeysBeforeTheCluster(t *testing.T) {
-	h := &harness{t: t, s: New()}
+	h := &harness{t: t, s: newTestStore()}
 	h.refuse(wire.Code_NOT_INITIALISED, rotateCmd(1, "one", 0))
 }
 

@@ -20,14 +20,14 @@ func (c *trio) handOff(h *wire.Handoff, ids ...string) {
 func (c *trio) reopen(cell uint32, id string, afterUS uint64) {
 	s, open := c.cells[cell], c.openCmd(cell, id)
 	c.must(cell, &wire.CloseSession{Session: id, Epoch: s.Row(id).Epoch, Owner: s.Row(id).Owner})
-	s.Apply(s.index+1, &wire.Entry{TimeUs: s.timeUS + afterUS})
-	open.Nonce, open.DeadlineUs = fmt.Append(nil, s.index), s.openClockUS()+second
+	s.Apply(s.Index()+1, &wire.Entry{TimeUs: s.TimeUS() + afterUS})
+	open.Nonce, open.DeadlineUs = fmt.Append(nil, s.Index()), s.Cells().OpenClockUS()+second
 	c.must(cell, open)
 }
 
 // C11: a message that was sent before its receiver ended returns, and a later message arrives.
 func TestMessageSkipsLaterSession(t *testing.T) {
-	for _, afterUS := range []uint64{0, 2 * closedMemoryUS} {
+	for _, afterUS := range []uint64{0, 2 * state.ClosedMemoryUS} {
 		c, inFirst, inB := newSplitTrio(t)
 		c.reopen(0, inFirst, afterUS)
 		c.exchange()
@@ -132,7 +132,7 @@ func TestLifeChangesOnlyByRecoveries(t *testing.T) {
 	}
 	restore(2)
 	c.register(2) // its incarnation is above all that the next restore begins with
-	h := &wire.Handoff{Generation: c.cells[0].cells.record().GetGeneration() + 1, Target: 2, Count: 2048}
+	h := &wire.Handoff{Generation: c.cells[0].Cells().Own().GetGeneration() + 1, Target: 2, Count: 2048}
 	for _, step := range c.handoffSteps(h, []string{inFirst})[:4] {
 		step()
 	}

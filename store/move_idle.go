@@ -1,51 +1,52 @@
 package store
 
-import "github.com/baton-cluster/baton/internal/wire"
+import (
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
+)
+
+func init() {
+	declare((*wire.Command).GetMoveIdle, applyMoveIdle, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
+}
 
 // applyMoveIdle gives a batch of sessions to their targets, at the request of their owner (S3, H9).
-func (s *Store) applyMoveIdle(c *wire.MoveIdle, res *wire.Result) {
-	source := ownerOf(c.GetSource())
-	moves, targets, ok := parsePlan(c.GetMoves(), c.GetTargets())
+func applyMoveIdle(tx *state.Tx, c *wire.MoveIdle, res *wire.Result) {
+	source := state.OwnerOf(c.GetSource())
 	switch {
-	case !ok || len(moves) > wire.IdleBatchMax:
+	case !isValidPlan(c.GetMoves(), c.GetTargets()) || len(c.GetMoves()) > wire.IdleBatchMax:
 		res.Code = wire.Code_BAD_REQUEST
 		return
-	case !s.isValidOwner(source):
+	case !tx.IsValid(source):
 		res.Code = wire.Code_STALE_INCARNATION
 		return
-	case c.GetNumber() <= s.worker(source.worker).idleBatch:
+	case c.GetNumber() <= tx.Worker(source.Worker).GetIdleBatch():
 		res.Duplicate = true
 		return
 	}
-	w := *s.worker(source.worker)
-	w.idleBatch = c.GetNumber()
-	s.setWorker(&w)
-	if s.checkJobMayBeginMove(c.GetJob(), source) != wire.Code_OK {
+	update(tx, state.Workers, tx.Worker(source.Worker), func(w *wire.WorkerRow) { w.IdleBatch = c.GetNumber() })
+	if checkJobMayBeginMove(tx, c.GetJob(), source) != wire.Code_OK {
 		return
 	}
-	change := ownerChange{reason: reasonLabel(wire.Reason_REASON_PLANNED_MAINTENANCE), by: truncateNote(c.GetBy()), migration: s.position}
 	var moved uint64
-	for _, m := range moves {
-		r, to := s.row(m.session), targets[m.to]
-		switch {
-		case r == nil || r.epoch != m.epoch || r.owner != source || r.hasAttachedClient() || r.migration != 0:
-		case s.isForeignTarget(to):
-			if s.checkForeignTarget(r, to) == wire.Code_OK {
-				s.exportSession(r, to, true, false)
+	for _, m := range c.GetMoves() {
+		switch s, to := tx.Edit(m.GetSession()), state.OwnerOf(c.GetTargets()[m.GetTo()]); {
+		case s == nil || s.Epoch != m.GetEpoch() || s.Owner != source || s.HasAttachedClient() || s.Migration != 0:
+		case isForeignTarget(tx, to):
+			if checkForeignTarget(tx, s, to) == wire.Code_OK {
+				exportSession(tx, s, to, true)
 			}
-		case s.mayMoveIdle(r, source, to):
-			r, keys := s.beginRowEdit(r)
-			s.assignOwner(r, to, change)
-			s.detachAllClients(r, 0)
-			r.change = s.position
-			s.endRowEdit(r, keys)
+		case mayMoveIdle(tx, s, to):
+			giveToTarget(tx, s, to, &wire.OwnerChange{
+				Reason: state.ReasonLabel(wire.Reason_REASON_PLANNED_MAINTENANCE), By: truncateNote(c.GetBy()), Migration: tx.Position(),
+			}, nil)
+			s.Change = tx.Position()
 			moved++
 		}
 	}
-	s.updateJob(c.GetJob(), func(j *job) { j.moved += moved })
+	updateJob(tx, c.GetJob(), func(j *wire.Job) { j.Moved += moved })
 }
 
-// mayMoveIdle reports whether a MoveIdle of source may give an idle session to a worker of this cell.
-func (s *Store) mayMoveIdle(r *row, source, to owner) bool {
-	return to != source && s.isValidOwner(to) && s.worker(to.worker).state == wire.WorkerState_WORKER_STATE_ACTIVE && s.canRead(to, r)
+// mayMoveIdle reports whether a MoveIdle may give an idle session to a worker of this cell.
+func mayMoveIdle(tx *state.Tx, s *state.Session, to state.Owner) bool {
+	return to != s.Owner && tx.IsValid(to) && tx.Worker(to.Worker).GetState() == wire.WorkerState_WORKER_STATE_ACTIVE && tx.CanRead(to, s)
 }

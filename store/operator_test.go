@@ -51,8 +51,8 @@ func TestByteBudgetChanges(t *testing.T) {
 	h := newHarness(t)
 	h.open("s", "w1")
 	h.refuse(wire.Code_BAD_REQUEST, limitsCmd(0))
-	h.ok(limitsCmd(h.s.used)) // a budget below current usage would work too
-	h.duplicate(limitsCmd(h.s.used))
+	h.ok(limitsCmd(h.s.RowBytes())) // a budget below current usage would work too
+	h.duplicate(limitsCmd(h.s.RowBytes()))
 	h.refuse(wire.Code_BUDGET_EXCEEDED, h.openCmd("t", "w1"))
 	h.ok(limitsCmd(1 << 30))
 	h.open("t", "w1")

@@ -1,267 +1,163 @@
 package store
 
 import (
-	"cmp"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/store/table"
 )
 
-// reasonOtherCell is the reason in the history entry of an imported session's first owner in its new cell.
-const reasonOtherCell = "moved from another cell"
+func init() {
+	declare((*wire.Command).GetImportSessions, applyImportSessions, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
+}
 
 // isForeignTarget reports whether the target of a move is not a worker of this cell.
-func (s *Store) isForeignTarget(to owner) bool {
-	return s.cells.row != nil && s.worker(to.worker) == nil
+func isForeignTarget(tx *state.Tx, to state.Owner) bool {
+	return tx.Cells().Enabled() && tx.Worker(to.Worker) == nil
 }
 
 // checkForeignTarget returns OK if the session's slot is leaving for the cell of to, and to can own the session.
-func (s *Store) checkForeignTarget(r *row, to owner) wire.Code {
-	w, h := s.cells.roster.workers[to.worker], s.cells.record().GetOutgoing()
-	switch {
-	case !s.isValidCaller(to):
+func checkForeignTarget(tx *state.Tx, s *state.Session, to state.Owner) wire.Code {
+	w, cell := tx.Cells().ForeignWorker(to.Worker)
+	switch h := tx.Cells().Own().GetOutgoing(); {
+	case !tx.IsValidCaller(to):
 		return wire.Code_TARGET_STALE
-	case !h.Contains(wire.SlotOf(r.id)) || h.GetTarget() != w.cell:
+	case !h.Contains(wire.SlotOf(s.ID)) || h.GetTarget() != cell:
 		return wire.Code_HANDOFF_ENDED
-	case w.row.GetStateVersion() < r.stateVersion:
+	case w.GetStateVersion() < s.StateVersion:
 		return wire.Code_STATE_TOO_NEW
 	}
 	return wire.Code_OK
 }
 
-// exportSession replaces a row by its parcel (C3, C6). The caller has checked the target, and that the owner can
-// no longer act (C2). followed is set if any client moves with the session. Unless it returns OK, nothing has changed.
-func (s *Store) exportSession(r *row, to owner, idle, followed bool) wire.Code {
-	if slices.ContainsFunc(s.cells.outgoing.sentBy(r.id), s.cells.outgoing.isBound) {
+// exportSession replaces a session by its parcel (C3, C6). The caller has checked the target, and that the owner can no
+// longer act (C2). Unless it returns OK, nothing has changed.
+func exportSession(tx *state.Tx, s *state.Session, to state.Owner, idle bool) wire.Code {
+	p, cells := tx.NewParcel(s), tx.Cells()
+	_, cell := cells.ForeignWorker(to.Worker)
+	p.Target, p.Idle, p.TargetRecoveredUs = to.Proto(), idle, cells.Copy(cell).GetRecoveredUs()
+	switch {
+	case slices.ContainsFunc(p.Outgoing, cells.IsBound):
 		return wire.Code_RETRY // C9
-	}
-	p := s.newParcel(r)
-	if !followed && proto.Size(p) > wire.ParcelBytesMax {
-		p = s.newParcel(s.withoutExcessReplies(r))
-	}
-	p.TargetRecoveredUs = s.cells.roster.records[s.cells.roster.workers[to.worker].cell].GetRecoveredUs()
-	if p.Target, p.Idle = to.proto(), idle; proto.Size(p) > wire.ParcelBytesMax {
+	case proto.Size(p) > wire.ParcelBytesMax:
 		return wire.Code_STATE_TOO_LARGE
 	}
-	s.removeWithMessages(r)
-	s.addParcel(p)
-	s.publishReceipts(r.id)
+	tx.Export(s, p)
+	removeMessagesAndRevocations(tx, s)
+	publishReceipts(tx, s.ID)
 	return wire.Code_OK
 }
 
-// withoutExcessReplies returns a copy of r as a write would leave it once all clients are detached. So clients
-// that do not acknowledge their replies cannot keep a session in its cell (P9).
-func (s *Store) withoutExcessReplies(r *row) *row {
-	r = r.clone(s.gen)
-	s.detachAllClients(r, 0)
-	clients, _ := s.windowsToEvict(r)
-	for _, client := range clients {
-		r.dropWindow(client)
+// removeMessagesAndRevocations removes the inbox, the unbound outgoing messages and the revocations of a session that has
+// left this cell.
+func removeMessagesAndRevocations(tx *state.Tx, s *state.Session) {
+	for _, m := range tx.Inbox(s.ID, 0, -1) {
+		state.Messages.Delete(tx, m)
 	}
-	return r
+	for _, m := range slices.DeleteFunc(tx.Cells().SentBy(s.ID), tx.Cells().IsBound) {
+		state.Outgoing.Delete(tx, m)
+	}
+	for _, v := range tx.SessionRevocations(s.ID) {
+		tx.LiftRevocation(s.ID, v.Identity)
+	}
+	tx.Emit(Event{Kind: EventSession, Session: s.ID, Worker: s.Owner.Worker})
 }
 
-// newParcel returns all of a session, without a target.
-func (s *Store) newParcel(r *row) *wire.Parcel {
-	inbox, outgoing, revocations := s.messages.list(r.id, 0, -1), s.cells.outgoing.sentBy(r.id), s.revocationsOf(r.id)
-	p := &wire.Parcel{
-		Row: r.proto(), Inbox: messageProtos(inbox), Outgoing: messageProtos(outgoing),
-		TimeUs: s.timeUS, Epochs: s.epochs,
-	}
-	if !s.isExpiryAnnounced(r) {
-		p.Row.ExpiresUs = s.expiryOf(r)
-	}
-	for _, v := range revocations {
-		p.Revocations = append(p.Revocations, v.proto())
-	}
-	return p
-}
-
-// removeWithMessages removes a row with its inbox, its unbound outgoing messages and its revocations.
-func (s *Store) removeWithMessages(r *row) {
-	s.removeRow(r)
-	for _, m := range s.messages.list(r.id, 0, -1) {
-		s.removeMessage(m)
-	}
-	for _, m := range slices.DeleteFunc(s.cells.outgoing.sentBy(r.id), s.cells.outgoing.isBound) {
-		s.removeOutgoing(m)
-	}
-	for _, v := range s.revocationsOf(r.id) {
-		s.removeRevocation(v)
-	}
-	s.emitEvent(Event{Kind: EventSession, Session: r.id, Worker: r.owner.worker})
-}
-
-func (s *Store) addParcel(p *wire.Parcel) {
-	c, hash := &s.cells, hashProto(tagParcel, p)
-	c.exported.Set(p.GetRow().GetId(), p)
-	c.exportedSum ^= hash
-	c.exportedBytes += p.GetRow().GetBytes()
-	s.sum ^= hash
-	s.used += p.GetRow().GetBytes()
-}
-
-func (s *Store) markImported(session string) {
-	s.h.start(tagImported, 0)
-	s.h.addString(session)
-	s.cells.imported.Insert(strings.Clone(session))
-	s.cells.importedSum ^= s.h.sum()
-	s.sum ^= s.h.sum()
-}
-
-func (s *Store) applyImportSessions(c *wire.ImportSessions, res *wire.Result) {
-	h := c.GetHandoff()
-	if c.GetLive() && len(c.GetParcels()) == 1 && s.reportImportedRow(c.GetParcels()[0], res) {
+func applyImportSessions(tx *state.Tx, c *wire.ImportSessions, res *wire.Result) {
+	cells := tx.Cells()
+	headers, ok := checkImport(c)
+	switch {
+	case !ok:
+		res.Code = wire.Code_BAD_REQUEST
+		return
+	case c.GetLive() && len(headers) == 1 && reportImported(tx, headers[0].ID, headers[0].Epoch, res):
 		res.Duplicate = true
 		return
-	}
-	switch {
-	case !isSameHandoff(s.cells.record().GetIncoming(), h):
+	case !isSameHandoff(cells.Own().GetIncoming(), c.GetHandoff()):
 		res.Code = wire.Code_HANDOFF_ENDED
 		return
-	case !s.hasRosterOf(c.GetRoster()):
+	case !cells.HasRosterOf(c.GetRoster()):
 		res.Code = wire.Code_RETRY
 		return
 	}
-	rows := make([]*row, len(c.GetParcels()))
-	for i, p := range c.GetParcels() {
-		r, err := loadRow(&s.h, p.GetRow())
-		if err != nil || !h.Contains(wire.SlotOf(r.id)) || c.GetLive() && i > 0 {
-			res.Code = wire.Code_BAD_REQUEST
-			return
-		}
-		rows[i] = r
+	tx.RaiseOpenClock(c.GetClockUs())
+	for _, row := range c.GetRows() {
+		table.Adopt(tx, table.Row{Key: row.GetKey(), Value: row.GetValue()}, tx.ShiftFrom(c.GetTimeUs(), c.GetEntryTimeUs()))
 	}
-	s.raiseOpenClock(c.GetClockUs())
-	s.importRecordsWithoutRow(c)
+	for _, v := range c.GetRevocations() {
+		tx.MergeRevocation(v, tx.ShiftFrom(0, 0).Apply(table.LogTime, v.GetUntilUs()))
+	}
+	for _, page := range c.GetPages() {
+		if !cells.HasImported(page.GetSession()) {
+			tx.Stage(page)
+		}
+	}
 	for i, p := range c.GetParcels() {
-		if !s.cells.imported.Contains(rows[i].id) {
-			s.importSession(rows[i], p, c)
+		s, exportedIn := headers[i], headers[i].Epoch
+		if !cells.HasImported(s.ID) && tx.Import(s, p) {
+			if p.GetTarget() != nil && p.GetTargetRecoveredUs() < cells.Own().GetRecoveredUs() { // the former log may have served it
+				markRecovered(tx, s)
+			}
+			addParcelContent(tx, s, p, c)
 		}
 		if c.GetLive() {
-			s.reportImportedRow(p, res)
+			reportImported(tx, s.ID, exportedIn, res)
 		}
 	}
 }
 
-// reportImportedRow adds the session's row to res, and returns true, if the import of p has made its target the
-// owner and that epoch lasts.
-func (s *Store) reportImportedRow(p *wire.Parcel, res *wire.Result) bool {
-	r := s.row(p.GetRow().GetId())
-	if r == nil || len(r.history) < 2 {
+// checkImport returns the headers in a command's parcels. ok is false if the command is malformed.
+func checkImport(c *wire.ImportSessions) (headers []*state.Session, ok bool) {
+	arrives := func(session string) bool { return c.GetHandoff().Contains(wire.SlotOf(session)) }
+	areValid := func(rows []*wire.Row, inSpace bool) bool {
+		return !slices.ContainsFunc(rows, func(r *wire.Row) bool { return table.Row{Key: r.GetKey(), Value: r.GetValue()}.Check(inSpace) != nil })
+	}
+	for _, p := range c.GetParcels() {
+		s, err := state.HeaderOf(p)
+		if err != nil || !arrives(s.ID) {
+			return nil, false
+		}
+		headers = append(headers, s)
+	}
+	return headers, (!c.GetLive() || len(headers) <= 1) && areValid(c.GetRows(), false) &&
+		!slices.ContainsFunc(c.GetPages(), func(p *wire.ParcelPage) bool { return !arrives(p.GetSession()) || !areValid(p.GetRows(), true) })
+}
+
+// reportImported adds a session to res, and returns true, if its import has made the target of its move the owner, and
+// that epoch lasts. exportedIn is the session's last epoch in its former cell.
+func reportImported(tx *state.Tx, session string, exportedIn uint64, res *wire.Result) bool {
+	history := tx.History(session)
+	if n := len(history); n < 2 || history[n-2].Epoch != exportedIn || history[n-1].Reason != state.ReasonOtherCell {
 		return false
 	}
-	if last := r.history[len(r.history)-2:]; last[0].epoch != p.GetRow().GetEpoch() || last[1].reason != reasonOtherCell {
-		return false
-	}
-	res.Before, res.After, res.Epoch, res.Row = r.change, r.change, r.epoch, r.proto()
+	reportSession(tx, findSession(tx, session, res), res)
 	return true
 }
 
-// importSession adds r, the row of p, to the tables. The parcel's target becomes the owner if it has all of
-// the session. Otherwise the session has no owner, as after a crash.
-func (s *Store) importSession(r *row, p *wire.Parcel, c *wire.ImportSessions) {
-	s.markImported(r.id)
-	if p.GetTarget() != nil && p.GetTargetRecoveredUs() < s.cells.record().GetRecoveredUs() { // the former log may have served it
-		s.markRecovered(r)
-	}
-	s.addParcelContent(r, p, c)
-}
-
-// addParcelContent is importSession without the record of the import.
-func (s *Store) addParcelContent(r *row, p *wire.Parcel, c *wire.ImportSessions) {
-	s.epochs = max(s.epochs, p.GetEpochs())
-	shift := timeShift{from: p.GetTimeUs(), to: s.timeUS}
-	r.rebase(&s.h, shift, s.position)
-	if to := ownerOf(p.GetTarget()); (c.GetLive() || p.GetIdle()) && s.isValidOwner(to) && s.canRead(to, r) {
-		s.giveToTarget(r, to, ownerChange{reason: reasonOtherCell, migration: s.position}, c.GetWarm())
+// addParcelContent adds s, whose parcel is p, to the tables. The parcel's target becomes the owner if it has all of the
+// session. Otherwise the session has no owner, as after a crash.
+func addParcelContent(tx *state.Tx, s *state.Session, p *wire.Parcel, c *wire.ImportSessions) {
+	tx.RaiseEpochs(p.GetEpochs())
+	if to := state.OwnerOf(p.GetTarget()); (c.GetLive() || p.GetIdle()) && tx.IsValid(to) && tx.CanRead(to, s) {
+		giveToTarget(tx, s, to, &wire.OwnerChange{Reason: state.ReasonOtherCell, Migration: tx.Position()}, c.GetWarm())
 	} else {
-		r.owner.incarnation = 0 // the former owner may be a valid worker of this cell
-		s.emitEvent(Event{Kind: EventSession, Session: r.id})
+		s.Owner.Incarnation = 0 // the former owner may be a valid worker of this cell
+		tx.Emit(Event{Kind: EventSession, Session: s.ID})
 	}
-	s.addRow(r)
-	for _, q := range p.GetInbox() {
-		m := messageOf(q)
-		m.expiresUS = shift.apply(m.expiresUS)
-		s.addMessage(m)
+	tx.AddSession(s)
+	shift := tx.ShiftFrom(p.GetTimeUs(), p.GetEntryTimeUs())
+	for _, m := range p.GetInbox() {
+		m = proto.CloneOf(m)
+		m.ExpiresUs = shift.Apply(table.LogTime, m.ExpiresUs)
+		state.Messages.Put(tx, m)
 	}
-	for _, q := range p.GetOutgoing() {
-		s.enqueueOutgoing(*messageOf(q))
+	for _, m := range p.GetOutgoing() {
+		enqueueOutgoing(tx, proto.CloneOf(m))
 	}
 	for _, v := range p.GetRevocations() {
-		s.mergeRevocation(revocationOf(v), shift.apply(v.GetUntilUs()))
-	}
-	s.replacePushHistory(r, p.GetPushes())
-}
-
-// importRecordsWithoutRow adds the records of c that the cell does not have yet.
-func (s *Store) importRecordsWithoutRow(c *wire.ImportSessions) {
-	for _, p := range c.GetRecords() {
-		v := recordOf(p)
-		if _, exists := s.records.positions[v.key.indexKey(v.share)]; !exists {
-			v.position, v.untilUS = s.records.nextPosition(s.position), saturatingAdd(s.EntryTimeUS(), v.untilUS)
-			s.addRecord(v)
-		}
-	}
-	for _, p := range c.GetClosed() {
-		v := closedOf(p)
-		v.untilUS = saturatingAdd(s.EntryTimeUS(), v.untilUS)
-		s.addClosed(v)
-	}
-	for _, p := range c.GetRevocations() {
-		s.mergeRevocation(revocationOf(p), timeShift{to: s.timeUS}.apply(p.GetUntilUs()))
-	}
-}
-
-// timeShift converts log times of one cell to another's. from and to are taken to be the same moment, although
-// to is later. So a converted time may be late, but never early (C6).
-type timeShift struct{ from, to uint64 }
-
-// apply converts a log time. It keeps 0, which stands for none, and returns 0 for no other time.
-func (t timeShift) apply(us uint64) uint64 {
-	switch {
-	case us == 0:
-		return 0
-	case us >= t.from:
-		return max(saturatingAdd(t.to, us-t.from), 1)
-	}
-	return max(t.to-min(t.to, t.from-us), 1)
-}
-
-// rebase converts the times and positions of a row from the log of another cell. position is the current command's.
-func (r *row) rebase(h *hasher, shift timeShift, position uint64) {
-	r.change, r.migration = position, 0
-	if r.expiresUS != 0 {
-		r.expiresUS = shift.apply(r.expiresUS)
-	}
-	for _, old := range slices.Clone(r.timers) {
-		t := proto.CloneOf(old)
-		t.DueUs, t.Set = shift.apply(t.DueUs), position
-		if t.State != nil {
-			t.State.ScheduledUs = shift.apply(t.State.ScheduledUs)
-		}
-		r.replaceTimer(t.Id, t)
-	}
-	for _, m := range slices.Clone(r.members) {
-		r.replaceMember(m.Id, MemberAfter(&wire.MemberChange{Member: m}, position))
-	}
-	// Only the order of attachments matters, and all positions of this log are above their number.
-	var attached []*window
-	for i := range r.windows {
-		if r.windows[i].attached != 0 {
-			attached = append(attached, &r.windows[i])
-		}
-	}
-	slices.SortStableFunc(attached, func(a, b *window) int { return cmp.Compare(a.attached, b.attached) })
-	var rank, last uint64
-	for _, w := range attached {
-		if w.attached != last {
-			rank++
-		}
-		last, w.attached = w.attached, rank
-		r.rehashWindow(h, w)
+		tx.MergeRevocation(v, shift.Apply(table.LogTime, v.GetUntilUs()))
 	}
 }

@@ -28,8 +28,8 @@ func TestStoreEqualsTwin(t *testing.T) {
 
 type generator struct {
 	t       *rapid.T
-	s       *Store
-	replica *Store
+	s       *testStore
+	replica *testStore
 	twin    *twin
 	index   uint64
 	time    uint64
@@ -40,7 +40,7 @@ type generator struct {
 }
 
 func newGenerator(t *rapid.T) *generator {
-	g := &generator{t: t, s: New(), replica: New(), twin: newTwin()}
+	g := &generator{t: t, s: newTestStore(), replica: newTestStore(), twin: newTwin()}
 	budget := rapid.SampledFrom([]uint64{1 << 30, 3 * (wire.SessionBytesFixed + 400)}).Draw(t, "budget")
 	g.apply(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
 		ClusterId: []byte("c"), ByteBudget: budget, FeatureLevel: 1,
@@ -70,14 +70,14 @@ func (g *generator) apply(cmds ...*wire.Command) {
 
 func (g *generator) step() {
 	g.time += rapid.SampledFrom([]uint64{0, 0, 0, 1, second, 30 * second, ttl}).Draw(g.t, "elapsed")
-	if len(g.s.joinTokens) > 1 && g.rarely("a day later") {
+	if len(g.s.JoinTokens()) > 1 && g.rarely("a day later") {
 		g.time += wire.JoinTokenMemoryUS
 	}
-	if len(g.s.keys) > 1 && g.rarely("much later") {
-		g.time += keyRetentionUS
+	if len(g.s.Keyring()) > 1 && g.rarely("much later") {
+		g.time += state.KeyRetentionUS
 	}
-	if g.s.records.bytes+g.s.pushes.bytes > 0 && g.rarely("five minutes later") {
-		g.time += pastPushLifeUS
+	if len(g.twin.records)+len(g.twin.pushes) > 0 && g.rarely("five minutes later") {
+		g.time += state.PushLifeUS
 	}
 	var cmds []*wire.Command
 	for range rapid.IntRange(1, 4).Draw(g.t, "commands") {
@@ -97,11 +97,7 @@ func (g *generator) step() {
 		g.checkSnapshot()
 		g.snap = g.s.Snapshot()
 		g.snapped = records(g.t, g.snap)
-		restored, err := Load(source(g.snapped))
-		if err != nil {
-			g.t.Fatalf("load: %v", err)
-		}
-		g.replica = restored
+		g.replica = load(g.t, g.snapped)
 		checkInvariants(g.t, g.replica)
 	case 8:
 		g.checkSnapshot()
@@ -119,9 +115,17 @@ func (g *generator) checkSnapshot() {
 
 func (g *generator) finish() {
 	g.checkSnapshot()
-	got := records(g.t, g.s.Snapshot())
-	if diff := diffRecords(g.twin.dump(), got[:len(got)-1]); diff != "" {
+	if diff := cmp.Diff(g.twin.dump(), storetest.Dump(g.s.Reader), protocmp.Transform(), cmpopts.EquateEmpty()); diff != "" {
 		g.t.Fatalf("tables (- twin, + store):\n%s", diff)
+	}
+	for firstEpoch := range g.s.Epochs() + 1 {
+		got := g.s.PastPushes(firstEpoch, 0, math.MaxInt)
+		if r := g.twin.sessionOf(firstEpoch); r != nil {
+			got, _ = g.s.PushesAfter(r.Id, 0, math.MaxInt)
+		}
+		if diff := cmp.Diff(g.twin.pushesOf(firstEpoch), got, protocmp.Transform()); diff != "" {
+			g.t.Fatalf("pushes of first epoch %d (- twin, + store):\n%s", firstEpoch, diff)
+		}
 	}
 }
 

@@ -52,7 +52,7 @@ func TestPushHistoryIsBoundedAndHasNoHoles(t *testing.T) {
 	h.wantHistory("large", 2, 5)
 	h.wantHistory("many", 258, 17*256+1)
 
-	h.tick(pastPushLifeUS + 1)
+	h.tick(state.PushLifeUS + 1)
 	h.tick(1)
 	h.wantHistory("large", 5, 5)
 	if size := h.s.PushHistoryBytes(); size != 0 {

@@ -1,10 +1,10 @@
 package store
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Until a batch of messages is settled, only the link of the accepting cell shows that it was delivered. A session
@@ -13,17 +13,17 @@ import (
 // (C8), and a recovering cell gets it back.
 
 // publishReceipts adds to this cell's record the last batch of each link that has brought the session a message.
-func (s *Store) publishReceipts(session string) {
-	hash := wire.SessionHash(session)
-	for _, cell := range slices.Sorted(maps.Keys(s.cells.links)) {
-		link := s.cells.links[cell]
-		if cell == s.cells.id() || !slices.Contains(link.GetInboxes(), hash) {
+func publishReceipts(tx *state.Tx, session string) {
+	cells, hash := tx.Cells(), wire.SessionHash(session)
+	for _, link := range slices.Collect(state.Links.All(tx)) {
+		cell := link.GetCell()
+		if cell == cells.ID() || !slices.Contains(link.GetInboxes(), hash) {
 			continue
 		}
-		s.updateLink(cell, func(l *wire.CellLink) { l.Inboxes = nil })
-		s.publishRecord(func(r *wire.CellRecord) {
+		tx.UpdateLink(cell, func(l *wire.CellLink) { l.Inboxes = nil })
+		tx.PublishRecord(func(r *wire.CellRecord) {
 			r.Received = slices.DeleteFunc(r.Received, func(old *wire.CellLink) bool {
-				return old.GetCell() == cell || old.GetReceived() != s.cells.links[old.GetCell()].GetReceived() // that batch is settled
+				return old.GetCell() == cell || old.GetReceived() != cells.Link(old.GetCell()).GetReceived() // that batch is settled
 			})
 			r.Received = append(r.Received, &wire.CellLink{Cell: cell, Received: link.GetReceived(), Receipts: link.GetReceipts()})
 		})

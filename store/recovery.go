@@ -1,25 +1,17 @@
 package store
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
-const (
-	// EpochLeap is added to the epoch counter of a recovered cluster. It exceeds the
-	// number of epochs that the former cluster can have used since a backup.
-	EpochLeap = 1 << 32
-	// EpochMax bounds the counter, so that epochs are exact in every JSON reader.
-	EpochMax = 1<<53 - 1
-	// leaseWaitUS is how long a recovered cluster gives no session an owner: the
-	// longest possible lease on the slowest possible clock (lease.VoterWait).
-	leaseWaitUS = uint64(6 * time.Second / time.Microsecond)
-	// reconnectGraceUS is how long clients have after that to find the recovered
-	// cluster. No session expires earlier, unless its TTL passed while the cluster was down.
-	reconnectGraceUS = uint64(time.Minute / time.Microsecond)
-)
+// leaseWaitUS is how long a recovered cluster gives no session an owner: the longest possible lease on the slowest
+// possible clock (lease.VoterWait).
+const leaseWaitUS = uint64(6 * time.Second / time.Microsecond)
 
 // Recovery holds the parameters for creating a new cluster from the state of a cluster
 // that was backed up or has lost its majority (S1).
@@ -40,17 +32,9 @@ type Recovery struct {
 	ByteBudget uint64
 }
 
-// NextKeyringGeneration returns the number of the keyring's next generation.
-func (s *Store) NextKeyringGeneration() uint64 {
-	if len(s.keys) == 0 {
-		return 1
-	}
-	return s.keys[len(s.keys)-1].number + 1
-}
-
 // RecoverAsNewCluster turns the state into the state of a new cluster, in which no node of the
 // former cluster can act. It replaces the cluster id and the keyring, fences every
-// incarnation, ends migrations and jobs, detaches sessions, changes their wire.Life, and adds EpochLeap to the
+// incarnation, ends migrations and jobs, detaches sessions, changes their wire.Life, and adds state.EpochLeap to the
 // epoch counter. No session gets an owner until every lease of the former cluster has
 // expired.
 //
@@ -59,100 +43,82 @@ func (s *Store) NextKeyringGeneration() uint64 {
 // RecoverAsNewCluster is not a log command: it runs before the new log exists. It fails with
 // BAD_REQUEST, and changes nothing, if Floor is out of bounds or a field is missing.
 func (s *Store) RecoverAsNewCluster(b Recovery) error {
-	next, isCell := max(s.epochs, b.Floor), s.cells.row != nil
-	newCluster := !slices.Equal(b.ClusterID, s.clusterID)
+	next, isCell := max(s.Epochs(), b.Floor), s.Cells().Enabled()
+	newCluster := !slices.Equal(b.ClusterID, s.Cluster().GetClusterId())
 	switch {
-	case b.Floor > EpochMax || next > EpochMax-EpochLeap:
-		return wire.Errorf(wire.Code_BAD_REQUEST, "the epochs cannot begin above %d: at most %d is possible", next, uint64(EpochMax-EpochLeap))
-	case !validLabel(string(b.ClusterID)) || !newCluster && !isCell || isCell && !validLabel(string(b.LogID)) || b.Voter == "" || b.Index <= s.index ||
-		len(b.Root) != wire.WrappedRootBytes || !validLabel(string(b.Nonce)):
+	case next > state.EpochMax-state.EpochLeap:
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the epochs cannot begin above %d: at most %d is possible", next, uint64(state.EpochMax-state.EpochLeap))
+	case !validLabel(b.ClusterID) || !newCluster && !isCell || isCell && !validLabel(b.LogID) || b.Voter == "" || b.Index <= s.Index() ||
+		len(b.Root) != wire.WrappedRootBytes || !validLabel(b.Nonce):
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a new cluster needs an id, keys, a voter and a log index of its own")
 	}
 	const why = "another cluster began from this state"
-	s.index, s.position, s.wallUS = b.Index, CommandPosition(b.Index, 0), b.WallUS
-	s.clusterID, s.epochs = b.ClusterID, next+EpochLeap
-	if b.ByteBudget != 0 {
-		s.byteBudget = b.ByteBudget
+	tx := s.machine.Begin(b.Index, b.WallUS)
+	tx.RaiseEpochs(next + state.EpochLeap)
+	tx.UpdateCluster(func(row *wire.ClusterRow) {
+		row.ClusterId, row.ByteBudget = b.ClusterID, cmp.Or(b.ByteBudget, row.ByteBudget)
+		row.VoterConfig, row.Voters, row.AssignAfterUs = b.Index, []string{b.Voter}, state.SaturatingAdd(tx.TimeUS(), leaseWaitUS)
+		if newCluster {
+			row.Keys = []*wire.KeyGeneration{{
+				Generation: tx.NextKeyringGeneration(), Root: b.Root, Nonce: b.Nonce, Kinds: wire.KeyKindsAll, MadeUs: tx.TimeUS(), WallUs: b.WallUS, By: truncateNote(b.By),
+			}}
+		}
+	})
+	endMigrationsAndJobs(tx, why)
+	for _, w := range tx.Workers() { // a worker that registers again becomes active
+		update(tx, state.Workers, w, func(w *wire.WorkerRow) {
+			w.State, w.UntilRegister, w.Reason, w.Job = wire.WorkerState_WORKER_STATE_FENCED, true, why, 0
+		})
 	}
-	s.endMigrationsAndJobs(why)
-	s.fenceAllWorkers(why)
 	if isCell {
-		s.beginCellRecovery(b, newCluster)
+		beginCellRecovery(tx, b, newCluster)
 	}
-	s.detachSessions()
-	s.markAllRecovered()
-	s.joinTokens = nil // they name the former cluster
-	if newCluster {
-		s.keys = []generation{{
-			number: s.NextKeyringGeneration(), root: b.Root, nonce: b.Nonce, kinds: wire.KeyKindsAll, madeUS: s.timeUS, wallUS: b.WallUS, by: truncateNote(b.By),
-		}}
+	recoverSessions(tx)
+	for _, t := range tx.JoinTokens() { // they name the former cluster
+		state.JoinTokens.Delete(tx, t)
 	}
-	s.voterConfig, s.voters = b.Index, []string{b.Voter}
-	s.assignAfterUS = saturatingAdd(s.timeUS, leaseWaitUS)
-	s.events = nil
+	s.machine.Commit()
 	return nil
 }
 
 // endMigrationsAndJobs ends all unfinished migrations and jobs, with the reason why.
-func (s *Store) endMigrationsAndJobs(why string) {
-	for _, p := range s.ActiveMigrations() {
-		m := s.migration(p.GetId())
-		if m.phase == wire.Phase_PHASE_BEGUN {
-			s.abortMigration(m, why)
-			continue
+func endMigrationsAndJobs(tx *state.Tx, why string) {
+	for _, m := range tx.ActiveMigrations() {
+		if m.Phase == wire.Phase_PHASE_BEGUN {
+			abortMigration(tx, m, why)
+		} else {
+			update(tx, state.Migrations, m, func(m *wire.Migration) { m.Phase, m.EndedUs = wire.Phase_PHASE_COMPLETED, tx.TimeUS() })
 		}
-		ended := *m
-		ended.phase, ended.endedUS = wire.Phase_PHASE_COMPLETED, s.timeUS
-		s.setMigration(&ended)
 	}
-	var open []*job
-	s.jobs.Scan(func(j *job) bool {
-		if j.isRunningOrPaused() {
-			open = append(open, j)
+	for _, j := range tx.OpenJobs() {
+		endJob(tx, &wire.EndJob{Job: j.Id, State: wire.JobState_JOB_STATE_CANCELLED, Reason: why})
+	}
+	tx.Flush()
+}
+
+// recoverSessions marks all sessions as recovered, and ends all attachments. The TTL of an attached session begins when
+// its clients have had time to reconnect.
+func recoverSessions(tx *state.Tx) {
+	for batch := nextSessions(tx, "", purgeMax); len(batch) > 0; batch = nextSessions(tx, batch[len(batch)-1].ID, purgeMax) {
+		for _, s := range batch {
+			if s.HasAttachedClient() {
+				detachAllClients(tx, s, leaseWaitUS+state.ReconnectGraceUS)
+				s.Change = tx.Position()
+			}
+			markRecovered(tx, s)
+			state.Sessions.Put(tx, s)
 		}
-		return true
-	})
-	for _, j := range open {
-		s.endJob(j, wire.JobState_JOB_STATE_CANCELLED, wire.Code_OK, why, 0)
 	}
 }
 
-// fenceAllWorkers fences every worker. A worker that registers again becomes active.
-func (s *Store) fenceAllWorkers(why string) {
-	for _, p := range s.Workers() {
-		w := *s.worker(p.GetId())
-		w.state, w.untilRegister, w.reason, w.job = wire.WorkerState_WORKER_STATE_FENCED, true, why, 0
-		s.setWorker(&w)
+// currentRecovery returns wire.Life.Recovery for the sessions that this log opens or recovers. It is never 0.
+func currentRecovery(tx *state.Tx) uint32 { return max(uint32(hashOfLog(tx)), 1) }
+
+// markRecovered records that a session is older than a state that clients may have seen. In a cell, which stays in its
+// cluster, it also drops the windows: a client that is ahead of its window would wait for ever for its lost writes.
+func markRecovered(tx *state.Tx, s *state.Session) {
+	s.Recovery = currentRecovery(tx)
+	for tx.Cells().Enabled() && len(s.Windows) > 0 {
+		tx.DropWindow(s, s.Windows[len(s.Windows)-1].Client)
 	}
 }
-
-// detachSessions ends all attachments. The TTL of their sessions begins when clients have had time
-// to reconnect.
-func (s *Store) detachSessions() {
-	var ids []string
-	s.sessions.Scan(func(e slot) bool {
-		if r := e.live; r != nil && r.hasAttachedClient() {
-			ids = append(ids, r.id)
-		}
-		return true
-	})
-	for _, id := range ids {
-		r, keys := s.beginRowEdit(s.row(id))
-		s.detachAllClients(r, leaseWaitUS+reconnectGraceUS)
-		r.change = s.position
-		s.endRowEdit(r, keys)
-	}
-}
-
-// awaitsFormerClusterLeases reports whether a recovered cluster is still waiting for the former
-// cluster's leases to expire.
-func (s *Store) awaitsFormerClusterLeases() bool { return s.timeUS < s.assignAfterUS }
-
-// awaitsRecoveredClients reports whether clients may still be looking for a recovered cluster.
-func (s *Store) awaitsRecoveredClients() bool {
-	return s.assignAfterUS != 0 && s.timeUS < s.assignAfterUS+reconnectGraceUS
-}
-
-// AssignAfterUS returns the log time before which a recovered cluster gives no session
-// an owner, or 0.
-func (s *Store) AssignAfterUS() uint64 { return s.assignAfterUS }

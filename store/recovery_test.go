@@ -20,7 +20,7 @@ func recovered(t *testing.T, floor uint64) (before, h *harness) {
 	return before, h
 }
 
-func recovery(s *Store, floor uint64) Recovery {
+func recovery(s *testStore, floor uint64) Recovery {
 	return Recovery{
 		ClusterID: bytes.Repeat([]byte{9}, wire.IDBytes), Floor: floor, Index: s.Index() + 7, Voter: "w1",
 		Root: make([]byte, wire.WrappedRootBytes), Nonce: []byte("new keys"), By: "a test",
@@ -33,7 +33,7 @@ func TestRecover(t *testing.T) {
 	for _, floor := range []uint64{0, 1 << 40} {
 		before, h := recovered(t, floor)
 		old, now := before.s.Cluster(), h.s.Cluster()
-		if want := max(floor, old.Epochs) + EpochLeap; now.Epochs != want {
+		if want := max(floor, old.Epochs) + state.EpochLeap; now.Epochs != want {
 			t.Errorf("epochs go on from %d, want %d", now.Epochs, want)
 		}
 		if bytes.Equal(old.ClusterId, now.ClusterId) || len(now.Keys) != 1 || now.Keys[0].Generation != old.Keys[len(old.Keys)-1].Generation+1 {
@@ -75,7 +75,7 @@ func TestRecoveredClusterRestsBeforeItAssigns(t *testing.T) {
 	}
 	h.tick(h.s.AssignAfterUS())
 	res := h.ok(h.assignCmd("s", "w1"))
-	if incarnation <= before.s.Cluster().Epochs+EpochLeap-1 || res.Epoch <= incarnation {
+	if incarnation <= before.s.Cluster().Epochs+state.EpochLeap-1 || res.Epoch <= incarnation {
 		t.Errorf("incarnation %d, epoch %d", incarnation, res.Epoch)
 	}
 	h.ok(h.openCmd("new", "w1"))
@@ -104,13 +104,13 @@ func TestRecoveredSessionsOutliveTheRest(t *testing.T) {
 }
 
 func TestRecoverRefuses(t *testing.T) {
-	for name, change := range map[string]func(*Store, *Recovery){
-		"same cluster":  func(s *Store, b *Recovery) { b.ClusterID = s.Cluster().ClusterId },
-		"floor":         func(_ *Store, b *Recovery) { b.Floor = EpochMax },
-		"floor, unsafe": func(_ *Store, b *Recovery) { b.Floor = 1 << 60 },
-		"past index":    func(s *Store, b *Recovery) { b.Index = s.Index() },
-		"no voter":      func(_ *Store, b *Recovery) { b.Voter = "" },
-		"no keys":       func(_ *Store, b *Recovery) { b.Root = nil },
+	for name, change := range map[string]func(*testStore, *Recovery){
+		"same cluster":  func(s *testStore, b *Recovery) { b.ClusterID = s.Cluster().ClusterId },
+		"floor":         func(_ *testStore, b *Recovery) { b.Floor = state.EpochMax },
+		"floor, unsafe": func(_ *testStore, b *Recovery) { b.Floor = 1 << 60 },
+		"past index":    func(s *testStore, b *Recovery) { b.Index = s.Index() },
+		"no voter":      func(_ *testStore, b *Recovery) { b.Voter = "" },
+		"no keys":       func(_ *testStore, b *Recovery) { b.Root = nil },
 	} {
 		h := populated(t)
 		b := recovery(h.s, 0)

@@ -21,7 +21,7 @@ func TestRefusedOpenStaysRefused(t *testing.T) {
 	}
 	h.ok(limitsCmd(1 << 30))
 	h.refuse(wire.Code_BUDGET_EXCEEDED, first)
-	if code := h.s.missingSessionCode("s"); code != wire.Code_UNKNOWN_SESSION {
+	if code := h.s.MissingSessionCode("s"); code != wire.Code_UNKNOWN_SESSION {
 		t.Errorf("the session that never existed is %v", code)
 	}
 	// The same open token, with another secret.
@@ -38,8 +38,8 @@ func TestRefusedOpensAreBounded(t *testing.T) {
 	h.entry(opens...)
 	h.refuse(wire.Code_RETRY, repeatedOpen(h.openCmd("s", "w1")))
 	h.refuse(wire.Code_BUDGET_EXCEEDED, h.openCmd("s", "w1"))
-	if h.tick(2 * closedMemoryUS); h.s.refusedOpens != 0 || h.s.used != 0 {
-		t.Errorf("%d records of %d bytes remain", h.s.refusedOpens, h.s.used)
+	if h.tick(2 * state.ClosedMemoryUS); h.s.RefusedOpens() != 0 || h.s.RowBytes() != 0 {
+		t.Errorf("%d records of %d bytes remain", h.s.RefusedOpens(), h.s.RowBytes())
 	}
 }
 

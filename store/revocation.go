@@ -1,215 +1,124 @@
 package store
 
 import (
-	"cmp"
+	"bytes"
+	"math"
+	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
-// revocationSweepMax bounds how many lapsed revocations one entry removes (S6).
-const revocationSweepMax = 1024
-
-// revocation is an immutable wire.Revocation. An empty session or identity matches all
-// sessions or identities.
-//
-// A record with an identity outlives its session, because a shared session may be
-// opened again with the same secret. A record without an identity is removed when the
-// session ends or its secret is replaced.
-type revocation struct {
-	session, identity string
-	issuedUS          int64
-	untilUS           uint64
-	by                string
-	hash              uint64
+func init() {
+	declare((*wire.Command).GetRevoke, applyRevoke, properties{1, afterInit, namesNoSession, waitsIfOfSession, followersLag})
+	declare((*wire.Command).GetLiftRevocation, applyLiftRevocation, properties{1, afterInit, namesNoSession, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetReplaceSecret, applyReplaceSecret, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
 }
 
-func lessRevocation(a, b *revocation) bool {
-	return cmp.Or(cmp.Compare(a.session, b.session), cmp.Compare(a.identity, b.identity)) < 0
+// namesNoSession reports whether a command concerns an identity in all sessions, which is a setting of the cluster.
+func namesNoSession(c *wire.Command) bool { return c.Session() == "" }
+
+// waitsIfOfSession lets a recovering first cell get back its revocations of identities.
+func waitsIfOfSession(cells Cells, c *wire.Command) bool {
+	return cells.Recovering() && !namesNoSession(c)
 }
 
-func lessRevocationExpiry(a, b *revocation) bool {
-	if a.untilUS != b.untilUS {
-		return a.untilUS < b.untilUS
-	}
-	return lessRevocation(a, b)
-}
-
-func (v *revocation) proto() *wire.Revocation {
-	return &wire.Revocation{Session: v.session, Identity: v.identity, IssuedUs: v.issuedUS, UntilUs: v.untilUS, By: v.by}
-}
-
-func revocationOf(p *wire.Revocation) *revocation {
-	return &revocation{session: p.GetSession(), identity: p.GetIdentity(), issuedUS: p.GetIssuedUs(), untilUS: p.GetUntilUs(), by: p.GetBy()}
-}
-
-func (h *hasher) hashRevocation(v *revocation) uint64 {
-	h.start(tagRevocation, 0)
-	h.addString(v.session)
-	h.addString(v.identity)
-	h.addUint64(uint64(v.issuedUS))
-	h.addUint64(v.untilUS)
-	h.addString(v.by)
-	return h.sum()
-}
-
-// Revoked reports whether credentials of identity, issued at the Unix time issuedUS, are revoked
-// for a session. Credentials of unknown age have issuedUS 0.
-func (s *Store) Revoked(session, identity string, issuedUS int64) bool {
-	if s.revocations.Len() == 0 {
-		return false
-	}
-	for _, key := range [...]revocation{{session: session}, {identity: identity}, {session: session, identity: identity}} {
-		if v, ok := s.revocations.Get(&key); ok && issuedUS <= v.issuedUS {
-			return true
-		}
-	}
-	return false
-}
-
-// Revocations returns up to limit records that follow the record of session and identity, ordered
-// by session and then by identity. Two empty strings come before all records.
-func (s *Store) Revocations(session, identity string, limit int) (list []*wire.Revocation) {
-	s.revocations.Ascend(&revocation{session: session, identity: identity + "\x00"}, func(v *revocation) bool {
-		list = append(list, v.proto())
-		return len(list) < limit
-	})
-	return list
-}
-
-// SessionRevocations returns the records that name a session, ordered by identity.
-func (s *Store) SessionRevocations(session string) (list []*wire.Revocation) {
-	for _, v := range s.revocationsOf(session) {
-		list = append(list, v.proto())
-	}
-	return list
-}
-
-// RevocationCount returns the number of revocation records.
-func (s *Store) RevocationCount() int { return s.revocations.Len() }
-
-func (s *Store) applyRevoke(c *wire.Revoke, res *wire.Result) {
-	v := &revocation{session: c.GetSession(), identity: c.GetIdentity(), issuedUS: c.GetIssuedUs(), by: truncateNote(c.GetBy())}
-	var untilUS uint64
-	if c.GetLifeUs() != 0 {
-		untilUS = saturatingAdd(s.timeUS, c.GetLifeUs())
-	}
-	_, exists := s.revocations.Get(v)
-	switch {
-	case v.session == "" && v.identity == "", v.session != "" && checkSessionID(v.session) != wire.Code_OK,
-		len(v.identity) > wire.IdentityBytesMax, v.issuedUS <= 0:
+func applyRevoke(tx *state.Tx, c *wire.Revoke, res *wire.Result) {
+	id, identity := c.GetSession(), c.GetIdentity()
+	switch s := tx.Header(id); {
+	case id == "" && identity == "", id != "" && state.CheckSessionID(id) != wire.Code_OK, len(identity) > wire.IdentityBytesMax, c.GetIssuedUs() <= 0:
 		res.Code = wire.Code_BAD_REQUEST
-	case v.identity == "" && s.row(v.session) == nil:
-		res.Code = s.missingSessionCode(v.session)
-	case v.identity == "" && c.GetFirstEpoch() != 0 && c.GetFirstEpoch() != s.row(v.session).firstEpoch:
+	case identity == "" && s == nil:
+		res.Code = tx.MissingSessionCode(id)
+	case identity == "" && c.GetFirstEpoch() != 0 && c.GetFirstEpoch() != s.FirstEpoch:
 		res.Code = wire.Code_SESSION_CLOSED
-	case v.session != "" && s.checkHome(v.session) != wire.Code_OK:
+	case id != "" && tx.Cells().CheckHome(id) != wire.Code_OK:
 		res.Code = wire.Code_OTHER_CELL
-	case !exists && s.revocations.Len() >= wire.RevocationsMax:
+	case tx.Revocation(id, identity) == nil && tx.RevocationCount() >= wire.RevocationsMax:
 		res.Code = wire.Code_TOO_MANY
 	default:
-		s.mergeRevocation(v, untilUS)
+		var untilUS uint64
+		if c.GetLifeUs() != 0 {
+			untilUS = state.SaturatingAdd(tx.TimeUS(), c.GetLifeUs())
+		}
+		tx.MergeRevocation(&wire.Revocation{Session: id, Identity: identity, IssuedUs: c.GetIssuedUs(), By: truncateNote(c.GetBy())}, untilUS)
 	}
 }
 
-// mergeRevocation adds v, which lasts until the log time untilUS, or for ever if that is 0. It never weakens an
-// existing record.
-func (s *Store) mergeRevocation(v *revocation, untilUS uint64) {
-	v.untilUS = untilUS
-	if old, exists := s.revocations.Get(v); exists {
-		v.issuedUS = max(v.issuedUS, old.issuedUS)
-		if old.untilUS == 0 || v.untilUS != 0 && v.untilUS < old.untilUS {
-			v.untilUS = old.untilUS
-		}
-		s.removeRevocation(old)
-	}
-	s.addRevocation(v)
-	s.emitEvent(Event{Kind: EventAccess, Session: v.session, Identity: v.identity})
-}
-
-// revocationsOf returns the records that name a session.
-func (s *Store) revocationsOf(session string) (list []*revocation) {
-	s.revocations.Ascend(&revocation{session: session}, func(v *revocation) bool {
-		if v.session == session {
-			list = append(list, v)
-		}
-		return v.session == session
-	})
-	return list
-}
-
-func (s *Store) applyLiftRevocation(c *wire.LiftRevocation, res *wire.Result) {
-	if c.GetSession() == "" && c.GetIdentity() == "" {
+func applyLiftRevocation(tx *state.Tx, c *wire.LiftRevocation, res *wire.Result) {
+	switch v := tx.Revocation(c.GetSession(), c.GetIdentity()); {
+	case c.GetSession() == "" && c.GetIdentity() == "":
 		res.Code = wire.Code_BAD_REQUEST
-		return
-	}
-	if c.GetSession() != "" && s.checkHome(c.GetSession()) != wire.Code_OK {
+	case c.GetSession() != "" && tx.Cells().CheckHome(c.GetSession()) != wire.Code_OK:
 		res.Code = wire.Code_OTHER_CELL
-		return
+	case v != nil && v.IssuedUs != c.GetIssuedUs():
+		res.Code, res.Current = wire.Code_CHANGE_MISMATCH, uint64(v.IssuedUs)
+	default:
+		res.Duplicate = !tx.LiftRevocation(c.GetSession(), c.GetIdentity())
 	}
-	if v, ok := s.revocations.Get(&revocation{session: c.GetSession(), identity: c.GetIdentity()}); ok && v.issuedUS != c.GetIssuedUs() {
-		res.Code, res.Current = wire.Code_CHANGE_MISMATCH, uint64(v.issuedUS)
-		return
-	}
-	res.Duplicate = !s.liftRevocation(c.GetSession(), c.GetIdentity())
 }
 
-// applyReplaceSecret replaces a session's secret. It leaves the row's change position
-// alone, because the owner's copy of the session does not depend on the secret.
-func (s *Store) applyReplaceSecret(c *wire.ReplaceSecret, res *wire.Result) {
-	r := s.row(c.GetSession())
-	switch {
-	case r == nil:
-		res.Code = s.missingSessionCode(c.GetSession())
-	case !validLabel(string(c.GetSecretHash())):
+// applyReplaceSecret replaces a session's secret. It leaves the change position alone, because the owner's copy of the
+// session does not depend on the secret.
+func applyReplaceSecret(tx *state.Tx, c *wire.ReplaceSecret, res *wire.Result) {
+	switch s := tx.Edit(c.GetSession()); {
+	case s == nil:
+		res.Code = tx.MissingSessionCode(c.GetSession())
+	case !validLabel(c.GetSecretHash()):
 		res.Code = wire.Code_BAD_REQUEST
-	case r.firstEpoch != c.GetFirstEpoch():
+	case s.FirstEpoch != c.GetFirstEpoch():
 		res.Code = wire.Code_CHANGE_MISMATCH
-	case string(r.secretHash) == string(c.GetSecretHash()):
+	case bytes.Equal(s.SecretHash, c.GetSecretHash()):
 		res.Duplicate = true
-	case r.secretVersion != c.GetVersion():
+	case s.SecretVersion != c.GetVersion():
 		res.Code = wire.Code_CHANGE_MISMATCH
 	default:
-		r, keys := s.beginRowEdit(r)
-		r.secretHash = c.GetSecretHash()
-		r.secretVersion++
-		s.endRowEdit(r, keys)
-		s.liftRevocation(r.id, "")
-		s.emitEvent(Event{Kind: EventAccess, Session: r.id})
+		s.SecretHash, s.SecretVersion = c.GetSecretHash(), s.SecretVersion+1
+		tx.LiftRevocation(s.ID, "")
+		tx.Emit(Event{Kind: EventAccess, Session: s.ID})
 	}
 }
 
-// liftRevocation removes a record, and reports whether it existed.
-func (s *Store) liftRevocation(session, identity string) bool {
-	v, ok := s.revocations.Get(&revocation{session: session, identity: identity})
-	if ok {
-		s.removeRevocation(v)
-	}
-	return ok
+func isValidRevocationRange(r *wire.RevocationRange) bool {
+	return !slices.ContainsFunc(r.GetRevocations(), func(v *wire.Revocation) bool {
+		place := state.PlaceOf(v.GetIdentity())
+		return v.GetIdentity() == "" || len(v.GetIdentity()) > wire.IdentityBytesMax || v.GetIssuedUs() <= 0 || place < r.GetFirst() || place > r.GetLast()
+	})
 }
 
-func (s *Store) addRevocation(v *revocation) {
-	v.hash = s.h.hashRevocation(v)
-	s.sum ^= v.hash
-	s.revocations.Set(v)
-	s.identityRevocations.toggle(v)
-	if v.untilUS != 0 {
-		s.lapsing.Set(v)
-	}
-}
-
-func (s *Store) removeRevocation(v *revocation) {
-	s.sum ^= v.hash
-	s.revocations.Delete(v)
-	s.identityRevocations.toggle(v)
-	s.lapsing.Delete(v)
-}
-
-func (s *Store) sweepRevocations() {
-	for range revocationSweepMax {
-		v, ok := s.lapsing.Min()
-		if !ok || v.untilUS > s.timeUS {
-			return
+// copyRevocations applies the ranges of a CopyRoster that has no records.
+//
+// Invariant: the version of the copied ranges only rises. So a delayed range cannot lift a later revocation (P7).
+func copyRevocations(tx *state.Tx, c *wire.CopyRoster, res *wire.Result) {
+	switch {
+	case tx.Cells().ID() == wire.FirstCell || len(c.GetRecords()) > 0 ||
+		slices.ContainsFunc(c.GetRevocations(), func(r *wire.RevocationRange) bool { return !isValidRevocationRange(r) }):
+		res.Code = wire.Code_BAD_REQUEST
+	case c.GetRevocationsVersion() < tx.Cells().Row().GetRevocationsVersion():
+		res.Code = wire.Code_RETRY
+	default:
+		tx.UpdateCellRow(func(row *wire.CellRow) { row.RevocationsVersion = c.GetRevocationsVersion() })
+		for _, r := range c.GetRevocations() {
+			replaceRevocations(tx, r)
 		}
-		s.removeRevocation(v)
+	}
+}
+
+func replaceRevocations(tx *state.Tx, r *wire.RevocationRange) {
+	wanted := map[string]int64{}
+	for _, v := range r.GetRevocations() {
+		wanted[v.GetIdentity()] = v.GetIssuedUs()
+	}
+	for _, old := range tx.RevocationRange(r.GetFirst(), r.GetLast(), math.MaxInt).GetRevocations() {
+		if wanted[old.GetIdentity()] == old.GetIssuedUs() {
+			delete(wanted, old.GetIdentity())
+		} else {
+			tx.LiftRevocation("", old.GetIdentity())
+		}
+	}
+	for _, v := range r.GetRevocations() {
+		if issuedUS, missing := wanted[v.GetIdentity()]; missing {
+			tx.MergeRevocation(&wire.Revocation{Identity: v.GetIdentity(), IssuedUs: issuedUS}, 0)
+		}
 	}
 }

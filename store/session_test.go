@@ -42,7 +42,7 @@ func TestEmptyCommands(t *testing.T) {
 		if !CanApply(c) {
 			continue
 		}
-		fresh := &harness{t: t, s: New()}
+		fresh := &harness{t: t, s: newTestStore()}
 		res := fresh.do(c)
 		if needsInitCluster(c) && res.Code != wire.Code_NOT_INITIALISED {
 			t.Errorf("%s before the cluster: %v", kinds.Get(i).Name(), res.Code)

@@ -14,17 +14,17 @@ import (
 // settingsCell is the log of one cell. Its entries begin at the Unix time born.
 type settingsCell struct {
 	t             *testing.T
-	s             *Store
+	s             *testStore
 	index, timeUS uint64
 	born          int64
 }
 
 // newSettingsCells returns a first cell that has run for 1,000 s, and a new cell that has its record.
 func newSettingsCells(t *testing.T) (first, other *settingsCell) {
-	first = &settingsCell{t: t, s: New(), timeUS: 1000 * second, born: 1 << 50}
+	first = &settingsCell{t: t, s: newTestStore(), timeUS: 1000 * second, born: 1 << 50}
 	first.apply(wire.Code_OK, &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel}}},
 		rotateCmd(1, "1", 0), &wire.Command{Kind: &wire.Command_AddCell{AddCell: &wire.AddCell{Name: "b", LogId: []byte("b")}}})
-	other = &settingsCell{t: t, s: New(), born: first.born + int64(first.timeUS)}
+	other = &settingsCell{t: t, s: newTestStore(), born: first.born + int64(first.TimeUS())}
 	other.apply(wire.Code_OK, &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
 		ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel, Cell: &wire.NewCell{Id: 1, Name: "b", LogId: []byte("b")},
 	}}}, first.record())
@@ -35,7 +35,7 @@ func newSettingsCells(t *testing.T) (first, other *settingsCell) {
 func (c *settingsCell) apply(want wire.Code, cmds ...*wire.Command) {
 	c.t.Helper()
 	c.index++
-	results, _ := c.s.Apply(c.index, &wire.Entry{TimeUs: c.timeUS, WallUs: c.born + int64(c.timeUS), Commands: cmds})
+	results, _ := c.s.Apply(c.index, &wire.Entry{TimeUs: c.TimeUS(), WallUs: c.born + int64(c.TimeUS()), Commands: cmds})
 	for i, res := range results {
 		if res.Code != want {
 			c.t.Fatalf("%v: got %v, want %v", cmds[i], res.Code, want)
@@ -49,7 +49,7 @@ func (c *settingsCell) apply(want wire.Code, cmds ...*wire.Command) {
 }
 
 func (c *settingsCell) wait(us uint64) {
-	c.timeUS += us
+	c.TimeUS() += us
 	c.apply(wire.Code_OK)
 }
 
@@ -102,7 +102,7 @@ func TestSettingsChangeOnlyInTheFirstCell(t *testing.T) {
 		other.apply(wire.Code_OTHER_CELL, cmd)
 		first.apply(wire.Code_OK, cmd)
 		other.copyFrom(first)
-		got, want := other.s.settings(), first.s.settings()
+		got, want := other.s.Settings(), first.s.Settings()
 		for _, g := range append(got.Keys, want.Keys...) { // they are in each cell's own log time
 			g.MadeUs, g.ReplacedUs = 0, min(g.ReplacedUs, 1)
 		}
@@ -184,8 +184,8 @@ func TestRevocationsAreCopiedInRanges(t *testing.T) {
 	}
 
 	// A range with too many records ends early, and the next range continues it.
-	head := first.s.identityRevocations.read(0, math.MaxUint64, 20)
-	tail := first.s.identityRevocations.read(head.Last+1, math.MaxUint64, 100)
+	head := first.s.RevocationRange(0, math.MaxUint64, 20)
+	tail := first.s.RevocationRange(head.Last+1, math.MaxUint64, 100)
 	if len(head.Revocations) != 20 || len(tail.Revocations) != 31 || !isValidRevocationRange(head) || !isValidRevocationRange(tail) {
 		t.Errorf("the ranges are %v and %v", head, tail)
 	}

@@ -1,24 +1,37 @@
 package store
 
 import (
+	"cmp"
 	"slices"
 
-	"github.com/tidwall/btree"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
+
+func init() {
+	declare((*wire.Command).GetExpectSlots, applyExpectSlots, properties{1, afterInit, anyCell, waitsForSource, followersLag})
+	declare((*wire.Command).GetOfferSlots, applyOfferSlots, properties{1, afterInit, anyCell, waitsForTarget, followersLag})
+	declare((*wire.Command).GetCedeSlots, applyCedeSlots, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetOwnSlots, applyOwnSlots, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
+	declare((*wire.Command).GetForgetSlots, applyForgetSlots, properties{1, afterInit, anyCell, targetMayLackSessions, followersLag})
+}
+
+func waitsForSource(cells Cells, c *wire.Command) bool {
+	return cells.Recovering() || cells.IsFenced(c.GetExpectSlots().GetHandoff().GetSource())
+}
+
+func waitsForTarget(cells Cells, c *wire.Command) bool {
+	return cells.Recovering() || cells.IsFenced(c.GetOfferSlots().GetHandoff().GetTarget())
+}
+
+func targetMayLackSessions(cells Cells, c *wire.Command) bool {
+	return cells.IsFenced(c.GetForgetSlots().GetHandoff().GetTarget())
+}
 
 // holdUSMax bounds how long one OfferSlots makes slots refuse Opens.
 const holdUSMax = 10_000_000
-
-func isValidRun(first, count uint32) bool {
-	return count > 0 && first < wire.Slots && count <= wire.Slots-first
-}
-
-func isValidHandoff(h *wire.Handoff) bool {
-	return isValidRun(h.GetFirst(), h.GetCount()) && h.GetGeneration() > 0 && h.GetSource() != h.GetTarget()
-}
 
 // isSameHandoff reports whether current, which may be nil, is the handoff that a command names.
 func isSameHandoff(current, named *wire.Handoff) bool {
@@ -48,180 +61,115 @@ func withoutSlots(runs []*wire.SlotRange, h *wire.Handoff) (rest []*wire.SlotRan
 	return rest
 }
 
-// otherCellOf is for a session without a row. It reports whether only another cell can answer for the
-// session, and returns the cell to try next (C1).
-func (c *cellState) otherCellOf(session string) (cell uint32, elsewhere bool) {
-	if c.row == nil {
-		return 0, false
-	}
-	slot := wire.SlotOf(session)
-	if c.record().GetIncoming().Contains(slot) && c.imported.Contains(session) && c.row.GetRecovery() == nil {
-		return 0, false // it has ended here, and no cell can open it before the handoff ends
-	}
-	return c.otherHomeOf(session, slot)
-}
-
-// otherHomeOf is otherCellOf for an Open.
-func (c *cellState) otherHomeOf(session string, slot uint32) (cell uint32, elsewhere bool) {
-	own := c.record()
-	if c.row.GetRecovery() != nil {
-		return c.roster.claimOn(slot).cell, true
-	}
-	if out := own.GetOutgoing(); out.Contains(slot) {
-		_, exported := c.exported.Get(session)
-		return out.GetTarget(), exported || c.row.GetCeded() != nil
-	}
-	if in := own.GetIncoming(); in.Contains(slot) {
-		return in.GetSource(), true
-	}
-	newest := c.roster.claimOn(slot)
-	return newest.cell, !newest.known || newest.cell != c.id()
-}
-
-// checkHome returns OK if this cell may open a session, or change its records, although it has no row of it.
-func (s *Store) checkHome(session string) wire.Code {
-	if s.cells.row == nil || s.hasRow(session) {
-		return wire.Code_OK
-	}
-	if _, elsewhere := s.cells.otherHomeOf(session, wire.SlotOf(session)); elsewhere {
-		return wire.Code_OTHER_CELL
-	}
-	return wire.Code_OK
-}
-
 // holdsOpen reports whether the session's slot refuses Opens for the moment, because it is about to be ceded.
-func (s *Store) holdsOpen(session string) bool {
-	return s.timeUS < s.cells.row.GetHoldUntilUs() && s.cells.record().GetOutgoing().Contains(wire.SlotOf(session))
+func holdsOpen(tx *state.Tx, session string) bool {
+	return tx.TimeUS() < tx.Cells().Row().GetHoldUntilUs() && tx.Cells().Own().GetOutgoing().Contains(wire.SlotOf(session))
 }
 
-func (s *Store) applyExpectSlots(c *wire.ExpectSlots, res *wire.Result) {
-	h, own := c.GetHandoff(), s.cells.record()
-	switch {
-	case own == nil || !isValidHandoff(h) || h.GetTarget() != own.GetId():
+func applyExpectSlots(tx *state.Tx, c *wire.ExpectSlots, res *wire.Result) {
+	cells := tx.Cells()
+	switch h, own := c.GetHandoff(), cells.Own(); {
+	case own == nil || !state.IsValidHandoff(h) || h.GetTarget() != own.GetId():
 		res.Code = wire.Code_BAD_REQUEST
-	case s.wallClock.GetPendingUs() > 0: // the jump would make the times of imported sessions early (C6)
+	case tx.WallClock().GetPendingUs() > 0: // the jump would make the times of imported sessions early (C6)
 		res.Code = wire.Code_CHANGE_MISMATCH
-	case isSameHandoff(own.GetIncoming(), h) && !s.Cells().HasRevocationsOfRoster(): // the source exports no more meanwhile (P7)
+	case isSameHandoff(own.GetIncoming(), h) && !cells.HasRevocationsOfRoster(): // the source exports no more meanwhile (P7)
 		res.Code = wire.Code_RETRY
 	case isSameHandoff(own.GetIncoming(), h):
 		res.Duplicate = true
-	case h.GetGeneration() <= s.cells.links[h.GetSource()].GetExpected(), s.isAbandoned(h):
+	case h.GetGeneration() <= cells.Link(h.GetSource()).GetExpected(), isAbandoned(cells, h):
 		res.Code = wire.Code_HANDOFF_ENDED
 	case own.GetRetired():
 		res.Code = wire.Code_TARGET_DRAINING
-	case own.GetIncoming() != nil || countSlotsIn(own.GetSlots(), h) > 0, !s.Cells().HasRevocationsOfRoster():
+	case own.GetIncoming() != nil || countSlotsIn(own.GetSlots(), h) > 0, !cells.HasRevocationsOfRoster():
 		res.Code = wire.Code_RETRY
-	case c.GetFeatureLevel() > s.featureLevel:
+	case c.GetFeatureLevel() > tx.FeatureLevel():
 		res.Code = wire.Code_UPGRADE_NOT_FINAL
-	case c.GetBytes() > uint64(max(s.budgetLeft(), 0)):
+	case c.GetBytes() > uint64(max(tx.BudgetLeft(), 0)):
 		res.Code = wire.Code_BUDGET_EXCEEDED
 	default:
-		s.updateLink(h.GetSource(), func(l *wire.CellLink) { l.Expected = h.GetGeneration() })
-		s.publishRecord(func(r *wire.CellRecord) { r.Incoming = h })
+		tx.UpdateLink(h.GetSource(), func(l *wire.CellLink) { l.Expected = h.GetGeneration() })
+		tx.PublishRecord(func(r *wire.CellRecord) { r.Incoming = h })
 	}
 }
 
 // isAbandoned reports whether the roster shows that the source of a handoff will never offer it.
-func (s *Store) isAbandoned(h *wire.Handoff) bool {
-	source := s.cells.roster.records[h.GetSource()]
-	return s.cells.list().HasRemoved(h.GetSource()) || source.GetRetired() ||
+func isAbandoned(cells Cells, h *wire.Handoff) bool {
+	source := cells.Copy(h.GetSource())
+	return cells.List().HasRemoved(h.GetSource()) || source.GetRetired() ||
 		source.GetGeneration() >= h.GetGeneration() && !isSameHandoff(source.GetOutgoing(), h)
 }
 
 // dropAbandonedArrival ends an incoming handoff that was never offered, and so has brought no session.
-func (s *Store) dropAbandonedArrival() {
-	if h := s.cells.record().GetIncoming(); h != nil && s.cells.imported.Len() == 0 && s.isAbandoned(h) {
-		s.publishRecord(func(r *wire.CellRecord) { r.Incoming = nil })
+func dropAbandonedArrival(tx *state.Tx) {
+	if h := tx.Cells().Own().GetIncoming(); h != nil && tx.Cells().Imported() == 0 && isAbandoned(tx.Cells(), h) {
+		tx.PublishRecord(func(r *wire.CellRecord) { r.Incoming = nil })
 	}
 }
 
-func (s *Store) applyOfferSlots(c *wire.OfferSlots, res *wire.Result) {
-	h, own := c.GetHandoff(), s.cells.record()
-	switch {
-	case own == nil || !isValidHandoff(h) || h.GetSource() != own.GetId() || c.GetHoldUs() > holdUSMax:
+func applyOfferSlots(tx *state.Tx, c *wire.OfferSlots, res *wire.Result) {
+	switch h, own := c.GetHandoff(), tx.Cells().Own(); {
+	case own == nil || !state.IsValidHandoff(h) || h.GetSource() != own.GetId() || c.GetHoldUs() > holdUSMax:
 		res.Code = wire.Code_BAD_REQUEST
-		return
 	case isSameHandoff(own.GetOutgoing(), h):
 		res.Duplicate = c.GetHoldUs() == 0
 	case h.GetGeneration() != own.GetGeneration()+1 || countSlotsIn(own.GetSlots(), h) != h.GetCount():
 		res.Code = wire.Code_HANDOFF_ENDED
-		return
-	case own.GetOutgoing() != nil || !isSameHandoff(s.cells.roster.records[h.GetTarget()].GetIncoming(), h):
+	case own.GetOutgoing() != nil || !isSameHandoff(tx.Cells().Copy(h.GetTarget()).GetIncoming(), h):
 		res.Code = wire.Code_RETRY
-		return
 	default:
-		s.publishRecord(func(r *wire.CellRecord) { r.Outgoing, r.Generation = h, h.GetGeneration() })
+		tx.PublishRecord(func(r *wire.CellRecord) { r.Outgoing, r.Generation = h, h.GetGeneration() })
 	}
-	if c.GetHoldUs() > 0 {
-		s.updateCellRow(func(row *wire.CellRow) { row.HoldUntilUs = s.timeUS + c.GetHoldUs() })
+	if res.Code == wire.Code_OK && c.GetHoldUs() > 0 {
+		tx.UpdateCellRow(func(row *wire.CellRow) { row.HoldUntilUs = tx.TimeUS() + c.GetHoldUs() })
 	}
 }
 
-func (s *Store) applyCedeSlots(c *wire.CedeSlots, res *wire.Result) {
-	switch h := c.GetHandoff(); {
-	case !isSameHandoff(s.cells.record().GetOutgoing(), h):
+func applyCedeSlots(tx *state.Tx, c *wire.CedeSlots, res *wire.Result) {
+	switch h, cells := c.GetHandoff(), tx.Cells(); {
+	case !isSameHandoff(cells.Own().GetOutgoing(), h):
 		res.Code = wire.Code_HANDOFF_ENDED
-	case s.cells.row.GetCeded() != nil:
+	case cells.Row().GetCeded() != nil:
 		res.Duplicate = true
-	case s.Cells().SessionsIn(h) > 0:
+	case cells.SessionsIn(h) > 0:
 		res.Code = wire.Code_SESSIONS_LEFT
 	default:
-		s.updateCellRow(func(row *wire.CellRow) {
-			row.Ceded = &wire.OwnSlots{Handoff: h, Exported: uint64(s.cells.exported.Len()), Epochs: s.epochs, ClockUs: s.openClockUS()}
+		tx.UpdateCellRow(func(row *wire.CellRow) {
+			row.Ceded = &wire.OwnSlots{Handoff: h, Exported: uint64(cells.Exported()), Epochs: tx.Epochs(), ClockUs: cells.OpenClockUS()}
 		})
 	}
 }
 
-func (s *Store) applyOwnSlots(c *wire.OwnSlots, res *wire.Result) {
-	h := c.GetHandoff()
-	switch {
-	case !isSameHandoff(s.cells.record().GetIncoming(), h):
+func applyOwnSlots(tx *state.Tx, c *wire.OwnSlots, res *wire.Result) {
+	switch h := c.GetHandoff(); {
+	case !isSameHandoff(tx.Cells().Own().GetIncoming(), h):
 		res.Code = wire.Code_HANDOFF_ENDED
-		return
-	case c.GetExported() != uint64(s.cells.imported.Len()):
+	case c.GetExported() != uint64(tx.Cells().Imported()):
 		res.Code = wire.Code_SESSIONS_LEFT
-		return
+	default:
+		tx.RaiseEpochs(c.GetEpochs())
+		tx.RaiseOpenClock(c.GetClockUs())
+		tx.PublishRecord(func(r *wire.CellRecord) {
+			r.Incoming, r.Generation = nil, max(r.Generation, h.GetGeneration())
+			r.Slots = append(r.Slots, &wire.SlotRange{First: h.GetFirst(), Count: h.GetCount(), Generation: h.GetGeneration()})
+			slices.SortFunc(r.Slots, func(a, b *wire.SlotRange) int { return cmp.Compare(a.First, b.First) })
+		})
 	}
-	s.epochs = max(s.epochs, c.GetEpochs())
-	s.raiseOpenClock(c.GetClockUs())
-	s.clearImported()
-	s.publishRecord(func(r *wire.CellRecord) {
-		r.Incoming, r.Generation = nil, max(r.Generation, h.GetGeneration())
-		r.Slots = append(r.Slots, &wire.SlotRange{First: h.GetFirst(), Count: h.GetCount(), Generation: h.GetGeneration()})
-		slices.SortFunc(r.Slots, func(a, b *wire.SlotRange) int { return int(a.First) - int(b.First) })
-	})
 }
 
-func (s *Store) applyForgetSlots(c *wire.ForgetSlots, res *wire.Result) {
-	h := c.GetHandoff()
-	switch {
-	case !isSameHandoff(s.cells.row.GetCeded().GetHandoff(), h):
+func applyForgetSlots(tx *state.Tx, c *wire.ForgetSlots, res *wire.Result) {
+	switch h := c.GetHandoff(); {
+	case !isSameHandoff(tx.Cells().Row().GetCeded().GetHandoff(), h):
 		res.Code = wire.Code_HANDOFF_ENDED
-		return
-	case s.cells.roster.claimOn(h.GetFirst()).generation < h.GetGeneration():
+	case tx.Cells().ClaimOn(h.GetFirst()).Generation < h.GetGeneration():
 		res.Code = wire.Code_RETRY
-		return
+	default:
+		// The slots may return after the target has lifted a revocation.
+		tx.LiftRevocationsOf(func(session string) bool { return h.Contains(wire.SlotOf(session)) })
+		tx.UpdateCellRow(func(row *wire.CellRow) { row.Ceded, row.HoldUntilUs = nil, 0 })
+		tx.PublishRecord(func(r *wire.CellRecord) {
+			r.Outgoing, r.Slots = nil, withoutSlots(r.Slots, h)
+			r.Given = append(withoutSlots(r.Given, h), &wire.SlotRange{First: h.GetFirst(), Count: h.GetCount(), Generation: h.GetGeneration()})
+		})
 	}
-	s.clearExported()
-	for _, v := range s.revocations.Items() { // the slots may return after the target has lifted it
-		if v.session != "" && h.Contains(wire.SlotOf(v.session)) {
-			s.removeRevocation(v)
-		}
-	}
-	s.updateCellRow(func(row *wire.CellRow) { row.Ceded, row.HoldUntilUs = nil, 0 })
-	s.publishRecord(func(r *wire.CellRecord) {
-		r.Outgoing, r.Slots = nil, withoutSlots(r.Slots, h)
-		r.Given = append(withoutSlots(r.Given, h), &wire.SlotRange{First: h.GetFirst(), Count: h.GetCount(), Generation: h.GetGeneration()})
-	})
-}
-
-func (s *Store) clearImported() {
-	s.sum ^= s.cells.importedSum
-	s.cells.imported, s.cells.importedSum = btree.Set[string]{}, 0
-}
-
-func (s *Store) clearExported() {
-	s.sum ^= s.cells.exportedSum
-	s.used -= s.cells.exportedBytes
-	s.cells.exported, s.cells.exportedSum, s.cells.exportedBytes = btree.Map[string, *wire.Parcel]{}, 0, 0
 }

@@ -70,10 +70,7 @@ func source(list []*wire.SnapshotRecord) func() (*wire.SnapshotRecord, error) {
 func TestLoadRestoresEverything(t *testing.T) {
 	h := populated(t)
 	list := records(t, h.s.Snapshot())
-	s, err := Load(source(list))
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := load(t, list)
 	checkInvariants(t, s)
 	if s.Hash() != h.s.Hash() || s.Index() != h.s.Index() || s.TimeUS() != h.s.TimeUS() {
 		t.Fatalf("hash %x index %d, want %x %d", s.Hash(), s.Index(), h.s.Hash(), h.s.Index())
@@ -133,36 +130,6 @@ func TestSnapshotIsUnaffectedByWrites(t *testing.T) {
 	h.tick(1000 * second)
 	if diff := diffRecords(want, records(t, first)); diff != "" {
 		t.Fatalf("forgetting shows in the snapshot:\n%s", diff)
-	}
-}
-
-// Each kind of change is applied as the first change after a snapshot, to check that it
-// clones every part that it modifies in place.
-func TestFirstChangeAfterSnapshotClones(t *testing.T) {
-	for name, change := range map[string]func(h *harness) *wire.Command{
-		"replies trimmed": func(h *harness) *wire.Command { return h.ackCmd("s", "c", 2, 0) },
-		"pushes trimmed":  func(h *harness) *wire.Command { return h.ackCmd("s", "c", 0, 1) },
-		"entry replaced":  func(h *harness) *wire.Command { return h.writeCmd("s", "c", 3, 2, put("k", "new")) },
-		"entry deleted":   func(h *harness) *wire.Command { return h.writeCmd("s", "c", 3, 2, del("k")) },
-		"cancelled":       func(h *harness) *wire.Command { return h.cancelCmd("s", "c", 3, 2) },
-		"detached":        func(h *harness) *wire.Command { return h.detachCmd("s", 1) },
-		"attached":        func(h *harness) *wire.Command { return h.attachCmd("s", "a", 9) },
-		"pause noted":     func(h *harness) *wire.Command { return endCmd(h.row("t").History[1].Migration, 5) },
-		"reassigned":      func(h *harness) *wire.Command { return h.assignCmd("t", "w1") },
-		"aborted":         func(h *harness) *wire.Command { return abortCmd(h.row("s").Migration) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			h := populated(t)
-			snap := h.s.Snapshot()
-			want := records(t, snap)
-			h.ok(change(h))
-			if diff := diffRecords(want, records(t, snap)); diff != "" {
-				t.Fatalf("it shows in the snapshot:\n%s", diff)
-			}
-			if h.s.Hash() == snap.hash {
-				t.Fatal("nothing changed")
-			}
-		})
 	}
 }
 

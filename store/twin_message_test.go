@@ -19,7 +19,7 @@ func (w *twin) inbox(session string) (list []*wire.Message) {
 func (w *twin) exchange(r *wire.SessionRow, c *wire.Write) {
 	for _, m := range c.Sends {
 		m.Id, m.From, m.FromEpoch = w.epoch(), r.Id, r.FirstEpoch
-		m.Cause = messageCause(w.cluster.ClusterId, nil, m.Id)
+		m.Cause = xxhash.Sum64(w.cluster.ClusterId) + m.Id
 		if w.sessions[m.To] == nil {
 			m.Failure, m.FailureText = w.gone(m.To), "the receiver does not exist"
 		}
@@ -43,7 +43,7 @@ func (w *twin) announceExpiry(r *wire.SessionRow) bool {
 	}
 	r.ExpiresUs = w.cluster.TimeUs + 60_000_000
 	id := w.epoch()
-	w.messages = append(w.messages, &wire.Message{Id: id, To: r.Id, ExpiresUs: r.ExpiresUs, Cause: messageCause(w.cluster.ClusterId, nil, id)})
+	w.messages = append(w.messages, &wire.Message{Id: id, To: r.Id, ExpiresUs: r.ExpiresUs, Cause: xxhash.Sum64(w.cluster.ClusterId) + id})
 	return true
 }
 

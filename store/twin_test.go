@@ -18,7 +18,7 @@ import (
 // twin is a naive model of the store: plain maps of plain rows, with no indexes,
 // sharing or cached values. The property tests compare the store with it.
 type twin struct {
-	cluster     *wire.ClusterRow
+	cluster     twinCluster
 	index       uint64
 	wall        int64
 	workers     map[string]*wire.WorkerRow
@@ -28,13 +28,22 @@ type twin struct {
 	jobs        map[uint64]*wire.Job
 	revocations map[string]*wire.Revocation // by session NUL identity
 	messages    []*wire.Message             // by id
-	records     []*wire.IdempotencyRecord   // oldest first
-	pushes      []*wire.PastPush            // oldest first
+	records []*state.Record
+	pushes  []twinPush // oldest first
+	held    map[uint64]bool // the first epochs of the sessions that have had a client
+}
+
+// twinCluster holds the values that belong to no session.
+type twinCluster struct {
+	*wire.ClusterRow
+	Position, TimeUs, Epochs, BytesUsed uint64
+	JoinTokens []*wire.JoinToken
+	ApiTokens []*wire.APIToken
 }
 
 func newTwin() *twin {
 	return &twin{
-		cluster: &wire.ClusterRow{}, workers: map[string]*wire.WorkerRow{}, sessions: map[string]*wire.SessionRow{},
+		cluster: twinCluster{ClusterRow: &wire.ClusterRow{}}, held: map[uint64]bool{}, workers: map[string]*wire.WorkerRow{}, sessions: map[string]*wire.SessionRow{},
 		migrations: map[uint64]*wire.Migration{}, closed: map[string]*wire.Closed{}, jobs: map[uint64]*wire.Job{},
 		revocations: map[string]*wire.Revocation{},
 	}
@@ -46,10 +55,11 @@ func (w *twin) apply(index uint64, e *wire.Entry) []*wire.Result {
 	w.cluster.Position = index << 12
 	maps.DeleteFunc(w.closed, func(_ string, c *wire.Closed) bool { return c.UntilUs+w.jumped() < w.cluster.TimeUs })
 	w.dropKeys()
-	w.dropRecordsAndPushes()
+	w.records = slices.DeleteFunc(w.records, func(v *state.Record) bool { return v.UntilUS < w.entryTime() })
 	w.dropJoinTokens()
 	w.dropAPITokens(func(t *wire.APIToken) bool { return t.ExpiresUs != 0 && t.ExpiresUs <= w.cluster.TimeUs })
 	maps.DeleteFunc(w.revocations, func(_ string, v *wire.Revocation) bool { return v.UntilUs != 0 && v.UntilUs <= w.cluster.TimeUs })
+	w.account()
 	var results []*wire.Result
 	for i, c := range e.Commands {
 		w.cluster.Position = index<<12 + uint64(i)
@@ -58,28 +68,30 @@ func (w *twin) apply(index uint64, e *wire.Entry) []*wire.Result {
 		results = append(results, proto.Clone(res).(*wire.Result))
 		w.account()
 	}
+	w.dropPushes()
 	return results
 }
 
 func (w *twin) servers(index uint64, voters []string) {
 	w.cluster.Position = index << 12
-	var rows []*wire.Voter
-	for _, id := range voters {
-		rows = append(rows, &wire.Voter{Id: id})
+	if !slices.Equal(voters, w.cluster.Voters) {
+		w.cluster.VoterConfig, w.cluster.Voters = index, voters
 	}
-	if !slices.EqualFunc(rows, w.cluster.Voters, func(a, b *wire.Voter) bool { return a.Id == b.Id }) {
-		w.cluster.VoterConfig, w.cluster.Voters = index, rows
-	}
+	w.dropPushes()
 }
 
 // account computes the charge of every row.
 func (w *twin) account() {
 	w.cluster.BytesUsed = 0
 	for _, r := range w.sessions {
-		r.Bytes = uint64(2048 + len(r.Id) + len(r.Identity) + len(r.Address))
+		r.StateBytes, r.OutboxPushes = 0, uint32(len(r.Outbox))
 		for _, c := range r.State {
-			r.Bytes += uint64(len(c.Key) + len(c.Value) + 64)
+			r.StateBytes += uint64(len(c.Key) + len(c.Value) + 64)
 		}
+		for _, a := range r.Timers {
+			r.StateBytes += uint64(len(a.Id.Name) + len(a.Id.Key) + len(a.Payload) + max(0, proto.Size(a.State)-384) + 64)
+		}
+		r.Bytes = uint64(2048+len(r.Id)+len(r.Identity)+len(r.Address)) + r.StateBytes
 		for _, c := range r.Clients {
 			r.Bytes += uint64(len(c.Client) + len(c.Identity) + 64)
 			for _, p := range c.Replies {
@@ -87,10 +99,7 @@ func (w *twin) account() {
 			}
 		}
 		for _, p := range r.Outbox {
-			r.Bytes += uint64(len(p.Payload) + 64)
-		}
-		for _, a := range r.Timers {
-			r.Bytes += uint64(len(a.Id.Name) + len(a.Id.Key) + len(a.Payload) + max(0, proto.Size(a.State)-384) + 64)
+			r.Bytes += uint64((len(p.Payload) + 64) * asInt(w.held[r.FirstEpoch]))
 		}
 		for _, m := range r.Members {
 			r.Bytes += uint64(len(m.Id) + len(m.Identity) + 64)
@@ -101,39 +110,25 @@ func (w *twin) account() {
 		w.cluster.BytesUsed += uint64(len(m.Payload) + 1024)
 	}
 	for _, v := range w.records {
-		w.cluster.BytesUsed += twinRecordBytes(v.Reply)
+		w.cluster.BytesUsed += twinRecordBytes(&wire.Reply{Message: v.Message, Payload: v.Payload})
 	}
 	for _, c := range w.closed {
 		w.cluster.BytesUsed += uint64(len(c.Session) + len(c.Nonce) + 64)
 	}
 }
 
-func (w *twin) dump() []*wire.SnapshotRecord {
-	list := []*wire.SnapshotRecord{{Kind: &wire.SnapshotRecord_Cluster{Cluster: w.cluster}}}
-	for _, k := range slices.Sorted(maps.Keys(w.workers)) {
-		list = append(list, &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Worker{Worker: w.workers[k]}})
+func (w *twin) dump() *storetest.Tables {
+	c := w.cluster
+	t := &storetest.Tables{
+		Position: c.Position, TimeUS: c.TimeUs, Epochs: c.Epochs, Bytes: c.BytesUsed, Cluster: c.ClusterRow, JoinTokens: c.JoinTokens, APITokens: c.ApiTokens,
+		Sessions: slices.Collect(maps.Values(w.sessions)), Migrations: slices.Collect(maps.Values(w.migrations)), Jobs: slices.Collect(maps.Values(w.jobs)),
+		Closed: slices.Collect(maps.Values(w.closed)), Revocations: slices.Collect(maps.Values(w.revocations)), Messages: w.messages, Records: w.records,
 	}
-	for _, k := range slices.Sorted(maps.Keys(w.sessions)) {
-		list = append(list, &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Session{Session: w.sessions[k]}})
+	for _, id := range slices.Sorted(maps.Keys(w.workers)) {
+		t.Workers = append(t.Workers, w.workers[id])
 	}
-	for _, k := range slices.Sorted(maps.Keys(w.migrations)) {
-		list = append(list, &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Migration{Migration: w.migrations[k]}})
-	}
-	for _, k := range slices.Sorted(maps.Keys(w.closed)) {
-		list = append(list, &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Closed{Closed: w.closed[k]}})
-	}
-	for _, k := range slices.Sorted(maps.Keys(w.jobs)) {
-		list = append(list, &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Job{Job: w.jobs[k]}})
-	}
-	for _, k := range slices.Sorted(maps.Keys(w.revocations)) {
-		list = append(list, &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Revocation{Revocation: w.revocations[k]}})
-	}
-	for _, k := range slices.Sorted(maps.Keys(w.sessions)) {
-		for _, m := range w.inbox(k) {
-			list = append(list, &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Message{Message: m}})
-		}
-	}
-	return append(list, w.dumpRecordsAndPushes()...)
+	t.Sort()
+	return t
 }
 
 func code(c wire.Code) *wire.Result { return &wire.Result{Code: c} }
@@ -280,7 +275,7 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 }
 
 func (w *twin) setLimits(c *wire.SetLimits) *wire.Result {
-	before := proto.Clone(w.cluster)
+	before := proto.Clone(w.cluster.ClusterRow)
 	if c.ByteBudget == 0 && c.IdentityQuota == nil && c.AddressQuota == nil {
 		return code(wire.Code_BAD_REQUEST)
 	}
@@ -297,7 +292,7 @@ func (w *twin) setLimits(c *wire.SetLimits) *wire.Result {
 	}
 	set(&w.cluster.IdentityQuota, c.IdentityQuota)
 	set(&w.cluster.AddressQuota, c.AddressQuota)
-	return &wire.Result{Duplicate: proto.Equal(before, w.cluster)}
+	return &wire.Result{Duplicate: proto.Equal(before, w.cluster.ClusterRow)}
 }
 
 // overQuota adds up what the holders of a session have, with that much more.
@@ -454,6 +449,12 @@ func (w *twin) gated(c interface {
 		r.Change, res.After = w.cluster.Position, w.cluster.Position
 	}
 	w.account()
+	switch c.(type) {
+	case *wire.Write, *wire.Cancel, *wire.Ack:
+		if res.After != before {
+			res.StateBytes, res.OutboxPushes = r.StateBytes, r.OutboxPushes
+		}
+	}
 	return res
 }
 
@@ -581,7 +582,7 @@ func (w *twin) join(r *wire.SessionRow, client []byte, number uint64) {
 		return !r.Shared || bytes.Equal(a.Client, client)
 	})
 	r.Attachments = append(r.Attachments, &wire.Attachment{Number: number, Client: client})
-	r.AttachHigh, r.ExpiresUs = number, 0
+	r.AttachHigh, r.ExpiresUs, w.held[r.FirstEpoch] = number, 0, true
 	win := (*twinRow)(r).window(client)
 	if win == nil {
 		win = &wire.ClientWindow{Client: client}
@@ -716,9 +717,9 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	replies := node != nil || c.GetClient() != nil
 	// Apply it to a copy and check the result.
 	old, oldUsed := proto.Clone(r).(*wire.SessionRow), w.cluster.BytesUsed
-	state := map[string][]byte{}
+	keys := map[string][]byte{}
 	for _, s := range r.State {
-		state[s.Key] = s.Value
+		keys[s.Key] = s.Value
 	}
 	deletes := (len(c.Changes) > 0 || c.Close) && len(c.Pushes) == 0 && len(c.Timers) == 0 && len(c.Sends) == 0
 	if ran != nil && len(c.Timers) == 1 && len(c.Changes)+len(c.Pushes)+len(c.Sends) == 0 { // the record of a failure
@@ -727,14 +728,14 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	}
 	for _, ch := range c.Changes {
 		if deletes = deletes && ch.Delete; ch.Delete {
-			delete(state, ch.Key)
+			delete(keys, ch.Key)
 		} else {
-			state[ch.Key] = ch.Value
+			keys[ch.Key] = ch.Value
 		}
 	}
 	r.State = nil
-	for _, k := range slices.Sorted(maps.Keys(state)) {
-		r.State = append(r.State, &wire.Change{Key: k, Value: state[k]})
+	for _, k := range slices.Sorted(maps.Keys(keys)) {
+		r.State = append(r.State, &wire.Change{Key: k, Value: keys[k]})
 	}
 	first := node != nil && (*twinRow)(r).window(client) == nil
 	if first {
@@ -771,19 +772,10 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	case len((*twinRow)(r).window(client).GetReplies()) > wire.RepliesMax && replies:
 		return undo(wire.Code_REPLY_CACHE_FULL)
 	}
-	w.account()
-	used := w.cluster.BytesUsed
-	for _, m := range c.Sends {
-		used += uint64(len(m.Payload) + 1024)
-	}
-	if node.GetRecord() != nil {
-		used += twinRecordBytes(c.Reply)
-	}
-	if used > oldUsed && used > w.cluster.ByteBudget && (!deletes && !node.GetRefused() || node.GetRecord() != nil) {
-		return undo(wire.Code_BUDGET_EXCEEDED)
-	}
-	if w.cluster.BytesUsed > oldUsed && !deletes && !node.GetRefused() && w.overQuota(r.Identity, r.Address, 0, 0, r.Shared) {
-		return undo(wire.Code_QUOTA_EXCEEDED)
+	if why := w.checkRoom(r, c, oldUsed, deletes); why != wire.Code_OK {
+		if r.Outbox = r.Outbox[len(r.Outbox)-len(c.Pushes):]; len(r.Attachments) > 0 || w.checkRoom(r, c, oldUsed, deletes) != wire.Code_OK {
+			return undo(why)
+		}
 	}
 	if first {
 		w.dropPast(r)
@@ -796,6 +788,25 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 		res.TimeUs = w.cluster.TimeUs
 	}
 	return res
+}
+
+// checkRoom checks the byte budget and the quotas after the changes of a Write.
+func (w *twin) checkRoom(r *wire.SessionRow, c *wire.Write, oldUsed uint64, deletes bool) wire.Code {
+	w.account()
+	node, used := c.GetNode(), w.cluster.BytesUsed
+	for _, m := range c.Sends {
+		used += uint64(len(m.Payload) + 1024)
+	}
+	if node.GetRecord() != nil {
+		used += twinRecordBytes(c.Reply)
+	}
+	if used > oldUsed && used > w.cluster.ByteBudget && (!deletes && !node.GetRefused() || node.GetRecord() != nil) {
+		return wire.Code_BUDGET_EXCEEDED
+	}
+	if w.cluster.BytesUsed > oldUsed && !deletes && !node.GetRefused() && w.overQuota(r.Identity, r.Address, 0, 0, r.Shared) {
+		return wire.Code_QUOTA_EXCEEDED
+	}
+	return wire.Code_OK
 }
 
 // changeMembers applies the parts of a Write that no budget refuses.
@@ -1068,7 +1079,7 @@ func (w *twin) pivot(c *wire.CommitPivot) *wire.Result {
 			sort.SliceStable(warm, func(i, j int) bool { return cmp.Less(warm[j].Attached, warm[i].Attached) })
 			warm = warm[:1]
 		}
-		w.give(r, m.Target, &wire.OwnerChange{Reason: reasonLabel(m.Reason), By: m.By, Migration: m.Id})
+		w.give(r, m.Target, &wire.OwnerChange{Reason: state.ReasonLabel(m.Reason), By: m.By, Migration: m.Id})
 		w.leave(r, 0)
 		for i, win := range warm {
 			w.join(r, win.Client, uint64(i+1))

@@ -343,7 +343,7 @@ func TestByteBudget(t *testing.T) {
 	h.open("other", "w1")
 	h.attached()
 	h.ok(h.writeCmd("s", "c", 1, 0, put("k", strings.Repeat("v", 1000))))
-	h.s.byteBudget = h.s.used
+	h.useUpBudget(0)
 	h.refuse(wire.Code_BUDGET_EXCEEDED, h.openCmd("t", "w1"))
 	write := h.writeCmd("s", "c", 2, 1, put("l", "v"))
 	h.refuse(wire.Code_BUDGET_EXCEEDED, write)
@@ -368,14 +368,14 @@ func TestByteBudget(t *testing.T) {
 		func() *wire.Command { return h.assignCmd("s", "w3") },
 		func() *wire.Command { return h.closeCmd("other") },
 	} {
-		h.s.byteBudget = h.s.used
-		if h.s.wouldExceedBudget(1) == false {
+		h.useUpBudget(0)
+		if h.s.WouldExceedBudget(1) == false {
 			t.Fatal("the budget is not exhausted")
 		}
 		h.ok(c())
 	}
 	// Closing freed more than its memory takes.
-	h.s.byteBudget = h.s.used + wire.SessionBytesFixed + 1
+	h.useUpBudget(wire.SessionBytesFixed + 1)
 	h.ok(h.openCmd("t", "w1"))
 	h.tick(ttl)
 	h.ok(h.expireCmd("t"))
@@ -385,7 +385,7 @@ func TestByteBudget(t *testing.T) {
 func TestBudgetCountsWhatTheWriteFrees(t *testing.T) {
 	h := newHarness(t).attached()
 	h.ok(h.writeCmd("s", "c", 1, 0, put("k", strings.Repeat("v", 1000))))
-	h.s.byteBudget = h.s.used
+	h.useUpBudget(0)
 	h.ok(h.writeCmd("s", "c", 2, 1, put("k", "v"), put("l", "v")))
 }
 

@@ -40,7 +40,7 @@ func CommitAuditRecord(ctx context.Context, log Proposer, a *wire.NoteAct) (life
 // listAuditRecords returns the recorded acts on a session.
 func (o *Operator) listAuditRecords(session string) []admin.OperatorAct {
 	out := []admin.OperatorAct{}
-	o.cfg.State.View(func(st *store.Store) {
+	o.cfg.State.View(func(st *store.Reader) {
 		for _, a := range st.AuditRecords(session) {
 			out = append(out, admin.OperatorAct{
 				Act: a.GetAct(), Detail: a.GetDetail(), By: a.GetBy(), At: time.UnixMicro(a.GetWallUs()).UTC(),

@@ -24,7 +24,7 @@ func (a apiTokens) list(ctx context.Context, _ struct{}) ([]admin.APITokenInfo, 
 		return nil, err
 	}
 	list := []admin.APITokenInfo{}
-	a.cfg.State.View(func(st *store.Store) {
+	a.cfg.State.View(func(st *store.Reader) {
 		for _, t := range st.APITokens() {
 			list = append(list, describeAPIToken(t, st.TimeUS()))
 		}
@@ -47,7 +47,7 @@ func (a apiTokens) create(ctx context.Context, req admin.APITokenReq) (out admin
 		return out, err
 	}
 	a.cfg.Log.Info("an API token was created", "name", t.Name, "role", t.Role.Label(), "prefix", t.Prefix, "by", t.By)
-	a.cfg.State.View(func(st *store.Store) {
+	a.cfg.State.View(func(st *store.Reader) {
 		out.APITokenInfo = describeAPIToken(cmp.Or(st.APITokenByHash(t.Hash), t), st.TimeUS())
 	})
 	out.MissingIn = strings.Join(lagging, ", ")
@@ -59,7 +59,7 @@ func (a apiTokens) revoke(ctx context.Context, req admin.APITokenRef) (out admin
 		return out, err
 	}
 	var hash []byte
-	a.cfg.State.View(func(st *store.Store) {
+	a.cfg.State.View(func(st *store.Reader) {
 		t := st.APITokenByName(req.Name)
 		hash, out.APITokenInfo = t.GetHash(), describeAPIToken(t, st.TimeUS())
 	})

@@ -117,7 +117,7 @@ func (c cellBackups) fetch(ctx context.Context, cell uint32) (f cellFile, err er
 	if cell == c.o.cells.id() {
 		if err = cfg.CatchUp(ctx); err == nil {
 			var index uint64
-			cfg.State.View(func(st *store.Store) { index = st.Index() })
+			cfg.State.View(func(st *store.Reader) { index = st.Index() })
 			f.file, f.info, err = c.o.SpoolBackup(ctx)
 			f.info.Time, f.info.ClusterID, f.info.Index = cfg.Clock.Wall(), hex.EncodeToString(cfg.ClusterID()), index
 		}

@@ -125,9 +125,9 @@ func (c cellAdmin) addLocalFigures(s admin.CellStatus) admin.CellStatus {
 	leader, _ := c.cfg.Group.Leader()
 	s.Reachable, s.Leader, s.Nodes = leader != "", c.cfg.Roster.WorkerName(leader), workerNames(c.cfg.Roster.Workers())
 	s.Obstacle = c.cfg.CellStats().Obstacle
-	c.cfg.State.View(func(st *store.Store) {
+	c.cfg.State.View(func(st *store.Reader) {
 		s.Sessions = st.Counts().Sessions
-		if h := st.Cells().Row().GetRecord().GetOutgoing(); h != nil && s.Handoff != nil {
+		if h := st.Cells().Own().GetOutgoing(); h != nil && s.Handoff != nil {
 			s.Handoff.Moved, s.Handoff.Remaining = st.Cells().Exported(), st.Cells().SessionsIn(h)
 		}
 	})

@@ -55,7 +55,7 @@ func (f *forgetter) findOverdue() (ids []string) {
 // forget removes a server, unless its worker is still in use. RemoveServer refuses a server that responds.
 func (f *forgetter) forget(ctx context.Context, id string) {
 	inUse := false
-	f.cfg.State.View(func(st *store.Store) {
+	f.cfg.State.View(func(st *store.Reader) {
 		w := st.Worker(id)
 		inUse = w != nil && w.GetState() != wire.WorkerState_WORKER_STATE_FENCED || st.OwnsAnySession(id)
 	})

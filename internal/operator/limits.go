@@ -15,7 +15,7 @@ func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits,
 	if err := o.cfg.CatchUp(ctx); err != nil {
 		return out, err
 	}
-	o.cfg.State.View(func(st *store.Store) {
+	o.cfg.State.View(func(st *store.Reader) {
 		out = admin.Limits{LeaseUS: st.LeaseDuration().Microseconds(), Keys: []admin.KeyQuota{}}
 		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
 		identity, address := st.Quotas()
@@ -78,7 +78,7 @@ func (o *Operator) setQuotas(ctx context.Context, c admin.LimitsChange) error {
 
 // isCountingQuotaUsage reports whether the existing keys of a new quota are still being counted.
 func (o *Operator) isCountingQuotaUsage() (counts bool) {
-	o.cfg.State.View(func(st *store.Store) {
+	o.cfg.State.View(func(st *store.Reader) {
 		list, _ := st.KeyQuotas()
 		counts = slices.ContainsFunc(list, func(q *wire.KeyQuota) bool { return q.GetNext() != 0 })
 	})

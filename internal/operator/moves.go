@@ -114,7 +114,7 @@ func (o *Operator) listMigrations(_ context.Context, req admin.MigrationsReq) ([
 		active[r.Migration] = r
 	}
 	var rows []*wire.Migration
-	o.cfg.State.View(func(st *store.Store) { rows = st.Migrations(req.Limit) })
+	o.cfg.State.View(func(st *store.Reader) { rows = st.Migrations(req.Limit) })
 	out := make([]admin.MigrationInfo, 0, len(rows))
 	for _, m := range rows {
 		info := o.migrationInfo(m)

@@ -50,7 +50,7 @@ type Group interface {
 
 // State is this node's copy of the replicated state.
 type State interface {
-	View(func(*store.Store))
+	View(func(*store.Reader))
 	HashAt(index uint64) (hash, at uint64, ok bool)
 	WriteBackup(w io.Writer) (store.BackupPart, error)
 }

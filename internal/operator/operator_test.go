@@ -39,7 +39,7 @@ type testLog struct {
 	backup    func(io.Writer) error
 }
 
-func (l *testLog) View(fn func(*store.Store)) {
+func (l *testLog) View(fn func(*store.Reader)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	fn(l.store)
@@ -67,7 +67,7 @@ type testGroup struct {
 }
 
 func (g testGroup) ProposeWait(_ context.Context, cmds ...*wire.Command) ([]*wire.Result, error) {
-	g.log.View(func(*store.Store) { g.log.proposers = append(g.log.proposers, g.self) })
+	g.log.View(func(*store.Reader) { g.log.proposers = append(g.log.proposers, g.self) })
 	return g.log.apply(cmds...), nil
 }
 
@@ -155,7 +155,7 @@ func TestDrainIsForwarded(t *testing.T) {
 	if job.Kind != "drain" || job.Node != "n2" || job.By != "ann" {
 		t.Errorf("started %+v", job)
 	}
-	log.View(func(st *store.Store) {
+	log.View(func(st *store.Reader) {
 		if state := st.Worker("n2").GetState(); state != wire.WorkerState_WORKER_STATE_DRAINING || !slices.Equal(log.proposers, []string{"n1"}) {
 			t.Errorf("n2 is %v, proposed by %v", state, log.proposers)
 		}

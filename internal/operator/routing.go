@@ -182,7 +182,7 @@ func forEachCell[Resp any](cells []*wire.CellMember, fn func(cell uint32) (Resp,
 type cellDirectory struct{ cfg *Config }
 
 func (d cellDirectory) read(fn func(store.Cells)) {
-	d.cfg.State.View(func(st *store.Store) { fn(st.Cells()) })
+	d.cfg.State.View(func(st *store.Reader) { fn(st.Cells()) })
 }
 
 // enabled reports whether the cluster has ever had a second cell.
@@ -199,7 +199,7 @@ func (d cellDirectory) id() (id uint32) {
 
 // ownName returns the name of this node's cell for responses. It is "" until the cluster has had a second cell.
 func (d cellDirectory) ownName() (name string) {
-	d.read(func(cells store.Cells) { name = cells.Row().GetRecord().GetName() })
+	d.read(func(cells store.Cells) { name = cells.Own().GetName() })
 	return name
 }
 
@@ -215,7 +215,7 @@ func membersOf(cells store.Cells) []*wire.CellMember {
 		return list.GetMembers()
 	}
 	list := []*wire.CellMember{{Name: wire.FirstCellName, State: wire.CellState_CELL_STATE_ACTIVE}}
-	if own := cells.Row().GetRecord(); own != nil {
+	if own := cells.Own(); own != nil {
 		list = append(list, &wire.CellMember{Id: own.GetId(), Name: own.GetName(), State: wire.CellState_CELL_STATE_NEW})
 	}
 	return list

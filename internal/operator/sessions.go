@@ -29,7 +29,7 @@ func (o *Operator) listSessions(_ context.Context, f admin.SessionFilter) ([]adm
 	}
 	var rows []store.Summary
 	var now uint64
-	o.cfg.State.View(func(st *store.Store) {
+	o.cfg.State.View(func(st *store.Reader) {
 		now = st.TimeUS()
 		switch {
 		case f.Failures:
@@ -72,7 +72,7 @@ func (o *Operator) listUnowned(ctx context.Context, f admin.SessionFilter) ([]ad
 	}
 	var rows []store.Summary
 	var now uint64
-	o.cfg.State.View(func(st *store.Store) {
+	o.cfg.State.View(func(st *store.Reader) {
 		now = st.TimeUS()
 		rows = st.OwnerlessSessions(page)
 	})
@@ -112,7 +112,7 @@ func (o *Operator) loadSession(ctx context.Context, id string) (row *wire.Sessio
 		return nil, sum, 0, err
 	}
 	var gone wire.Code
-	o.cfg.State.View(func(st *store.Store) {
+	o.cfg.State.View(func(st *store.Reader) {
 		row = st.Row(id)
 		sum, _ = st.Session(id)
 		now = st.TimeUS()
@@ -177,7 +177,7 @@ func (o *Operator) explainSession(ctx context.Context, ref admin.SessionRef) (ad
 // addMigrationMetadata adds to a session's history the metadata of its migrations, as far as
 // their records still exist.
 func (o *Operator) addMigrationMetadata(e *admin.Explanation) {
-	o.cfg.State.View(func(st *store.Store) {
+	o.cfg.State.View(func(st *store.Reader) {
 		for i := range e.Changes {
 			if m := st.Migration(e.Changes[i].Migration); m != nil && e.Changes[i].Migration != 0 {
 				e.Changes[i].Metadata = metadataOf(m.GetMetadata())

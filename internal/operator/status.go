@@ -67,9 +67,9 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	out := admin.Status{
 		ClusterID: hex.EncodeToString(o.cfg.ClusterID()), Cell: o.cells.ownName(), LeaderAddr: leaderAddr, Term: stats.Term, AppliedIndex: stats.Applied,
 	}
-	o.cfg.State.View(func(st *store.Store) {
+	o.cfg.State.View(func(st *store.Reader) {
 		counts, c := st.Counts(), st.Cluster()
-		out.FeatureLevel, out.BuildFeatureLevel, out.Epoch = c.GetFeatureLevel(), wire.FeatureLevel, c.GetEpochs()
+		out.FeatureLevel, out.BuildFeatureLevel, out.Epoch = c.GetFeatureLevel(), wire.FeatureLevel, st.Epochs()
 		out.Sessions = admin.SessionTotal{Total: counts.Sessions, Attached: counts.Attached, Migrating: counts.Migrating, Unreadable: st.UnreadableSessions()}
 		out.Keys, _ = st.KeyCount()
 		out.TimeJump = timeJumpOf(st)

@@ -8,14 +8,14 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-func timeJumpOf(st *store.Store) admin.TimeJump {
+func timeJumpOf(st *store.Reader) admin.TimeJump {
 	return admin.TimeJump{PendingUS: st.WallClock().GetPendingUs(), TotalUS: st.JumpedUS()}
 }
 
 func (o *Operator) decideTimeJump(ctx context.Context, d admin.TimeJumpDecision) (out admin.TimeJump, err error) {
 	var recorded *wire.WallClock
 	var voters []string
-	o.cfg.State.View(func(st *store.Store) {
+	o.cfg.State.View(func(st *store.Reader) {
 		recorded = st.WallClock()
 		_, voters = st.Voters()
 	})
@@ -30,6 +30,6 @@ func (o *Operator) decideTimeJump(ctx context.Context, d admin.TimeJumpDecision)
 		c.Decision = wire.JumpDecision_JUMP_DECISION_DISMISS
 	}
 	err = o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SyncTime{SyncTime: c}}, "the jump has been decided meanwhile; see the cluster's status")
-	o.cfg.State.View(func(st *store.Store) { out = timeJumpOf(st) })
+	o.cfg.State.View(func(st *store.Reader) { out = timeJumpOf(st) })
 	return out, err
 }

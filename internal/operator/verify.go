@@ -103,7 +103,7 @@ func (o *Operator) fetchIntervals(ctx context.Context, w *wire.WorkerRow) ([]adm
 		return o.localIntervals(intervalsReq{}), nil
 	}
 	owned := 0
-	o.cfg.State.View(func(st *store.Store) { owned = st.Counts().Owned[w.GetId()] })
+	o.cfg.State.View(func(st *store.Reader) { owned = st.Counts().Owned[w.GetId()] })
 	for parts := uint64(1 + owned/intervalsPart); ; parts *= 2 {
 		all, err := o.fetchIntervalParts(ctx, w, parts)
 		if wire.CodeOf(err) != wire.Code_REPLY_TOO_LARGE || parts >= intervalsPartsMax {
@@ -164,8 +164,8 @@ func (o *Operator) checkIntervalsAgainstLog(v *admin.Verdict, intervals []admin.
 		byEpoch, known := owners[s.Session]
 		if !known {
 			byEpoch = map[uint64]*wire.Owner{}
-			o.cfg.State.View(func(st *store.Store) {
-				for _, h := range st.Row(s.Session).GetHistory() {
+			o.cfg.State.View(func(st *store.Reader) {
+				for _, h := range st.History(s.Session) {
 					byEpoch[h.GetEpoch()] = h.GetOwner()
 				}
 			})

@@ -50,7 +50,7 @@ var methodClaims = admin.Method[struct{}, slotClaims]{Path: "/slot-claims"}
 
 func (a allCells) readClaims(ctx context.Context, _ struct{}) (c slotClaims, err error) {
 	err = a.o.cfg.CatchUp(ctx)
-	a.o.cells.read(func(cells store.Cells) { c = slotClaims{cells.Row().GetRecord(), cells.Row().GetCeded() != nil} })
+	a.o.cells.read(func(cells store.Cells) { c = slotClaims{cells.Own(), cells.Row().GetCeded() != nil} })
 	return c, err
 }
 

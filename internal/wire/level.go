@@ -9,21 +9,25 @@ import "google.golang.org/protobuf/reflect/protoreflect"
 // newestLevel is the newest feature level of the product.
 const newestLevel = 1
 
-// fieldLevels holds the level of each field that was added to log.proto after the first release. A node
-// refuses to propose a command that has a field above the cluster's level.
-var fieldLevels = map[protoreflect.FullName]uint32{
-	"baton.wire.v1.Command.level_probe": newestLevel + 1,
-}
+// fieldLevels holds the level of each field that was added to the message of a command after the first release. A node
+// refuses to propose a command that has a field above the cluster's level. A new command declares its level in
+// package store instead.
+var fieldLevels = map[protoreflect.FullName]uint32{}
 
 // CheckLevel returns UPGRADE_NOT_FINAL if a command has a field that a cluster of the given level must
 // not write.
 func CheckLevel(c *Command, level uint32) error { return checkFieldLevels(c.ProtoReflect(), level) }
 
+// ErrNeedsLevel returns the UPGRADE_NOT_FINAL for a command or field that needs a higher level than the cluster has.
+func ErrNeedsLevel(name protoreflect.Name, needed, level uint32) error {
+	return Errorf(Code_UPGRADE_NOT_FINAL, "%s needs feature level %d, and the cluster has %d: run `baton upgrade finalize`", name, needed, level)
+}
+
 func checkFieldLevels(m protoreflect.Message, level uint32) (err error) {
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		switch needed := fieldLevels[f.FullName()]; {
 		case needed > level:
-			err = Errorf(Code_UPGRADE_NOT_FINAL, "%s needs feature level %d, and the cluster has %d: run `baton upgrade finalize`", f.Name(), needed, level)
+			err = ErrNeedsLevel(f.Name(), needed, level)
 		case f.Message() == nil:
 		case f.IsList():
 			for i := 0; i < v.List().Len() && err == nil; i++ {

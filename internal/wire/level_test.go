@@ -18,12 +18,18 @@ func collectUnleveledFields(m protoreflect.MessageDescriptor, into map[string]bo
 	for i := range m.Fields().Len() {
 		f := m.Fields().Get(i)
 		line := fmt.Sprintf("%s.%d %s %s", m.Name(), f.Number(), f.Cardinality(), f.Kind())
-		if fieldLevels[f.FullName()] == 0 && !into[line] {
+		if fieldLevels[f.FullName()] == 0 && !into[line] && !isNewCommand(line) {
 			if into[line] = true; f.Message() != nil {
 				collectUnleveledFields(f.Message(), into)
 			}
 		}
 	}
+}
+
+// isNewCommand reports whether a field is a command that was not released. Package store checks its level.
+func isNewCommand(line string) bool {
+	released, _ := os.ReadFile(releasedFields)
+	return strings.HasPrefix(line, "Command.") && !strings.Contains(string(released), line)
 }
 
 // TestFormatsOnlyGrow: a released field stays, and a new field has a feature level.
@@ -49,12 +55,13 @@ func TestFormatsOnlyGrow(t *testing.T) {
 }
 
 func TestCheckLevel(t *testing.T) {
-	probe := &Command{Kind: &Command_LevelProbe{LevelProbe: &LevelProbe{}}}
-	write := &Command{Kind: &Command_Write{Write: &Write{Changes: []*Change{{Key: "k"}}, Pushes: [][]byte{nil}}}}
-	if err := CheckLevel(probe, newestLevel); CodeOf(err) != Code_UPGRADE_NOT_FINAL {
-		t.Errorf("a command of the next level: %v", err)
+	fieldLevels["baton.wire.v1.Change.delete"] = 2
+	defer clear(fieldLevels)
+	write := func(c *Change) *Command { return &Command{Kind: &Command_Write{Write: &Write{Changes: []*Change{c}}}} }
+	if err := CheckLevel(write(&Change{Delete: true}), 1); CodeOf(err) != Code_UPGRADE_NOT_FINAL {
+		t.Errorf("a field of the next level: %v", err)
 	}
-	if err := cmp.Or(CheckLevel(probe, newestLevel+1), CheckLevel(write, 1)); err != nil {
+	if err := cmp.Or(CheckLevel(write(&Change{Delete: true}), 2), CheckLevel(write(&Change{Key: "k"}), 1)); err != nil {
 		t.Error(err)
 	}
 }

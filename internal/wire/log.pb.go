@@ -1885,7 +1885,8 @@ type Result struct {
 	Duplicate bool `protobuf:"varint,6,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
 	// Write, Cancel: the reply on record.
 	Reply *Reply `protobuf:"bytes,7,opt,name=reply,proto3" json:"reply,omitempty"`
-	// Open, Attach, Claim, CommitPivot within a cell, ImportSessions of a live session: the row after the command.
+	// Open, Attach, Claim, CommitPivot within a cell, ImportSessions of a live session: the session after the command.
+	// It is partial if the session is large.
 	Row *SessionRow `protobuf:"bytes,8,opt,name=row,proto3" json:"row,omitempty"`
 	// RegisterWorker: the incarnation. Open, Assign, CommitPivot: the epoch.
 	// RotateKeys: the generation. NoteAct, BindClose: the session's first epoch.
@@ -1912,6 +1913,9 @@ type Result struct {
 	Receipts []*Receipt `protobuf:"bytes,501,rep,name=receipts,proto3" json:"receipts,omitempty"`
 	// Open, if the session exists afterwards: the version of the cell's record. 0 in a cluster of one cell.
 	RecordVersion uint64 `protobuf:"varint,600,opt,name=record_version,json=recordVersion,proto3" json:"record_version,omitempty"`
+	// Write, Cancel and Ack that took effect: as in SessionRow, after the command.
+	StateBytes    uint64 `protobuf:"varint,14,opt,name=state_bytes,json=stateBytes,proto3" json:"state_bytes,omitempty"`
+	OutboxPushes  uint32 `protobuf:"varint,15,opt,name=outbox_pushes,json=outboxPushes,proto3" json:"outbox_pushes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2063,6 +2067,20 @@ func (x *Result) GetReceipts() []*Receipt {
 func (x *Result) GetRecordVersion() uint64 {
 	if x != nil {
 		return x.RecordVersion
+	}
+	return 0
+}
+
+func (x *Result) GetStateBytes() uint64 {
+	if x != nil {
+		return x.StateBytes
+	}
+	return 0
+}
+
+func (x *Result) GetOutboxPushes() uint32 {
+	if x != nil {
+		return x.OutboxPushes
 	}
 	return 0
 }
@@ -3390,150 +3408,6 @@ func (x *KeyedCall) GetSecret() uint64 {
 	return 0
 }
 
-// IdempotencyRecord is the outcome of a call that had an idempotency key.
-type IdempotencyRecord struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Position      uint64                 `protobuf:"varint,1,opt,name=position,proto3" json:"position,omitempty"`                       // of the call's Write
-	FirstEpoch    uint64                 `protobuf:"varint,2,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"` // of the session
-	UntilUs       uint64                 `protobuf:"varint,3,opt,name=until_us,json=untilUs,proto3" json:"until_us,omitempty"`          // log time without jumps, up to which the record is kept
-	Call          *KeyedCall             `protobuf:"bytes,4,opt,name=call,proto3" json:"call,omitempty"`
-	Reply         *Reply                 `protobuf:"bytes,5,opt,name=reply,proto3" json:"reply,omitempty"`
-	SessionHash   uint64                 `protobuf:"varint,500,opt,name=session_hash,json=sessionHash,proto3" json:"session_hash,omitempty"` // see SessionHash
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *IdempotencyRecord) Reset() {
-	*x = IdempotencyRecord{}
-	mi := &file_wire_log_proto_msgTypes[20]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *IdempotencyRecord) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*IdempotencyRecord) ProtoMessage() {}
-
-func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[20]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-func (x *IdempotencyRecord) GetPosition() uint64 {
-	if x != nil {
-		return x.Position
-	}
-	return 0
-}
-
-func (x *IdempotencyRecord) GetFirstEpoch() uint64 {
-	if x != nil {
-		return x.FirstEpoch
-	}
-	return 0
-}
-
-func (x *IdempotencyRecord) GetUntilUs() uint64 {
-	if x != nil {
-		return x.UntilUs
-	}
-	return 0
-}
-
-func (x *IdempotencyRecord) GetCall() *KeyedCall {
-	if x != nil {
-		return x.Call
-	}
-	return nil
-}
-
-func (x *IdempotencyRecord) GetReply() *Reply {
-	if x != nil {
-		return x.Reply
-	}
-	return nil
-}
-
-func (x *IdempotencyRecord) GetSessionHash() uint64 {
-	if x != nil {
-		return x.SessionHash
-	}
-	return 0
-}
-
-// PastPush is a push in the push history.
-type PastPush struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Position      uint64                 `protobuf:"varint,1,opt,name=position,proto3" json:"position,omitempty"`                       // of the push's Write
-	FirstEpoch    uint64                 `protobuf:"varint,2,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"` // of the session
-	UntilUs       uint64                 `protobuf:"varint,3,opt,name=until_us,json=untilUs,proto3" json:"until_us,omitempty"`          // log time without jumps, up to which the push is kept
-	Push          *Push                  `protobuf:"bytes,4,opt,name=push,proto3" json:"push,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PastPush) Reset() {
-	*x = PastPush{}
-	mi := &file_wire_log_proto_msgTypes[21]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PastPush) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PastPush) ProtoMessage() {}
-
-func (x *PastPush) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[21]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-func (x *PastPush) GetPosition() uint64 {
-	if x != nil {
-		return x.Position
-	}
-	return 0
-}
-
-func (x *PastPush) GetFirstEpoch() uint64 {
-	if x != nil {
-		return x.FirstEpoch
-	}
-	return 0
-}
-
-func (x *PastPush) GetUntilUs() uint64 {
-	if x != nil {
-		return x.UntilUs
-	}
-	return 0
-}
-
-func (x *PastPush) GetPush() *Push {
-	if x != nil {
-		return x.Push
-	}
-	return nil
-}
-
 // Write is the atomic commit of one run of a handler: its effects and, if it has a caller, its reply.
 type Write struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -3569,7 +3443,7 @@ type Write struct {
 
 func (x *Write) Reset() {
 	*x = Write{}
-	mi := &file_wire_log_proto_msgTypes[22]
+	mi := &file_wire_log_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3581,7 +3455,7 @@ func (x *Write) String() string {
 func (*Write) ProtoMessage() {}
 
 func (x *Write) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[22]
+	mi := &file_wire_log_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3783,7 +3657,7 @@ type ClientOrigin struct {
 
 func (x *ClientOrigin) Reset() {
 	*x = ClientOrigin{}
-	mi := &file_wire_log_proto_msgTypes[23]
+	mi := &file_wire_log_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3795,7 +3669,7 @@ func (x *ClientOrigin) String() string {
 func (*ClientOrigin) ProtoMessage() {}
 
 func (x *ClientOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[23]
+	mi := &file_wire_log_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3864,7 +3738,7 @@ type NodeOrigin struct {
 
 func (x *NodeOrigin) Reset() {
 	*x = NodeOrigin{}
-	mi := &file_wire_log_proto_msgTypes[24]
+	mi := &file_wire_log_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3876,7 +3750,7 @@ func (x *NodeOrigin) String() string {
 func (*NodeOrigin) ProtoMessage() {}
 
 func (x *NodeOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[24]
+	mi := &file_wire_log_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3948,7 +3822,7 @@ type TimerOrigin struct {
 
 func (x *TimerOrigin) Reset() {
 	*x = TimerOrigin{}
-	mi := &file_wire_log_proto_msgTypes[25]
+	mi := &file_wire_log_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3960,7 +3834,7 @@ func (x *TimerOrigin) String() string {
 func (*TimerOrigin) ProtoMessage() {}
 
 func (x *TimerOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[25]
+	mi := &file_wire_log_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3998,7 +3872,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_wire_log_proto_msgTypes[26]
+	mi := &file_wire_log_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4010,7 +3884,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[26]
+	mi := &file_wire_log_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4053,7 +3927,7 @@ type HookOrigin struct {
 
 func (x *HookOrigin) Reset() {
 	*x = HookOrigin{}
-	mi := &file_wire_log_proto_msgTypes[27]
+	mi := &file_wire_log_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4065,7 +3939,7 @@ func (x *HookOrigin) String() string {
 func (*HookOrigin) ProtoMessage() {}
 
 func (x *HookOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[27]
+	mi := &file_wire_log_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4113,7 +3987,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4125,7 +3999,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4243,7 +4117,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4255,7 +4129,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4312,7 +4186,7 @@ type MemberChange struct {
 
 func (x *MemberChange) Reset() {
 	*x = MemberChange{}
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4324,7 +4198,7 @@ func (x *MemberChange) String() string {
 func (*MemberChange) ProtoMessage() {}
 
 func (x *MemberChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4361,7 +4235,7 @@ type TimerID struct {
 
 func (x *TimerID) Reset() {
 	*x = TimerID{}
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4373,7 +4247,7 @@ func (x *TimerID) String() string {
 func (*TimerID) ProtoMessage() {}
 
 func (x *TimerID) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4420,7 +4294,7 @@ type Timer struct {
 
 func (x *Timer) Reset() {
 	*x = Timer{}
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4432,7 +4306,7 @@ func (x *Timer) String() string {
 func (*Timer) ProtoMessage() {}
 
 func (x *Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4502,7 +4376,7 @@ type TimerChange struct {
 
 func (x *TimerChange) Reset() {
 	*x = TimerChange{}
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4514,7 +4388,7 @@ func (x *TimerChange) String() string {
 func (*TimerChange) ProtoMessage() {}
 
 func (x *TimerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4593,7 +4467,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4605,7 +4479,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4641,7 +4515,7 @@ type AttemptRef struct {
 
 func (x *AttemptRef) Reset() {
 	*x = AttemptRef{}
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4653,7 +4527,7 @@ func (x *AttemptRef) String() string {
 func (*AttemptRef) ProtoMessage() {}
 
 func (x *AttemptRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4701,7 +4575,7 @@ type TimerState struct {
 
 func (x *TimerState) Reset() {
 	*x = TimerState{}
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4713,7 +4587,7 @@ func (x *TimerState) String() string {
 func (*TimerState) ProtoMessage() {}
 
 func (x *TimerState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4817,7 +4691,7 @@ type KeptFailure struct {
 
 func (x *KeptFailure) Reset() {
 	*x = KeptFailure{}
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4829,7 +4703,7 @@ func (x *KeptFailure) String() string {
 func (*KeptFailure) ProtoMessage() {}
 
 func (x *KeptFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4894,7 +4768,7 @@ type ResolveFailure struct {
 
 func (x *ResolveFailure) Reset() {
 	*x = ResolveFailure{}
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4906,7 +4780,7 @@ func (x *ResolveFailure) String() string {
 func (*ResolveFailure) ProtoMessage() {}
 
 func (x *ResolveFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4954,7 +4828,7 @@ type TaskReport struct {
 
 func (x *TaskReport) Reset() {
 	*x = TaskReport{}
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4966,7 +4840,7 @@ func (x *TaskReport) String() string {
 func (*TaskReport) ProtoMessage() {}
 
 func (x *TaskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5043,7 +4917,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5055,7 +4929,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5130,7 +5004,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5142,7 +5016,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5206,7 +5080,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5218,7 +5092,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5263,7 +5137,7 @@ type BindClose struct {
 
 func (x *BindClose) Reset() {
 	*x = BindClose{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5275,7 +5149,7 @@ func (x *BindClose) String() string {
 func (*BindClose) ProtoMessage() {}
 
 func (x *BindClose) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5325,7 +5199,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5337,7 +5211,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5412,7 +5286,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5424,7 +5298,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5477,7 +5351,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5489,7 +5363,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5595,7 +5469,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5607,7 +5481,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5647,7 +5521,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5659,7 +5533,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5715,7 +5589,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5727,7 +5601,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5763,7 +5637,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5775,7 +5649,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5822,7 +5696,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5834,7 +5708,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5897,7 +5771,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5909,7 +5783,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5936,7 +5810,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5948,7 +5822,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5974,7 +5848,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5986,7 +5860,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6016,7 +5890,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6028,7 +5902,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6086,7 +5960,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6098,7 +5972,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6143,7 +6017,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6155,7 +6029,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6210,7 +6084,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6222,7 +6096,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6331,7 +6205,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6343,7 +6217,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6405,7 +6279,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6417,7 +6291,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6485,7 +6359,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6497,7 +6371,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6560,7 +6434,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6572,7 +6446,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6640,7 +6514,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6652,7 +6526,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6702,7 +6576,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6714,7 +6588,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6753,7 +6627,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6765,7 +6639,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6848,7 +6722,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6860,7 +6734,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6952,7 +6826,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6964,7 +6838,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7020,7 +6894,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7032,7 +6906,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7078,7 +6952,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7090,7 +6964,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7190,7 +7064,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7202,7 +7076,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7244,7 +7118,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7256,7 +7130,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7295,7 +7169,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7307,7 +7181,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7363,7 +7237,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7375,7 +7249,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7415,7 +7289,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7427,7 +7301,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7485,7 +7359,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7497,7 +7371,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7534,7 +7408,7 @@ type KeyQuota struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Prefix string                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	Bytes  uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"` // 0: no bound
-	// In a ClusterRow: keys with this hash or higher have not been counted yet; 0:
+	// In a snapshot: keys with this hash or higher have not been counted yet; 0:
 	// counting is complete.
 	Next          uint64 `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -7543,7 +7417,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7555,7 +7429,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7601,7 +7475,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7613,7 +7487,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7670,7 +7544,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7682,7 +7556,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7752,7 +7626,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7764,7 +7638,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7843,7 +7717,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7855,7 +7729,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7890,7 +7764,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7902,7 +7776,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7934,7 +7808,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7946,7 +7820,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7993,7 +7867,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8005,7 +7879,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8059,7 +7933,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8071,7 +7945,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8127,7 +8001,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8139,7 +8013,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8168,7 +8042,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8180,7 +8054,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8198,34 +8072,28 @@ func (x *RaiseLevel) GetLevel() uint32 {
 	return 0
 }
 
+// ClusterRow holds the cluster's identity and the settings that rarely change.
 type ClusterRow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	ByteBudget    uint64                 `protobuf:"varint,2,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"`
-	BytesUsed     uint64                 `protobuf:"varint,3,opt,name=bytes_used,json=bytesUsed,proto3" json:"bytes_used,omitempty"`
 	FeatureLevel  uint32                 `protobuf:"varint,4,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
-	TimeUs        uint64                 `protobuf:"varint,5,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"`
-	Epochs        uint64                 `protobuf:"varint,6,opt,name=epochs,proto3" json:"epochs,omitempty"`                                       // the counter behind epochs and incarnations
-	Position      uint64                 `protobuf:"varint,7,opt,name=position,proto3" json:"position,omitempty"`                                   // of the last applied command, or change of servers
 	Keys          []*KeyGeneration       `protobuf:"bytes,8,rep,name=keys,proto3" json:"keys,omitempty"`                                            // sorted by generation; none: generation 0 alone
 	VoterConfig   uint64                 `protobuf:"varint,10,opt,name=voter_config,json=voterConfig,proto3" json:"voter_config,omitempty"`         // log index of the last change of the voters
-	Voters        []*Voter               `protobuf:"bytes,11,rep,name=voters,proto3" json:"voters,omitempty"`                                       // by id
+	Voters        []string               `protobuf:"bytes,11,rep,name=voters,proto3" json:"voters,omitempty"`                                       // sorted ids
 	LeaseUs       uint64                 `protobuf:"varint,12,opt,name=lease_us,json=leaseUs,proto3" json:"lease_us,omitempty"`                     // how long a lease lasts
 	AssignAfterUs uint64                 `protobuf:"varint,70,opt,name=assign_after_us,json=assignAfterUs,proto3" json:"assign_after_us,omitempty"` // log time before which no session gets an owner; 0: none
-	JoinTokens    []*JoinToken           `protobuf:"bytes,85,rep,name=join_tokens,json=joinTokens,proto3" json:"join_tokens,omitempty"`             // by id
 	Acts          []*OperatorAct         `protobuf:"bytes,120,rep,name=acts,proto3" json:"acts,omitempty"`                                          // audit records, oldest first, bounded
 	IdentityQuota *Quota                 `protobuf:"bytes,141,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
 	AddressQuota  *Quota                 `protobuf:"bytes,142,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
-	KeyQuotas     []*KeyQuota            `protobuf:"bytes,143,rep,name=key_quotas,json=keyQuotas,proto3" json:"key_quotas,omitempty"` // sorted by prefix
 	WallClock     *WallClock             `protobuf:"bytes,200,opt,name=wall_clock,json=wallClock,proto3" json:"wall_clock,omitempty"` // absent before the first SyncTime
-	ApiTokens     []*APIToken            `protobuf:"bytes,230,rep,name=api_tokens,json=apiTokens,proto3" json:"api_tokens,omitempty"` // by name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8237,7 +8105,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8262,37 +8130,9 @@ func (x *ClusterRow) GetByteBudget() uint64 {
 	return 0
 }
 
-func (x *ClusterRow) GetBytesUsed() uint64 {
-	if x != nil {
-		return x.BytesUsed
-	}
-	return 0
-}
-
 func (x *ClusterRow) GetFeatureLevel() uint32 {
 	if x != nil {
 		return x.FeatureLevel
-	}
-	return 0
-}
-
-func (x *ClusterRow) GetTimeUs() uint64 {
-	if x != nil {
-		return x.TimeUs
-	}
-	return 0
-}
-
-func (x *ClusterRow) GetEpochs() uint64 {
-	if x != nil {
-		return x.Epochs
-	}
-	return 0
-}
-
-func (x *ClusterRow) GetPosition() uint64 {
-	if x != nil {
-		return x.Position
 	}
 	return 0
 }
@@ -8311,7 +8151,7 @@ func (x *ClusterRow) GetVoterConfig() uint64 {
 	return 0
 }
 
-func (x *ClusterRow) GetVoters() []*Voter {
+func (x *ClusterRow) GetVoters() []string {
 	if x != nil {
 		return x.Voters
 	}
@@ -8330,13 +8170,6 @@ func (x *ClusterRow) GetAssignAfterUs() uint64 {
 		return x.AssignAfterUs
 	}
 	return 0
-}
-
-func (x *ClusterRow) GetJoinTokens() []*JoinToken {
-	if x != nil {
-		return x.JoinTokens
-	}
-	return nil
 }
 
 func (x *ClusterRow) GetActs() []*OperatorAct {
@@ -8360,23 +8193,9 @@ func (x *ClusterRow) GetAddressQuota() *Quota {
 	return nil
 }
 
-func (x *ClusterRow) GetKeyQuotas() []*KeyQuota {
-	if x != nil {
-		return x.KeyQuotas
-	}
-	return nil
-}
-
 func (x *ClusterRow) GetWallClock() *WallClock {
 	if x != nil {
 		return x.WallClock
-	}
-	return nil
-}
-
-func (x *ClusterRow) GetApiTokens() []*APIToken {
-	if x != nil {
-		return x.ApiTokens
 	}
 	return nil
 }
@@ -8396,7 +8215,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8408,7 +8227,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8474,7 +8293,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8486,7 +8305,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8535,7 +8354,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8547,7 +8366,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8625,7 +8444,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8637,7 +8456,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8722,7 +8541,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8734,7 +8553,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8759,45 +8578,6 @@ func (x *JoinTokenUse) GetKeyHash() []byte {
 	return nil
 }
 
-type Voter struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Voter) Reset() {
-	*x = Voter{}
-	mi := &file_wire_log_proto_msgTypes[93]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Voter) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Voter) ProtoMessage() {}
-
-func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-func (x *Voter) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
-}
-
 // KeyGeneration is a root key, from which the keys of its kinds are derived. The newest
 // generation of each kind encrypts; all generations decrypt.
 type KeyGeneration struct {
@@ -8816,7 +8596,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8828,7 +8608,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8919,7 +8699,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8931,7 +8711,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9064,7 +8844,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9076,7 +8856,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9111,7 +8891,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9123,7 +8903,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9165,7 +8945,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9177,7 +8957,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9247,7 +9027,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9259,7 +9039,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9302,7 +9082,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9314,7 +9094,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9395,6 +9175,7 @@ func (x *OwnerChange) GetProcessEnded() bool {
 	return false
 }
 
+// SessionRow describes a session to its owner, or to an operator. It is not stored.
 type SessionRow struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -9430,13 +9211,17 @@ type SessionRow struct {
 	// The version of its slot at its Open, as in Message.
 	SlotGeneration uint64 `protobuf:"varint,601,opt,name=slot_generation,json=slotGeneration,proto3" json:"slot_generation,omitempty"`
 	SlotRecord     uint64 `protobuf:"varint,602,opt,name=slot_record,json=slotRecord,proto3" json:"slot_record,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	StateBytes     uint64 `protobuf:"varint,20,opt,name=state_bytes,json=stateBytes,proto3" json:"state_bytes,omitempty"`       // of keys and timers, counted against StateBytesMax
+	OutboxPushes   uint32 `protobuf:"varint,21,opt,name=outbox_pushes,json=outboxPushes,proto3" json:"outbox_pushes,omitempty"` // the number of pushes in the outbox, which ends with the last push
+	// partial is set if state, outbox, timers, members and the replies of clients are left out.
+	Partial       bool `protobuf:"varint,22,opt,name=partial,proto3" json:"partial,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9448,7 +9233,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9683,6 +9468,27 @@ func (x *SessionRow) GetSlotRecord() uint64 {
 	return 0
 }
 
+func (x *SessionRow) GetStateBytes() uint64 {
+	if x != nil {
+		return x.StateBytes
+	}
+	return 0
+}
+
+func (x *SessionRow) GetOutboxPushes() uint32 {
+	if x != nil {
+		return x.OutboxPushes
+	}
+	return 0
+}
+
+func (x *SessionRow) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
 type Migration struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // position of its BeginMigration
@@ -9712,7 +9518,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9724,7 +9530,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9915,7 +9721,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9927,7 +9733,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10110,7 +9916,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10122,7 +9928,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10160,7 +9966,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10172,7 +9978,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10225,7 +10031,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10237,7 +10043,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10283,31 +10089,66 @@ func (x *Revocation) GetBy() string {
 	return ""
 }
 
-// SnapshotRecord is one record of a snapshot file.
+// Row is a row of a table, as package store/table encodes it.
+type Row struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Row) Reset() {
+	*x = Row{}
+	mi := &file_wire_log_proto_msgTypes[104]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Row) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Row) ProtoMessage() {}
+
+func (x *Row) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[104]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Row) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Row) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+// SnapshotRecord is one record of a snapshot file. The kinds follow each other in this order.
 type SnapshotRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Kind:
 	//
-	//	*SnapshotRecord_Cluster
-	//	*SnapshotRecord_Worker
-	//	*SnapshotRecord_Session
-	//	*SnapshotRecord_Migration
-	//	*SnapshotRecord_Closed
-	//	*SnapshotRecord_End
-	//	*SnapshotRecord_Job
-	//	*SnapshotRecord_Revocation
-	//	*SnapshotRecord_Message
-	//	*SnapshotRecord_IdempotencyRecord
-	//	*SnapshotRecord_PastPush
+	//	*SnapshotRecord_Begin
+	//	*SnapshotRecord_Row
+	//	*SnapshotRecord_KeyQuota
 	//	*SnapshotRecord_KeyWriter
-	//	*SnapshotRecord_Key
 	//	*SnapshotRecord_KeyHistory
-	//	*SnapshotRecord_Cell
-	//	*SnapshotRecord_RosterRecord
-	//	*SnapshotRecord_Link
-	//	*SnapshotRecord_Exported
-	//	*SnapshotRecord_Imported
-	//	*SnapshotRecord_OutgoingMessage
+	//	*SnapshotRecord_Key
+	//	*SnapshotRecord_End
 	Kind          isSnapshotRecord_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -10315,7 +10156,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10327,7 +10168,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10345,100 +10186,28 @@ func (x *SnapshotRecord) GetKind() isSnapshotRecord_Kind {
 	return nil
 }
 
-func (x *SnapshotRecord) GetCluster() *ClusterRow {
+func (x *SnapshotRecord) GetBegin() *SnapshotBegin {
 	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_Cluster); ok {
-			return x.Cluster
+		if x, ok := x.Kind.(*SnapshotRecord_Begin); ok {
+			return x.Begin
 		}
 	}
 	return nil
 }
 
-func (x *SnapshotRecord) GetWorker() *WorkerRow {
+func (x *SnapshotRecord) GetRow() *Row {
 	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_Worker); ok {
-			return x.Worker
+		if x, ok := x.Kind.(*SnapshotRecord_Row); ok {
+			return x.Row
 		}
 	}
 	return nil
 }
 
-func (x *SnapshotRecord) GetSession() *SessionRow {
+func (x *SnapshotRecord) GetKeyQuota() *KeyQuota {
 	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_Session); ok {
-			return x.Session
-		}
-	}
-	return nil
-}
-
-func (x *SnapshotRecord) GetMigration() *Migration {
-	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_Migration); ok {
-			return x.Migration
-		}
-	}
-	return nil
-}
-
-func (x *SnapshotRecord) GetClosed() *Closed {
-	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_Closed); ok {
-			return x.Closed
-		}
-	}
-	return nil
-}
-
-func (x *SnapshotRecord) GetEnd() *SnapshotEnd {
-	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_End); ok {
-			return x.End
-		}
-	}
-	return nil
-}
-
-func (x *SnapshotRecord) GetJob() *Job {
-	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_Job); ok {
-			return x.Job
-		}
-	}
-	return nil
-}
-
-func (x *SnapshotRecord) GetRevocation() *Revocation {
-	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_Revocation); ok {
-			return x.Revocation
-		}
-	}
-	return nil
-}
-
-func (x *SnapshotRecord) GetMessage() *Message {
-	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_Message); ok {
-			return x.Message
-		}
-	}
-	return nil
-}
-
-func (x *SnapshotRecord) GetIdempotencyRecord() *IdempotencyRecord {
-	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_IdempotencyRecord); ok {
-			return x.IdempotencyRecord
-		}
-	}
-	return nil
-}
-
-func (x *SnapshotRecord) GetPastPush() *PastPush {
-	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_PastPush); ok {
-			return x.PastPush
+		if x, ok := x.Kind.(*SnapshotRecord_KeyQuota); ok {
+			return x.KeyQuota
 		}
 	}
 	return nil
@@ -10453,15 +10222,6 @@ func (x *SnapshotRecord) GetKeyWriter() *KeyWriter {
 	return nil
 }
 
-func (x *SnapshotRecord) GetKey() *KeyRow {
-	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_Key); ok {
-			return x.Key
-		}
-	}
-	return nil
-}
-
 func (x *SnapshotRecord) GetKeyHistory() *KeyHistory {
 	if x != nil {
 		if x, ok := x.Kind.(*SnapshotRecord_KeyHistory); ok {
@@ -10471,55 +10231,19 @@ func (x *SnapshotRecord) GetKeyHistory() *KeyHistory {
 	return nil
 }
 
-func (x *SnapshotRecord) GetCell() *CellRow {
+func (x *SnapshotRecord) GetKey() *KeyRow {
 	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_Cell); ok {
-			return x.Cell
+		if x, ok := x.Kind.(*SnapshotRecord_Key); ok {
+			return x.Key
 		}
 	}
 	return nil
 }
 
-func (x *SnapshotRecord) GetRosterRecord() *CellRecord {
+func (x *SnapshotRecord) GetEnd() *SnapshotEnd {
 	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_RosterRecord); ok {
-			return x.RosterRecord
-		}
-	}
-	return nil
-}
-
-func (x *SnapshotRecord) GetLink() *CellLink {
-	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_Link); ok {
-			return x.Link
-		}
-	}
-	return nil
-}
-
-func (x *SnapshotRecord) GetExported() *Parcel {
-	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_Exported); ok {
-			return x.Exported
-		}
-	}
-	return nil
-}
-
-func (x *SnapshotRecord) GetImported() string {
-	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_Imported); ok {
-			return x.Imported
-		}
-	}
-	return ""
-}
-
-func (x *SnapshotRecord) GetOutgoingMessage() *Message {
-	if x != nil {
-		if x, ok := x.Kind.(*SnapshotRecord_OutgoingMessage); ok {
-			return x.OutgoingMessage
+		if x, ok := x.Kind.(*SnapshotRecord_End); ok {
+			return x.End
 		}
 	}
 	return nil
@@ -10529,138 +10253,101 @@ type isSnapshotRecord_Kind interface {
 	isSnapshotRecord_Kind()
 }
 
-type SnapshotRecord_Cluster struct {
-	Cluster *ClusterRow `protobuf:"bytes,1,opt,name=cluster,proto3,oneof"`
+type SnapshotRecord_Begin struct {
+	Begin *SnapshotBegin `protobuf:"bytes,1,opt,name=begin,proto3,oneof"`
 }
 
-type SnapshotRecord_Worker struct {
-	Worker *WorkerRow `protobuf:"bytes,2,opt,name=worker,proto3,oneof"`
+type SnapshotRecord_Row struct {
+	Row *Row `protobuf:"bytes,2,opt,name=row,proto3,oneof"`
 }
 
-type SnapshotRecord_Session struct {
-	Session *SessionRow `protobuf:"bytes,3,opt,name=session,proto3,oneof"`
-}
-
-type SnapshotRecord_Migration struct {
-	Migration *Migration `protobuf:"bytes,4,opt,name=migration,proto3,oneof"`
-}
-
-type SnapshotRecord_Closed struct {
-	Closed *Closed `protobuf:"bytes,5,opt,name=closed,proto3,oneof"`
-}
-
-type SnapshotRecord_End struct {
-	End *SnapshotEnd `protobuf:"bytes,6,opt,name=end,proto3,oneof"`
-}
-
-type SnapshotRecord_Job struct {
-	Job *Job `protobuf:"bytes,7,opt,name=job,proto3,oneof"`
-}
-
-type SnapshotRecord_Revocation struct {
-	Revocation *Revocation `protobuf:"bytes,8,opt,name=revocation,proto3,oneof"`
-}
-
-type SnapshotRecord_Message struct {
-	Message *Message `protobuf:"bytes,9,opt,name=message,proto3,oneof"`
-}
-
-type SnapshotRecord_IdempotencyRecord struct {
-	IdempotencyRecord *IdempotencyRecord `protobuf:"bytes,10,opt,name=idempotency_record,json=idempotencyRecord,proto3,oneof"`
-}
-
-type SnapshotRecord_PastPush struct {
-	PastPush *PastPush `protobuf:"bytes,11,opt,name=past_push,json=pastPush,proto3,oneof"`
+type SnapshotRecord_KeyQuota struct {
+	KeyQuota *KeyQuota `protobuf:"bytes,3,opt,name=key_quota,json=keyQuota,proto3,oneof"`
 }
 
 type SnapshotRecord_KeyWriter struct {
-	KeyWriter *KeyWriter `protobuf:"bytes,400,opt,name=key_writer,json=keyWriter,proto3,oneof"`
-}
-
-type SnapshotRecord_Key struct {
-	Key *KeyRow `protobuf:"bytes,401,opt,name=key,proto3,oneof"`
+	KeyWriter *KeyWriter `protobuf:"bytes,4,opt,name=key_writer,json=keyWriter,proto3,oneof"`
 }
 
 type SnapshotRecord_KeyHistory struct {
-	KeyHistory *KeyHistory `protobuf:"bytes,402,opt,name=key_history,json=keyHistory,proto3,oneof"`
+	KeyHistory *KeyHistory `protobuf:"bytes,5,opt,name=key_history,json=keyHistory,proto3,oneof"`
 }
 
-type SnapshotRecord_Cell struct {
-	Cell *CellRow `protobuf:"bytes,500,opt,name=cell,proto3,oneof"`
+type SnapshotRecord_Key struct {
+	Key *KeyRow `protobuf:"bytes,6,opt,name=key,proto3,oneof"`
 }
 
-type SnapshotRecord_RosterRecord struct {
-	RosterRecord *CellRecord `protobuf:"bytes,501,opt,name=roster_record,json=rosterRecord,proto3,oneof"`
+type SnapshotRecord_End struct {
+	End *SnapshotEnd `protobuf:"bytes,7,opt,name=end,proto3,oneof"`
 }
 
-type SnapshotRecord_Link struct {
-	Link *CellLink `protobuf:"bytes,502,opt,name=link,proto3,oneof"`
-}
+func (*SnapshotRecord_Begin) isSnapshotRecord_Kind() {}
 
-type SnapshotRecord_Exported struct {
-	Exported *Parcel `protobuf:"bytes,503,opt,name=exported,proto3,oneof"`
-}
+func (*SnapshotRecord_Row) isSnapshotRecord_Kind() {}
 
-type SnapshotRecord_Imported struct {
-	Imported string `protobuf:"bytes,504,opt,name=imported,proto3,oneof"` // a session's id
-}
-
-type SnapshotRecord_OutgoingMessage struct {
-	OutgoingMessage *Message `protobuf:"bytes,505,opt,name=outgoing_message,json=outgoingMessage,proto3,oneof"`
-}
-
-func (*SnapshotRecord_Cluster) isSnapshotRecord_Kind() {}
-
-func (*SnapshotRecord_Worker) isSnapshotRecord_Kind() {}
-
-func (*SnapshotRecord_Session) isSnapshotRecord_Kind() {}
-
-func (*SnapshotRecord_Migration) isSnapshotRecord_Kind() {}
-
-func (*SnapshotRecord_Closed) isSnapshotRecord_Kind() {}
-
-func (*SnapshotRecord_End) isSnapshotRecord_Kind() {}
-
-func (*SnapshotRecord_Job) isSnapshotRecord_Kind() {}
-
-func (*SnapshotRecord_Revocation) isSnapshotRecord_Kind() {}
-
-func (*SnapshotRecord_Message) isSnapshotRecord_Kind() {}
-
-func (*SnapshotRecord_IdempotencyRecord) isSnapshotRecord_Kind() {}
-
-func (*SnapshotRecord_PastPush) isSnapshotRecord_Kind() {}
+func (*SnapshotRecord_KeyQuota) isSnapshotRecord_Kind() {}
 
 func (*SnapshotRecord_KeyWriter) isSnapshotRecord_Kind() {}
 
-func (*SnapshotRecord_Key) isSnapshotRecord_Kind() {}
-
 func (*SnapshotRecord_KeyHistory) isSnapshotRecord_Kind() {}
 
-func (*SnapshotRecord_Cell) isSnapshotRecord_Kind() {}
+func (*SnapshotRecord_Key) isSnapshotRecord_Kind() {}
 
-func (*SnapshotRecord_RosterRecord) isSnapshotRecord_Kind() {}
+func (*SnapshotRecord_End) isSnapshotRecord_Kind() {}
 
-func (*SnapshotRecord_Link) isSnapshotRecord_Kind() {}
+// SnapshotBegin is the first record.
+type SnapshotBegin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	FeatureLevel  uint32                 `protobuf:"varint,1,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"` // of the cluster
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
 
-func (*SnapshotRecord_Exported) isSnapshotRecord_Kind() {}
+func (x *SnapshotBegin) Reset() {
+	*x = SnapshotBegin{}
+	mi := &file_wire_log_proto_msgTypes[106]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
 
-func (*SnapshotRecord_Imported) isSnapshotRecord_Kind() {}
+func (x *SnapshotBegin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
 
-func (*SnapshotRecord_OutgoingMessage) isSnapshotRecord_Kind() {}
+func (*SnapshotBegin) ProtoMessage() {}
+
+func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[106]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SnapshotBegin) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
+}
 
 // SnapshotEnd is the last record. The preceding records must match its count and hash.
 type SnapshotEnd struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Records       uint64                 `protobuf:"varint,1,opt,name=records,proto3" json:"records,omitempty"`
 	StateHash     uint64                 `protobuf:"varint,2,opt,name=state_hash,json=stateHash,proto3" json:"state_hash,omitempty"`
+	LastSpace     uint64                 `protobuf:"varint,3,opt,name=last_space,json=lastSpace,proto3" json:"last_space,omitempty"` // the counter of spaces
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10672,7 +10359,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10697,6 +10384,13 @@ func (x *SnapshotEnd) GetStateHash() uint64 {
 	return 0
 }
 
+func (x *SnapshotEnd) GetLastSpace() uint64 {
+	if x != nil {
+		return x.LastSpace
+	}
+	return 0
+}
+
 // LevelProbe stands for the commands of a future release in tests of upgrades. Only builds with the tag
 // baton_nextlevel apply it.
 type LevelProbe struct {
@@ -10707,7 +10401,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10719,7 +10413,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10742,7 +10436,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10754,7 +10448,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10800,7 +10494,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10812,7 +10506,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10870,7 +10564,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10882,7 +10576,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10933,7 +10627,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10945,7 +10639,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11006,7 +10700,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11018,7 +10712,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11172,7 +10866,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11184,7 +10878,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11263,7 +10957,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11275,7 +10969,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11317,14 +11011,18 @@ type CellRow struct {
 	Ceded              *OwnSlots              `protobuf:"bytes,5,opt,name=ceded,proto3" json:"ceded,omitempty"`                                                        // from CedeSlots to ForgetSlots: the command for the target
 	RevocationsVersion uint64                 `protobuf:"varint,540,opt,name=revocations_version,json=revocationsVersion,proto3" json:"revocations_version,omitempty"` // as in the last CopyRoster with revocations
 	Recovery           *CellRecovery          `protobuf:"bytes,570,opt,name=recovery,proto3" json:"recovery,omitempty"`                                                // present while the cell is recovering
-	ClosedCoveredUs    uint64                 `protobuf:"varint,600,opt,name=closed_covered_us,json=closedCoveredUs,proto3" json:"closed_covered_us,omitempty"`        // the record's version has risen since the end of each Closed with a lower until_us
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The numbers of outgoing and of incoming handoffs that have ended. The rows about a handoff have its number in
+	// their keys, so its end voids them at once.
+	Departures      uint64 `protobuf:"varint,6,opt,name=departures,proto3" json:"departures,omitempty"`
+	Arrivals        uint64 `protobuf:"varint,7,opt,name=arrivals,proto3" json:"arrivals,omitempty"`
+	ClosedCoveredUs uint64 `protobuf:"varint,600,opt,name=closed_covered_us,json=closedCoveredUs,proto3" json:"closed_covered_us,omitempty"` // the record's version has risen since the end of each Closed with a lower until_us
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11336,7 +11034,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11396,6 +11094,20 @@ func (x *CellRow) GetRecovery() *CellRecovery {
 	return nil
 }
 
+func (x *CellRow) GetDepartures() uint64 {
+	if x != nil {
+		return x.Departures
+	}
+	return 0
+}
+
+func (x *CellRow) GetArrivals() uint64 {
+	if x != nil {
+		return x.Arrivals
+	}
+	return 0
+}
+
 func (x *CellRow) GetClosedCoveredUs() uint64 {
 	if x != nil {
 		return x.ClosedCoveredUs
@@ -11415,7 +11127,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11427,7 +11139,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11478,7 +11190,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11490,7 +11202,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11575,7 +11287,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11587,7 +11299,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11625,7 +11337,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11637,7 +11349,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11662,27 +11374,29 @@ func (x *Receipt) GetCell() uint32 {
 	return 0
 }
 
-// Parcel is an exported session. The source keeps it, unchanged, until ForgetSlots.
+// Parcel is an exported session, without the rows in its spaces. The source keeps both, unchanged, until ForgetSlots.
 type Parcel struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
-	Row         *SessionRow            `protobuf:"bytes,1,opt,name=row,proto3" json:"row,omitempty"`
+	Session     string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	Header      []byte                 `protobuf:"bytes,9,opt,name=header,proto3" json:"header,omitempty"` // the session's row in the table of sessions
 	Inbox       []*Message             `protobuf:"bytes,2,rep,name=inbox,proto3" json:"inbox,omitempty"`
 	Outgoing    []*Message             `protobuf:"bytes,3,rep,name=outgoing,proto3" json:"outgoing,omitempty"` // the session's messages that have not left its cell
 	Revocations []*Revocation          `protobuf:"bytes,4,rep,name=revocations,proto3" json:"revocations,omitempty"`
-	TimeUs      uint64                 `protobuf:"varint,5,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"` // the source's log time at the export, to which all times above refer
-	Epochs      uint64                 `protobuf:"varint,6,opt,name=epochs,proto3" json:"epochs,omitempty"`               // the source's epoch counter at the export
-	Target      *Owner                 `protobuf:"bytes,7,opt,name=target,proto3" json:"target,omitempty"`
-	Idle        bool                   `protobuf:"varint,8,opt,name=idle,proto3" json:"idle,omitempty"` // the source had no live state and no byte streams, so the row is complete
-	// pushes is the session's push history. It is added when the parcel is sent.
-	Pushes            []*Push `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
-	TargetRecoveredUs uint64  `protobuf:"varint,600,opt,name=target_recovered_us,json=targetRecoveredUs,proto3" json:"target_recovered_us,omitempty"` // CellRecord.recovered_us of the target's cell at the export
+	// The source's log time and time of entries at the export, to which all times of the session refer.
+	TimeUs            uint64 `protobuf:"varint,5,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"`
+	EntryTimeUs       uint64 `protobuf:"varint,10,opt,name=entry_time_us,json=entryTimeUs,proto3" json:"entry_time_us,omitempty"`
+	Epochs            uint64 `protobuf:"varint,6,opt,name=epochs,proto3" json:"epochs,omitempty"`        // the source's epoch counter at the export
+	Migration         uint64 `protobuf:"varint,11,opt,name=migration,proto3" json:"migration,omitempty"` // whose pivot has exported the session; 0: none
+	Target            *Owner `protobuf:"bytes,7,opt,name=target,proto3" json:"target,omitempty"`
+	Idle              bool   `protobuf:"varint,8,opt,name=idle,proto3" json:"idle,omitempty"`                                                        // the source had no live state and no byte streams, so the session is complete
+	TargetRecoveredUs uint64 `protobuf:"varint,600,opt,name=target_recovered_us,json=targetRecoveredUs,proto3" json:"target_recovered_us,omitempty"` // CellRecord.recovered_us of the target's cell at the export
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11694,7 +11408,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11705,9 +11419,16 @@ func (x *Parcel) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-func (x *Parcel) GetRow() *SessionRow {
+func (x *Parcel) GetSession() string {
 	if x != nil {
-		return x.Row
+		return x.Session
+	}
+	return ""
+}
+
+func (x *Parcel) GetHeader() []byte {
+	if x != nil {
+		return x.Header
 	}
 	return nil
 }
@@ -11740,9 +11461,23 @@ func (x *Parcel) GetTimeUs() uint64 {
 	return 0
 }
 
+func (x *Parcel) GetEntryTimeUs() uint64 {
+	if x != nil {
+		return x.EntryTimeUs
+	}
+	return 0
+}
+
 func (x *Parcel) GetEpochs() uint64 {
 	if x != nil {
 		return x.Epochs
+	}
+	return 0
+}
+
+func (x *Parcel) GetMigration() uint64 {
+	if x != nil {
+		return x.Migration
 	}
 	return 0
 }
@@ -11761,18 +11496,67 @@ func (x *Parcel) GetIdle() bool {
 	return false
 }
 
-func (x *Parcel) GetPushes() []*Push {
-	if x != nil {
-		return x.Pushes
-	}
-	return nil
-}
-
 func (x *Parcel) GetTargetRecoveredUs() uint64 {
 	if x != nil {
 		return x.TargetRecoveredUs
 	}
 	return 0
+}
+
+// ParcelPage holds some rows of one space of an exported session.
+type ParcelPage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	Hash          uint64                 `protobuf:"varint,2,opt,name=hash,proto3" json:"hash,omitempty"` // of all rows of the space, so that the pages of different states of the session never mix
+	Rows          []*Row                 `protobuf:"bytes,3,rep,name=rows,proto3" json:"rows,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ParcelPage) Reset() {
+	*x = ParcelPage{}
+	mi := &file_wire_log_proto_msgTypes[122]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ParcelPage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ParcelPage) ProtoMessage() {}
+
+func (x *ParcelPage) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[122]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ParcelPage) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *ParcelPage) GetHash() uint64 {
+	if x != nil {
+		return x.Hash
+	}
+	return 0
+}
+
+func (x *ParcelPage) GetRows() []*Row {
+	if x != nil {
+		return x.Rows
+	}
+	return nil
 }
 
 type CellVersion struct {
@@ -12273,7 +12057,7 @@ func (x *OfferSlots) GetHoldUs() uint64 {
 }
 
 // ImportSessions adds sessions of the arriving slots to the target. It skips sessions that were imported
-// before, and is never refused for lack of space (S9). Refusals: HANDOFF_ENDED; RETRY if the
+// before, and parcels whose pages have not all arrived. It is never refused for lack of space (S9). Refusals: HANDOFF_ENDED; RETRY if the
 // target's roster is older than roster.
 type ImportSessions struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -12282,12 +12066,14 @@ type ImportSessions struct {
 	ClockUs uint64                 `protobuf:"varint,3,opt,name=clock_us,json=clockUs,proto3" json:"clock_us,omitempty"` // the source's open clock, likewise
 	Parcels []*Parcel              `protobuf:"bytes,4,rep,name=parcels,proto3" json:"parcels,omitempty"`
 	// live is set if the target of a move proposes the command, with one parcel. warm is as in CommitPivot.
-	Live bool     `protobuf:"varint,5,opt,name=live,proto3" json:"live,omitempty"`
-	Warm [][]byte `protobuf:"bytes,6,rep,name=warm,proto3" json:"warm,omitempty"`
-	// The remaining fields hold records that exist without a row. Their until_us is the time left.
-	Records       []*IdempotencyRecord `protobuf:"bytes,7,rep,name=records,proto3" json:"records,omitempty"`
-	Closed        []*Closed            `protobuf:"bytes,8,rep,name=closed,proto3" json:"closed,omitempty"`
-	Revocations   []*Revocation        `protobuf:"bytes,9,rep,name=revocations,proto3" json:"revocations,omitempty"`
+	Live  bool          `protobuf:"varint,5,opt,name=live,proto3" json:"live,omitempty"`
+	Warm  [][]byte      `protobuf:"bytes,6,rep,name=warm,proto3" json:"warm,omitempty"`
+	Pages []*ParcelPage `protobuf:"bytes,7,rep,name=pages,proto3" json:"pages,omitempty"` // of these parcels, or of parcels in later commands
+	// rows holds records that outlive their sessions. Their times refer to the source's time_us and entry_time_us.
+	Rows          []*Row        `protobuf:"bytes,8,rep,name=rows,proto3" json:"rows,omitempty"`
+	TimeUs        uint64        `protobuf:"varint,10,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"`
+	EntryTimeUs   uint64        `protobuf:"varint,11,opt,name=entry_time_us,json=entryTimeUs,proto3" json:"entry_time_us,omitempty"`
+	Revocations   []*Revocation `protobuf:"bytes,9,rep,name=revocations,proto3" json:"revocations,omitempty"` // of ids without a session; until_us is the time left
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12359,18 +12145,32 @@ func (x *ImportSessions) GetWarm() [][]byte {
 	return nil
 }
 
-func (x *ImportSessions) GetRecords() []*IdempotencyRecord {
+func (x *ImportSessions) GetPages() []*ParcelPage {
 	if x != nil {
-		return x.Records
+		return x.Pages
 	}
 	return nil
 }
 
-func (x *ImportSessions) GetClosed() []*Closed {
+func (x *ImportSessions) GetRows() []*Row {
 	if x != nil {
-		return x.Closed
+		return x.Rows
 	}
 	return nil
+}
+
+func (x *ImportSessions) GetTimeUs() uint64 {
+	if x != nil {
+		return x.TimeUs
+	}
+	return 0
+}
+
+func (x *ImportSessions) GetEntryTimeUs() uint64 {
+	if x != nil {
+		return x.EntryTimeUs
+	}
+	return 0
 }
 
 func (x *ImportSessions) GetRevocations() []*Revocation {
@@ -13075,7 +12875,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0epurge_sessions\x18\xbc\x04 \x01(\v2\x1c.baton.wire.v1.PurgeSessionsH\x00R\rpurgeSessions\x12:\n" +
 	"\n" +
 	"bind_close\x18\xd8\x04 \x01(\v2\x18.baton.wire.v1.BindCloseH\x00R\tbindCloseB\x06\n" +
-	"\x04kind\"\x87\x05\n" +
+	"\x04kind\"\xcd\x05\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x16\n" +
@@ -13095,7 +12895,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04keys\x18\x90\x03 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x04keys\x12\x13\n" +
 	"\x04cell\x18\xf4\x03 \x01(\rR\x04cell\x123\n" +
 	"\breceipts\x18\xf5\x03 \x03(\v2\x16.baton.wire.v1.ReceiptR\breceipts\x12&\n" +
-	"\x0erecord_version\x18\xd8\x04 \x01(\x04R\rrecordVersion\"\xf0\x02\n" +
+	"\x0erecord_version\x18\xd8\x04 \x01(\x04R\rrecordVersion\x12\x1f\n" +
+	"\vstate_bytes\x18\x0e \x01(\x04R\n" +
+	"stateBytes\x12#\n" +
+	"\routbox_pushes\x18\x0f \x01(\rR\foutboxPushes\"\xf0\x02\n" +
 	"\bLocation\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -13215,21 +13018,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\akey_low\x18\x02 \x01(\x04R\x06keyLow\x12\x14\n" +
 	"\x05share\x18\x03 \x01(\x04R\x05share\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\x04R\x06digest\x12\x16\n" +
-	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\xe9\x01\n" +
-	"\x11IdempotencyRecord\x12\x1a\n" +
-	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x1f\n" +
-	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
-	"firstEpoch\x12\x19\n" +
-	"\buntil_us\x18\x03 \x01(\x04R\auntilUs\x12,\n" +
-	"\x04call\x18\x04 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x04call\x12*\n" +
-	"\x05reply\x18\x05 \x01(\v2\x14.baton.wire.v1.ReplyR\x05reply\x12\"\n" +
-	"\fsession_hash\x18\xf4\x03 \x01(\x04R\vsessionHash\"\x8b\x01\n" +
-	"\bPastPush\x12\x1a\n" +
-	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x1f\n" +
-	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
-	"firstEpoch\x12\x19\n" +
-	"\buntil_us\x18\x03 \x01(\x04R\auntilUs\x12'\n" +
-	"\x04push\x18\x04 \x01(\v2\x13.baton.wire.v1.PushR\x04push\"\xdb\x05\n" +
+	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\xdb\x05\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -13652,36 +13441,25 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04last\x18\x03 \x01(\bR\x04last\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"\xb4\x06\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"\x85\x04\n" +
 	"\n" +
 	"ClusterRow\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
 	"\vbyte_budget\x18\x02 \x01(\x04R\n" +
-	"byteBudget\x12\x1d\n" +
-	"\n" +
-	"bytes_used\x18\x03 \x01(\x04R\tbytesUsed\x12#\n" +
-	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\x12\x17\n" +
-	"\atime_us\x18\x05 \x01(\x04R\x06timeUs\x12\x16\n" +
-	"\x06epochs\x18\x06 \x01(\x04R\x06epochs\x12\x1a\n" +
-	"\bposition\x18\a \x01(\x04R\bposition\x120\n" +
+	"byteBudget\x12#\n" +
+	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\x120\n" +
 	"\x04keys\x18\b \x03(\v2\x1c.baton.wire.v1.KeyGenerationR\x04keys\x12!\n" +
 	"\fvoter_config\x18\n" +
-	" \x01(\x04R\vvoterConfig\x12,\n" +
-	"\x06voters\x18\v \x03(\v2\x14.baton.wire.v1.VoterR\x06voters\x12\x19\n" +
+	" \x01(\x04R\vvoterConfig\x12\x16\n" +
+	"\x06voters\x18\v \x03(\tR\x06voters\x12\x19\n" +
 	"\blease_us\x18\f \x01(\x04R\aleaseUs\x12&\n" +
-	"\x0fassign_after_us\x18F \x01(\x04R\rassignAfterUs\x129\n" +
-	"\vjoin_tokens\x18U \x03(\v2\x18.baton.wire.v1.JoinTokenR\n" +
-	"joinTokens\x12.\n" +
+	"\x0fassign_after_us\x18F \x01(\x04R\rassignAfterUs\x12.\n" +
 	"\x04acts\x18x \x03(\v2\x1a.baton.wire.v1.OperatorActR\x04acts\x12<\n" +
 	"\x0eidentity_quota\x18\x8d\x01 \x01(\v2\x14.baton.wire.v1.QuotaR\ridentityQuota\x12:\n" +
-	"\raddress_quota\x18\x8e\x01 \x01(\v2\x14.baton.wire.v1.QuotaR\faddressQuota\x127\n" +
+	"\raddress_quota\x18\x8e\x01 \x01(\v2\x14.baton.wire.v1.QuotaR\faddressQuota\x128\n" +
 	"\n" +
-	"key_quotas\x18\x8f\x01 \x03(\v2\x17.baton.wire.v1.KeyQuotaR\tkeyQuotas\x128\n" +
-	"\n" +
-	"wall_clock\x18\xc8\x01 \x01(\v2\x18.baton.wire.v1.WallClockR\twallClock\x127\n" +
-	"\n" +
-	"api_tokens\x18\xe6\x01 \x03(\v2\x17.baton.wire.v1.APITokenR\tapiTokens\"\xd7\x01\n" +
+	"wall_clock\x18\xc8\x01 \x01(\v2\x18.baton.wire.v1.WallClockR\twallClock\"\xd7\x01\n" +
 	"\tWallClock\x12\x1b\n" +
 	"\toffset_us\x18\x01 \x01(\x03R\boffsetUs\x12\x18\n" +
 	"\aseveral\x18\x02 \x01(\bR\aseveral\x12\x1b\n" +
@@ -13716,9 +13494,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04uses\x18\f \x03(\v2\x1b.baton.wire.v1.JoinTokenUseR\x04usesJ\x04\b\b\x10\v\"=\n" +
 	"\fJoinTokenUse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
-	"\bkey_hash\x18\x02 \x01(\fR\akeyHash\"\x17\n" +
-	"\x05Voter\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xd2\x01\n" +
+	"\bkey_hash\x18\x02 \x01(\fR\akeyHash\"\xd2\x01\n" +
 	"\rKeyGeneration\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -13779,7 +13555,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
 	"\bpause_us\x18\t \x01(\x04R\apauseUs\x12#\n" +
 	"\rprocess_ended\x18\n" +
-	" \x01(\bR\fprocessEnded\"\xf8\b\n" +
+	" \x01(\bR\fprocessEnded\"\xd8\t\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -13820,7 +13596,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"\brecovery\x18\xd8\x04 \x01(\rR\brecovery\x12(\n" +
 	"\x0fslot_generation\x18\xd9\x04 \x01(\x04R\x0eslotGeneration\x12 \n" +
 	"\vslot_record\x18\xda\x04 \x01(\x04R\n" +
-	"slotRecord\"\x8c\x05\n" +
+	"slotRecord\x12\x1f\n" +
+	"\vstate_bytes\x18\x14 \x01(\x04R\n" +
+	"stateBytes\x12#\n" +
+	"\routbox_pushes\x18\x15 \x01(\rR\foutboxPushes\x12\x18\n" +
+	"\apartial\x18\x16 \x01(\bR\apartial\"\x8c\x05\n" +
 	"\tMigration\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +
@@ -13887,38 +13667,29 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1b\n" +
 	"\tissued_us\x18\x03 \x01(\x03R\bissuedUs\x12\x19\n" +
 	"\buntil_us\x18\x04 \x01(\x04R\auntilUs\x12\x0e\n" +
-	"\x02by\x18\x05 \x01(\tR\x02by\"\xdd\b\n" +
-	"\x0eSnapshotRecord\x125\n" +
-	"\acluster\x18\x01 \x01(\v2\x19.baton.wire.v1.ClusterRowH\x00R\acluster\x122\n" +
-	"\x06worker\x18\x02 \x01(\v2\x18.baton.wire.v1.WorkerRowH\x00R\x06worker\x125\n" +
-	"\asession\x18\x03 \x01(\v2\x19.baton.wire.v1.SessionRowH\x00R\asession\x128\n" +
-	"\tmigration\x18\x04 \x01(\v2\x18.baton.wire.v1.MigrationH\x00R\tmigration\x12/\n" +
-	"\x06closed\x18\x05 \x01(\v2\x15.baton.wire.v1.ClosedH\x00R\x06closed\x12.\n" +
-	"\x03end\x18\x06 \x01(\v2\x1a.baton.wire.v1.SnapshotEndH\x00R\x03end\x12&\n" +
-	"\x03job\x18\a \x01(\v2\x12.baton.wire.v1.JobH\x00R\x03job\x12;\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\"-\n" +
+	"\x03Row\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\"\x82\x03\n" +
+	"\x0eSnapshotRecord\x124\n" +
+	"\x05begin\x18\x01 \x01(\v2\x1c.baton.wire.v1.SnapshotBeginH\x00R\x05begin\x12&\n" +
+	"\x03row\x18\x02 \x01(\v2\x12.baton.wire.v1.RowH\x00R\x03row\x126\n" +
+	"\tkey_quota\x18\x03 \x01(\v2\x17.baton.wire.v1.KeyQuotaH\x00R\bkeyQuota\x129\n" +
 	"\n" +
-	"revocation\x18\b \x01(\v2\x19.baton.wire.v1.RevocationH\x00R\n" +
-	"revocation\x122\n" +
-	"\amessage\x18\t \x01(\v2\x16.baton.wire.v1.MessageH\x00R\amessage\x12Q\n" +
-	"\x12idempotency_record\x18\n" +
-	" \x01(\v2 .baton.wire.v1.IdempotencyRecordH\x00R\x11idempotencyRecord\x126\n" +
-	"\tpast_push\x18\v \x01(\v2\x17.baton.wire.v1.PastPushH\x00R\bpastPush\x12:\n" +
-	"\n" +
-	"key_writer\x18\x90\x03 \x01(\v2\x18.baton.wire.v1.KeyWriterH\x00R\tkeyWriter\x12*\n" +
-	"\x03key\x18\x91\x03 \x01(\v2\x15.baton.wire.v1.KeyRowH\x00R\x03key\x12=\n" +
-	"\vkey_history\x18\x92\x03 \x01(\v2\x19.baton.wire.v1.KeyHistoryH\x00R\n" +
-	"keyHistory\x12-\n" +
-	"\x04cell\x18\xf4\x03 \x01(\v2\x16.baton.wire.v1.CellRowH\x00R\x04cell\x12A\n" +
-	"\rroster_record\x18\xf5\x03 \x01(\v2\x19.baton.wire.v1.CellRecordH\x00R\frosterRecord\x12.\n" +
-	"\x04link\x18\xf6\x03 \x01(\v2\x17.baton.wire.v1.CellLinkH\x00R\x04link\x124\n" +
-	"\bexported\x18\xf7\x03 \x01(\v2\x15.baton.wire.v1.ParcelH\x00R\bexported\x12\x1d\n" +
-	"\bimported\x18\xf8\x03 \x01(\tH\x00R\bimported\x12D\n" +
-	"\x10outgoing_message\x18\xf9\x03 \x01(\v2\x16.baton.wire.v1.MessageH\x00R\x0foutgoingMessageB\x06\n" +
-	"\x04kind\"F\n" +
+	"key_writer\x18\x04 \x01(\v2\x18.baton.wire.v1.KeyWriterH\x00R\tkeyWriter\x12<\n" +
+	"\vkey_history\x18\x05 \x01(\v2\x19.baton.wire.v1.KeyHistoryH\x00R\n" +
+	"keyHistory\x12)\n" +
+	"\x03key\x18\x06 \x01(\v2\x15.baton.wire.v1.KeyRowH\x00R\x03key\x12.\n" +
+	"\x03end\x18\a \x01(\v2\x1a.baton.wire.v1.SnapshotEndH\x00R\x03endB\x06\n" +
+	"\x04kind\"4\n" +
+	"\rSnapshotBegin\x12#\n" +
+	"\rfeature_level\x18\x01 \x01(\rR\ffeatureLevel\"e\n" +
 	"\vSnapshotEnd\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x1d\n" +
 	"\n" +
-	"state_hash\x18\x02 \x01(\x04R\tstateHash\"\f\n" +
+	"state_hash\x18\x02 \x01(\x04R\tstateHash\x12\x1d\n" +
+	"\n" +
+	"last_space\x18\x03 \x01(\x04R\tlastSpace\"\f\n" +
 	"\n" +
 	"LevelProbe\"W\n" +
 	"\tSlotRange\x12\x14\n" +
@@ -13982,7 +13753,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0fRevocationRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\x04R\x04last\x12;\n" +
-	"\vrevocations\x18\x03 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"\xe7\x02\n" +
+	"\vrevocations\x18\x03 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"\xa3\x03\n" +
 	"\aCellRow\x121\n" +
 	"\x06record\x18\x01 \x01(\v2\x19.baton.wire.v1.CellRecordR\x06record\x12\x15\n" +
 	"\x06log_id\x18\x02 \x01(\fR\x05logId\x12&\n" +
@@ -13990,7 +13761,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rhold_until_us\x18\x04 \x01(\x04R\vholdUntilUs\x12-\n" +
 	"\x05ceded\x18\x05 \x01(\v2\x17.baton.wire.v1.OwnSlotsR\x05ceded\x120\n" +
 	"\x13revocations_version\x18\x9c\x04 \x01(\x04R\x12revocationsVersion\x128\n" +
-	"\brecovery\x18\xba\x04 \x01(\v2\x1b.baton.wire.v1.CellRecoveryR\brecovery\x12+\n" +
+	"\brecovery\x18\xba\x04 \x01(\v2\x1b.baton.wire.v1.CellRecoveryR\brecovery\x12\x1e\n" +
+	"\n" +
+	"departures\x18\x06 \x01(\x04R\n" +
+	"departures\x12\x1a\n" +
+	"\barrivals\x18\a \x01(\x04R\barrivals\x12+\n" +
 	"\x11closed_covered_us\x18\xd8\x04 \x01(\x04R\x0fclosedCoveredUs\"e\n" +
 	"\fCellRecovery\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1e\n" +
@@ -14014,18 +13789,26 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\"F\n" +
 	"\aReceipt\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x12\n" +
-	"\x04cell\x18\x02 \x01(\rR\x04cell\"\xa5\x03\n" +
-	"\x06Parcel\x12+\n" +
-	"\x03row\x18\x01 \x01(\v2\x19.baton.wire.v1.SessionRowR\x03row\x12,\n" +
+	"\x04cell\x18\x02 \x01(\rR\x04cell\"\xbf\x03\n" +
+	"\x06Parcel\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x16\n" +
+	"\x06header\x18\t \x01(\fR\x06header\x12,\n" +
 	"\x05inbox\x18\x02 \x03(\v2\x16.baton.wire.v1.MessageR\x05inbox\x122\n" +
 	"\boutgoing\x18\x03 \x03(\v2\x16.baton.wire.v1.MessageR\boutgoing\x12;\n" +
 	"\vrevocations\x18\x04 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\x12\x17\n" +
-	"\atime_us\x18\x05 \x01(\x04R\x06timeUs\x12\x16\n" +
-	"\x06epochs\x18\x06 \x01(\x04R\x06epochs\x12,\n" +
+	"\atime_us\x18\x05 \x01(\x04R\x06timeUs\x12\"\n" +
+	"\rentry_time_us\x18\n" +
+	" \x01(\x04R\ventryTimeUs\x12\x16\n" +
+	"\x06epochs\x18\x06 \x01(\x04R\x06epochs\x12\x1c\n" +
+	"\tmigration\x18\v \x01(\x04R\tmigration\x12,\n" +
 	"\x06target\x18\a \x01(\v2\x14.baton.wire.v1.OwnerR\x06target\x12\x12\n" +
-	"\x04idle\x18\b \x01(\bR\x04idle\x12+\n" +
-	"\x06pushes\x18\t \x03(\v2\x13.baton.wire.v1.PushR\x06pushes\x12/\n" +
-	"\x13target_recovered_us\x18\xd8\x04 \x01(\x04R\x11targetRecoveredUs\";\n" +
+	"\x04idle\x18\b \x01(\bR\x04idle\x12/\n" +
+	"\x13target_recovered_us\x18\xd8\x04 \x01(\x04R\x11targetRecoveredUs\"b\n" +
+	"\n" +
+	"ParcelPage\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x12\n" +
+	"\x04hash\x18\x02 \x01(\x04R\x04hash\x12&\n" +
+	"\x04rows\x18\x03 \x03(\v2\x12.baton.wire.v1.RowR\x04rows\";\n" +
 	"\vCellVersion\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\"\\\n" +
@@ -14060,16 +13843,19 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"OfferSlots\x120\n" +
 	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12\x17\n" +
-	"\ahold_us\x18\x02 \x01(\x04R\x06holdUs\"\x92\x03\n" +
+	"\ahold_us\x18\x02 \x01(\x04R\x06holdUs\"\xbd\x03\n" +
 	"\x0eImportSessions\x120\n" +
 	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x122\n" +
 	"\x06roster\x18\x02 \x03(\v2\x1a.baton.wire.v1.CellVersionR\x06roster\x12\x19\n" +
 	"\bclock_us\x18\x03 \x01(\x04R\aclockUs\x12/\n" +
 	"\aparcels\x18\x04 \x03(\v2\x15.baton.wire.v1.ParcelR\aparcels\x12\x12\n" +
 	"\x04live\x18\x05 \x01(\bR\x04live\x12\x12\n" +
-	"\x04warm\x18\x06 \x03(\fR\x04warm\x12:\n" +
-	"\arecords\x18\a \x03(\v2 .baton.wire.v1.IdempotencyRecordR\arecords\x12-\n" +
-	"\x06closed\x18\b \x03(\v2\x15.baton.wire.v1.ClosedR\x06closed\x12;\n" +
+	"\x04warm\x18\x06 \x03(\fR\x04warm\x12/\n" +
+	"\x05pages\x18\a \x03(\v2\x19.baton.wire.v1.ParcelPageR\x05pages\x12&\n" +
+	"\x04rows\x18\b \x03(\v2\x12.baton.wire.v1.RowR\x04rows\x12\x17\n" +
+	"\atime_us\x18\n" +
+	" \x01(\x04R\x06timeUs\x12\"\n" +
+	"\rentry_time_us\x18\v \x01(\x04R\ventryTimeUs\x12;\n" +
 	"\vrevocations\x18\t \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"=\n" +
 	"\tCedeSlots\x120\n" +
 	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\"\x8b\x01\n" +
@@ -14216,166 +14002,166 @@ const file_wire_log_proto_rawDesc = "" +
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
 var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 145)
 var file_wire_log_proto_goTypes = []any{
-	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
-	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
-	(Reason)(0),               // 2: baton.wire.v1.Reason
-	(JumpDecision)(0),         // 3: baton.wire.v1.JumpDecision
-	(JobKind)(0),              // 4: baton.wire.v1.JobKind
-	(JobState)(0),             // 5: baton.wire.v1.JobState
-	(Placement)(0),            // 6: baton.wire.v1.Placement
-	(KeyKind)(0),              // 7: baton.wire.v1.KeyKind
-	(KeyOpKind)(0),            // 8: baton.wire.v1.KeyOpKind
-	(TokenRole)(0),            // 9: baton.wire.v1.TokenRole
-	(Phase)(0),                // 10: baton.wire.v1.Phase
-	(CellState)(0),            // 11: baton.wire.v1.CellState
-	(ResolveFailure_Step)(0),  // 12: baton.wire.v1.ResolveFailure.Step
-	(*Entry)(nil),             // 13: baton.wire.v1.Entry
-	(*Command)(nil),           // 14: baton.wire.v1.Command
-	(*Result)(nil),            // 15: baton.wire.v1.Result
-	(*Location)(nil),          // 16: baton.wire.v1.Location
-	(*Owner)(nil),             // 17: baton.wire.v1.Owner
-	(*Endpoint)(nil),          // 18: baton.wire.v1.Endpoint
-	(*InitCluster)(nil),       // 19: baton.wire.v1.InitCluster
-	(*SetLease)(nil),          // 20: baton.wire.v1.SetLease
-	(*RegisterWorker)(nil),    // 21: baton.wire.v1.RegisterWorker
-	(*Place)(nil),             // 22: baton.wire.v1.Place
-	(*FenceWorker)(nil),       // 23: baton.wire.v1.FenceWorker
-	(*SetWorkerState)(nil),    // 24: baton.wire.v1.SetWorkerState
-	(*RemoveWorker)(nil),      // 25: baton.wire.v1.RemoveWorker
-	(*OpenSession)(nil),       // 26: baton.wire.v1.OpenSession
-	(*Attach)(nil),            // 27: baton.wire.v1.Attach
-	(*Detach)(nil),            // 28: baton.wire.v1.Detach
-	(*Claim)(nil),             // 29: baton.wire.v1.Claim
-	(*Change)(nil),            // 30: baton.wire.v1.Change
-	(*Reply)(nil),             // 31: baton.wire.v1.Reply
-	(*KeyedCall)(nil),         // 32: baton.wire.v1.KeyedCall
-	(*IdempotencyRecord)(nil), // 33: baton.wire.v1.IdempotencyRecord
-	(*PastPush)(nil),          // 34: baton.wire.v1.PastPush
-	(*Write)(nil),             // 35: baton.wire.v1.Write
-	(*ClientOrigin)(nil),      // 36: baton.wire.v1.ClientOrigin
-	(*NodeOrigin)(nil),        // 37: baton.wire.v1.NodeOrigin
-	(*TimerOrigin)(nil),       // 38: baton.wire.v1.TimerOrigin
-	(*Delivery)(nil),          // 39: baton.wire.v1.Delivery
-	(*HookOrigin)(nil),        // 40: baton.wire.v1.HookOrigin
-	(*Message)(nil),           // 41: baton.wire.v1.Message
-	(*Member)(nil),            // 42: baton.wire.v1.Member
-	(*MemberChange)(nil),      // 43: baton.wire.v1.MemberChange
-	(*TimerID)(nil),           // 44: baton.wire.v1.TimerID
-	(*Timer)(nil),             // 45: baton.wire.v1.Timer
-	(*TimerChange)(nil),       // 46: baton.wire.v1.TimerChange
-	(*Attempt)(nil),           // 47: baton.wire.v1.Attempt
-	(*AttemptRef)(nil),        // 48: baton.wire.v1.AttemptRef
-	(*TimerState)(nil),        // 49: baton.wire.v1.TimerState
-	(*KeptFailure)(nil),       // 50: baton.wire.v1.KeptFailure
-	(*ResolveFailure)(nil),    // 51: baton.wire.v1.ResolveFailure
-	(*TaskReport)(nil),        // 52: baton.wire.v1.TaskReport
-	(*Cancel)(nil),            // 53: baton.wire.v1.Cancel
-	(*Ack)(nil),               // 54: baton.wire.v1.Ack
-	(*CloseSession)(nil),      // 55: baton.wire.v1.CloseSession
-	(*BindClose)(nil),         // 56: baton.wire.v1.BindClose
-	(*Assign)(nil),            // 57: baton.wire.v1.Assign
-	(*Expire)(nil),            // 58: baton.wire.v1.Expire
-	(*BeginMigration)(nil),    // 59: baton.wire.v1.BeginMigration
-	(*Label)(nil),             // 60: baton.wire.v1.Label
-	(*CommitPivot)(nil),       // 61: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),    // 62: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),      // 63: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),          // 64: baton.wire.v1.MoveIdle
-	(*ReadMarker)(nil),        // 65: baton.wire.v1.ReadMarker
-	(*Locate)(nil),            // 66: baton.wire.v1.Locate
-	(*Tick)(nil),              // 67: baton.wire.v1.Tick
-	(*SyncTime)(nil),          // 68: baton.wire.v1.SyncTime
-	(*Pace)(nil),              // 69: baton.wire.v1.Pace
-	(*PlannedMove)(nil),       // 70: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),          // 71: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),         // 72: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),            // 73: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),        // 74: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),     // 75: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),      // 76: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),   // 77: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),          // 78: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),             // 79: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),          // 80: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),         // 81: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),            // 82: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),        // 83: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),        // 84: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),         // 85: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),       // 86: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),         // 87: baton.wire.v1.SetLimits
-	(*Quota)(nil),             // 88: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 89: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 90: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 91: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 92: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 93: baton.wire.v1.CreateAPIToken
-	(*RevokeAPIToken)(nil),    // 94: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 95: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 96: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 97: baton.wire.v1.NoteRun
-	(*Suspects)(nil),          // 98: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),        // 99: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 100: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 101: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 102: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 103: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 104: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 105: baton.wire.v1.JoinTokenUse
-	(*Voter)(nil),             // 106: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),     // 107: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 108: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 109: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 110: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 111: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 112: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 113: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 114: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 115: baton.wire.v1.Migration
-	(*Job)(nil),               // 116: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 117: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 118: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 119: baton.wire.v1.Revocation
-	(*SnapshotRecord)(nil),    // 120: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),       // 121: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),        // 122: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),         // 123: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 124: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 125: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 126: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 127: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 128: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 129: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 130: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 131: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 132: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 133: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 134: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 135: baton.wire.v1.Parcel
-	(*CellVersion)(nil),       // 136: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 137: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 138: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 139: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 140: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 141: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 142: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 143: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 144: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 145: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 146: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 147: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 148: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 149: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 150: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 151: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 152: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 153: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 154: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 155: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 156: baton.wire.v1.PurgeSessions
-	(*Suspects_Run)(nil),      // 157: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 158: baton.wire.v1.Code
-	(Permission)(0),           // 159: baton.wire.v1.Permission
+	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
+	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
+	(Reason)(0),              // 2: baton.wire.v1.Reason
+	(JumpDecision)(0),        // 3: baton.wire.v1.JumpDecision
+	(JobKind)(0),             // 4: baton.wire.v1.JobKind
+	(JobState)(0),            // 5: baton.wire.v1.JobState
+	(Placement)(0),           // 6: baton.wire.v1.Placement
+	(KeyKind)(0),             // 7: baton.wire.v1.KeyKind
+	(KeyOpKind)(0),           // 8: baton.wire.v1.KeyOpKind
+	(TokenRole)(0),           // 9: baton.wire.v1.TokenRole
+	(Phase)(0),               // 10: baton.wire.v1.Phase
+	(CellState)(0),           // 11: baton.wire.v1.CellState
+	(ResolveFailure_Step)(0), // 12: baton.wire.v1.ResolveFailure.Step
+	(*Entry)(nil),            // 13: baton.wire.v1.Entry
+	(*Command)(nil),          // 14: baton.wire.v1.Command
+	(*Result)(nil),           // 15: baton.wire.v1.Result
+	(*Location)(nil),         // 16: baton.wire.v1.Location
+	(*Owner)(nil),            // 17: baton.wire.v1.Owner
+	(*Endpoint)(nil),         // 18: baton.wire.v1.Endpoint
+	(*InitCluster)(nil),      // 19: baton.wire.v1.InitCluster
+	(*SetLease)(nil),         // 20: baton.wire.v1.SetLease
+	(*RegisterWorker)(nil),   // 21: baton.wire.v1.RegisterWorker
+	(*Place)(nil),            // 22: baton.wire.v1.Place
+	(*FenceWorker)(nil),      // 23: baton.wire.v1.FenceWorker
+	(*SetWorkerState)(nil),   // 24: baton.wire.v1.SetWorkerState
+	(*RemoveWorker)(nil),     // 25: baton.wire.v1.RemoveWorker
+	(*OpenSession)(nil),      // 26: baton.wire.v1.OpenSession
+	(*Attach)(nil),           // 27: baton.wire.v1.Attach
+	(*Detach)(nil),           // 28: baton.wire.v1.Detach
+	(*Claim)(nil),            // 29: baton.wire.v1.Claim
+	(*Change)(nil),           // 30: baton.wire.v1.Change
+	(*Reply)(nil),            // 31: baton.wire.v1.Reply
+	(*KeyedCall)(nil),        // 32: baton.wire.v1.KeyedCall
+	(*Write)(nil),            // 33: baton.wire.v1.Write
+	(*ClientOrigin)(nil),     // 34: baton.wire.v1.ClientOrigin
+	(*NodeOrigin)(nil),       // 35: baton.wire.v1.NodeOrigin
+	(*TimerOrigin)(nil),      // 36: baton.wire.v1.TimerOrigin
+	(*Delivery)(nil),         // 37: baton.wire.v1.Delivery
+	(*HookOrigin)(nil),       // 38: baton.wire.v1.HookOrigin
+	(*Message)(nil),          // 39: baton.wire.v1.Message
+	(*Member)(nil),           // 40: baton.wire.v1.Member
+	(*MemberChange)(nil),     // 41: baton.wire.v1.MemberChange
+	(*TimerID)(nil),          // 42: baton.wire.v1.TimerID
+	(*Timer)(nil),            // 43: baton.wire.v1.Timer
+	(*TimerChange)(nil),      // 44: baton.wire.v1.TimerChange
+	(*Attempt)(nil),          // 45: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),       // 46: baton.wire.v1.AttemptRef
+	(*TimerState)(nil),       // 47: baton.wire.v1.TimerState
+	(*KeptFailure)(nil),      // 48: baton.wire.v1.KeptFailure
+	(*ResolveFailure)(nil),   // 49: baton.wire.v1.ResolveFailure
+	(*TaskReport)(nil),       // 50: baton.wire.v1.TaskReport
+	(*Cancel)(nil),           // 51: baton.wire.v1.Cancel
+	(*Ack)(nil),              // 52: baton.wire.v1.Ack
+	(*CloseSession)(nil),     // 53: baton.wire.v1.CloseSession
+	(*BindClose)(nil),        // 54: baton.wire.v1.BindClose
+	(*Assign)(nil),           // 55: baton.wire.v1.Assign
+	(*Expire)(nil),           // 56: baton.wire.v1.Expire
+	(*BeginMigration)(nil),   // 57: baton.wire.v1.BeginMigration
+	(*Label)(nil),            // 58: baton.wire.v1.Label
+	(*CommitPivot)(nil),      // 59: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),   // 60: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),     // 61: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),         // 62: baton.wire.v1.MoveIdle
+	(*ReadMarker)(nil),       // 63: baton.wire.v1.ReadMarker
+	(*Locate)(nil),           // 64: baton.wire.v1.Locate
+	(*Tick)(nil),             // 65: baton.wire.v1.Tick
+	(*SyncTime)(nil),         // 66: baton.wire.v1.SyncTime
+	(*Pace)(nil),             // 67: baton.wire.v1.Pace
+	(*PlannedMove)(nil),      // 68: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),         // 69: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),        // 70: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),           // 71: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),       // 72: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),    // 73: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),     // 74: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),  // 75: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),         // 76: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),            // 77: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),         // 78: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),        // 79: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),           // 80: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),       // 81: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),       // 82: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),        // 83: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),      // 84: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),        // 85: baton.wire.v1.SetLimits
+	(*Quota)(nil),            // 86: baton.wire.v1.Quota
+	(*KeyQuota)(nil),         // 87: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),          // 88: baton.wire.v1.NoteAct
+	(*Revoke)(nil),           // 89: baton.wire.v1.Revoke
+	(*APIToken)(nil),         // 90: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),   // 91: baton.wire.v1.CreateAPIToken
+	(*RevokeAPIToken)(nil),   // 92: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),   // 93: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),    // 94: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),          // 95: baton.wire.v1.NoteRun
+	(*Suspects)(nil),         // 96: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),       // 97: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),       // 98: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),        // 99: baton.wire.v1.WallClock
+	(*TimeJump)(nil),         // 100: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),      // 101: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),        // 102: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),     // 103: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),    // 104: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),        // 105: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),       // 106: baton.wire.v1.Attachment
+	(*CachedReply)(nil),      // 107: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),     // 108: baton.wire.v1.ClientWindow
+	(*Push)(nil),             // 109: baton.wire.v1.Push
+	(*OwnerChange)(nil),      // 110: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),       // 111: baton.wire.v1.SessionRow
+	(*Migration)(nil),        // 112: baton.wire.v1.Migration
+	(*Job)(nil),              // 113: baton.wire.v1.Job
+	(*PauseBucket)(nil),      // 114: baton.wire.v1.PauseBucket
+	(*Closed)(nil),           // 115: baton.wire.v1.Closed
+	(*Revocation)(nil),       // 116: baton.wire.v1.Revocation
+	(*Row)(nil),              // 117: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),   // 118: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),    // 119: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),      // 120: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),       // 121: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),        // 122: baton.wire.v1.SlotRange
+	(*Handoff)(nil),          // 123: baton.wire.v1.Handoff
+	(*CellMember)(nil),       // 124: baton.wire.v1.CellMember
+	(*CellList)(nil),         // 125: baton.wire.v1.CellList
+	(*CellRecord)(nil),       // 126: baton.wire.v1.CellRecord
+	(*Settings)(nil),         // 127: baton.wire.v1.Settings
+	(*RevocationRange)(nil),  // 128: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),          // 129: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),     // 130: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),         // 131: baton.wire.v1.CellLink
+	(*MessageRef)(nil),       // 132: baton.wire.v1.MessageRef
+	(*Receipt)(nil),          // 133: baton.wire.v1.Receipt
+	(*Parcel)(nil),           // 134: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),       // 135: baton.wire.v1.ParcelPage
+	(*CellVersion)(nil),      // 136: baton.wire.v1.CellVersion
+	(*NewCell)(nil),          // 137: baton.wire.v1.NewCell
+	(*AddCell)(nil),          // 138: baton.wire.v1.AddCell
+	(*SetCellState)(nil),     // 139: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),    // 140: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),       // 141: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),       // 142: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),       // 143: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),      // 144: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),       // 145: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),   // 146: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),        // 147: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),         // 148: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),      // 149: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil), // 150: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),  // 151: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),   // 152: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),        // 153: baton.wire.v1.FenceCell
+	(*CellReport)(nil),       // 154: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),    // 155: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),    // 156: baton.wire.v1.PurgeSessions
+	(*Suspects_Run)(nil),     // 157: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 158: baton.wire.v1.Code
+	(Permission)(0),          // 159: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -14387,41 +14173,41 @@ var file_wire_log_proto_depIdxs = []int32{
 	27,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
 	28,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
 	29,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
-	35,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	53,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	54,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	55,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	57,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	58,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	59,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	61,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	62,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	63,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	65,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	66,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	67,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	71,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	72,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	73,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	74,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	33,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
+	51,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	52,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	53,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	55,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	56,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	57,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	59,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	60,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	61,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	63,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	64,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	65,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	69,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	70,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	71,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	72,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	20,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	25,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	75,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	76,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	77,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	78,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	87,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	90,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	99,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	97,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	91,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	95,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	96,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	64,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	68,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	93,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	94,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	122, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	73,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	74,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	75,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	76,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	85,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	88,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	97,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	95,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	89,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	93,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	94,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	62,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	66,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	91,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	92,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	121, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
 	138, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
 	139, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
 	140, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
@@ -14440,15 +14226,15 @@ var file_wire_log_proto_depIdxs = []int32{
 	153, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
 	155, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
 	156, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	56,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	54,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
 	158, // 63: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	31,  // 64: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	114, // 65: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	115, // 66: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	111, // 65: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	112, // 66: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	16,  // 67: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	116, // 68: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	81,  // 69: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	134, // 70: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	113, // 68: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	79,  // 69: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	133, // 70: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	17,  // 71: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	18,  // 72: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
 	158, // 73: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
@@ -14461,194 +14247,174 @@ var file_wire_log_proto_depIdxs = []int32{
 	17,  // 80: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	17,  // 81: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
 	158, // 82: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	32,  // 83: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
-	31,  // 84: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
-	112, // 85: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
-	17,  // 86: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	36,  // 87: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	37,  // 88: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	38,  // 89: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	39,  // 90: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	40,  // 91: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	31,  // 92: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	30,  // 93: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	46,  // 94: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	41,  // 95: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	43,  // 96: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	17,  // 97: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	32,  // 98: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	48,  // 99: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	44,  // 100: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	158, // 101: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	158, // 102: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	42,  // 103: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 104: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	44,  // 105: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	49,  // 106: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	47,  // 107: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	44,  // 108: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	49,  // 109: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	47,  // 110: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	17,  // 111: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	44,  // 112: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	31,  // 113: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	50,  // 114: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	31,  // 115: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	31,  // 116: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	44,  // 117: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 118: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	48,  // 119: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	31,  // 120: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	17,  // 121: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	17,  // 122: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	17,  // 123: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	32,  // 124: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	17,  // 125: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	17,  // 126: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	17,  // 127: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 128: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	60,  // 129: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	17,  // 130: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	70,  // 131: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	17,  // 132: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	17,  // 133: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 134: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 135: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	70,  // 136: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	17,  // 137: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	69,  // 138: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 139: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 140: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	69,  // 141: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 142: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	158, // 143: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	79,  // 144: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 145: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	158, // 146: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	80,  // 147: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	80,  // 148: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	84,  // 149: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	86,  // 150: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	81,  // 151: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	88,  // 152: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	88,  // 153: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	89,  // 154: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 155: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	159, // 156: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	92,  // 157: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	17,  // 158: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	157, // 159: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	107, // 160: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	106, // 161: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	104, // 162: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	103, // 163: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	88,  // 164: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	88,  // 165: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	89,  // 166: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	101, // 167: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	92,  // 168: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
-	102, // 169: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	105, // 170: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	18,  // 171: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 172: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	22,  // 173: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	31,  // 174: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	110, // 175: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	17,  // 176: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	17,  // 177: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	109, // 178: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	30,  // 179: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	111, // 180: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	112, // 181: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	113, // 182: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	45,  // 183: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	42,  // 184: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 185: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	17,  // 186: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 187: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 188: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	60,  // 189: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 190: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 191: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	69,  // 192: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 193: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	158, // 194: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	117, // 195: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	70,  // 196: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	17,  // 197: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	158, // 198: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	100, // 199: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	108, // 200: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	114, // 201: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	115, // 202: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	118, // 203: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	121, // 204: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	116, // 205: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	119, // 206: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	41,  // 207: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
-	33,  // 208: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
-	34,  // 209: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
-	85,  // 210: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	82,  // 211: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	83,  // 212: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	130, // 213: baton.wire.v1.SnapshotRecord.cell:type_name -> baton.wire.v1.CellRow
-	127, // 214: baton.wire.v1.SnapshotRecord.roster_record:type_name -> baton.wire.v1.CellRecord
-	132, // 215: baton.wire.v1.SnapshotRecord.link:type_name -> baton.wire.v1.CellLink
-	135, // 216: baton.wire.v1.SnapshotRecord.exported:type_name -> baton.wire.v1.Parcel
-	41,  // 217: baton.wire.v1.SnapshotRecord.outgoing_message:type_name -> baton.wire.v1.Message
-	11,  // 218: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	125, // 219: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	123, // 220: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	124, // 221: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	124, // 222: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	126, // 223: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	123, // 224: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	132, // 225: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	108, // 226: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	128, // 227: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	107, // 228: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	92,  // 229: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	88,  // 230: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	88,  // 231: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	89,  // 232: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	119, // 233: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	127, // 234: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	148, // 235: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	131, // 236: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	133, // 237: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	134, // 238: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	158, // 239: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	114, // 240: baton.wire.v1.Parcel.row:type_name -> baton.wire.v1.SessionRow
-	41,  // 241: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	41,  // 242: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	119, // 243: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	17,  // 244: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	112, // 245: baton.wire.v1.Parcel.pushes:type_name -> baton.wire.v1.Push
-	11,  // 246: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	127, // 247: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	129, // 248: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	124, // 249: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	124, // 250: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	124, // 251: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	136, // 252: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	135, // 253: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	33,  // 254: baton.wire.v1.ImportSessions.records:type_name -> baton.wire.v1.IdempotencyRecord
-	118, // 255: baton.wire.v1.ImportSessions.closed:type_name -> baton.wire.v1.Closed
-	119, // 256: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	124, // 257: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	124, // 258: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	124, // 259: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	41,  // 260: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	134, // 261: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	127, // 262: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	132, // 263: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	154, // 264: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	127, // 265: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	266, // [266:266] is the sub-list for method output_type
-	266, // [266:266] is the sub-list for method input_type
-	266, // [266:266] is the sub-list for extension type_name
-	266, // [266:266] is the sub-list for extension extendee
-	0,   // [0:266] is the sub-list for field type_name
+	17,  // 83: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	34,  // 84: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	35,  // 85: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	36,  // 86: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	37,  // 87: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	38,  // 88: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	31,  // 89: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	30,  // 90: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	44,  // 91: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	39,  // 92: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	41,  // 93: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	17,  // 94: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	32,  // 95: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	46,  // 96: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	42,  // 97: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	158, // 98: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	158, // 99: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	40,  // 100: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 101: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	42,  // 102: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	47,  // 103: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	45,  // 104: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	42,  // 105: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	47,  // 106: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	45,  // 107: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	17,  // 108: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	42,  // 109: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	31,  // 110: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	48,  // 111: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	31,  // 112: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	31,  // 113: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	42,  // 114: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 115: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	46,  // 116: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 117: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	17,  // 118: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	17,  // 119: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	17,  // 120: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	32,  // 121: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	17,  // 122: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	17,  // 123: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	17,  // 124: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 125: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	58,  // 126: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	17,  // 127: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	68,  // 128: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	17,  // 129: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	17,  // 130: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 131: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 132: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	68,  // 133: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	17,  // 134: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	67,  // 135: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 136: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 137: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	67,  // 138: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 139: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	158, // 140: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	77,  // 141: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 142: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	158, // 143: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	78,  // 144: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	78,  // 145: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	82,  // 146: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	84,  // 147: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	79,  // 148: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	86,  // 149: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	86,  // 150: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	87,  // 151: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 152: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	159, // 153: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	90,  // 154: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	17,  // 155: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	157, // 156: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	104, // 157: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	101, // 158: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	86,  // 159: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	86,  // 160: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	99,  // 161: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	100, // 162: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	103, // 163: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	18,  // 164: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 165: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	22,  // 166: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	31,  // 167: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	107, // 168: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	17,  // 169: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	17,  // 170: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	106, // 171: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	30,  // 172: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	108, // 173: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	109, // 174: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	110, // 175: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	43,  // 176: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	40,  // 177: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 178: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	17,  // 179: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 180: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 181: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	58,  // 182: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 183: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 184: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	67,  // 185: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 186: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	158, // 187: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	114, // 188: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	68,  // 189: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	17,  // 190: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	158, // 191: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	119, // 192: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	117, // 193: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	87,  // 194: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	83,  // 195: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	81,  // 196: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	80,  // 197: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	120, // 198: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 199: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	124, // 200: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	122, // 201: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	123, // 202: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	123, // 203: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	125, // 204: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	122, // 205: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	131, // 206: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	105, // 207: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	127, // 208: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	104, // 209: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	90,  // 210: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	86,  // 211: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	86,  // 212: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	87,  // 213: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	116, // 214: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	126, // 215: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	148, // 216: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	130, // 217: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	132, // 218: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	133, // 219: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	158, // 220: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	39,  // 221: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	39,  // 222: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	116, // 223: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	17,  // 224: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	117, // 225: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	11,  // 226: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	126, // 227: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	128, // 228: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	123, // 229: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	123, // 230: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	123, // 231: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	136, // 232: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	134, // 233: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	135, // 234: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	117, // 235: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	116, // 236: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	123, // 237: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	123, // 238: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	123, // 239: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	39,  // 240: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	133, // 241: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	126, // 242: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	131, // 243: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	154, // 244: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	126, // 245: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	246, // [246:246] is the sub-list for method output_type
+	246, // [246:246] is the sub-list for method input_type
+	246, // [246:246] is the sub-list for extension type_name
+	246, // [246:246] is the sub-list for extension extendee
+	0,   // [0:246] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -14722,34 +14488,21 @@ func file_wire_log_proto_init() {
 		(*Command_PurgeSessions)(nil),
 		(*Command_BindClose)(nil),
 	}
-	file_wire_log_proto_msgTypes[22].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[20].OneofWrappers = []any{
 		(*Write_Client)(nil),
 		(*Write_Node)(nil),
 		(*Write_Timer)(nil),
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[107].OneofWrappers = []any{
-		(*SnapshotRecord_Cluster)(nil),
-		(*SnapshotRecord_Worker)(nil),
-		(*SnapshotRecord_Session)(nil),
-		(*SnapshotRecord_Migration)(nil),
-		(*SnapshotRecord_Closed)(nil),
-		(*SnapshotRecord_End)(nil),
-		(*SnapshotRecord_Job)(nil),
-		(*SnapshotRecord_Revocation)(nil),
-		(*SnapshotRecord_Message)(nil),
-		(*SnapshotRecord_IdempotencyRecord)(nil),
-		(*SnapshotRecord_PastPush)(nil),
+	file_wire_log_proto_msgTypes[105].OneofWrappers = []any{
+		(*SnapshotRecord_Begin)(nil),
+		(*SnapshotRecord_Row)(nil),
+		(*SnapshotRecord_KeyQuota)(nil),
 		(*SnapshotRecord_KeyWriter)(nil),
-		(*SnapshotRecord_Key)(nil),
 		(*SnapshotRecord_KeyHistory)(nil),
-		(*SnapshotRecord_Cell)(nil),
-		(*SnapshotRecord_RosterRecord)(nil),
-		(*SnapshotRecord_Link)(nil),
-		(*SnapshotRecord_Exported)(nil),
-		(*SnapshotRecord_Imported)(nil),
-		(*SnapshotRecord_OutgoingMessage)(nil),
+		(*SnapshotRecord_Key)(nil),
+		(*SnapshotRecord_End)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

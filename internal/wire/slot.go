@@ -16,8 +16,8 @@ const (
 	// FirstCell is the id of the cell that a cluster begins with, and FirstCellName is its name.
 	FirstCell     = 0
 	FirstCellName = "first"
-	// ParcelBytesMax bounds a session that moves to another cell, with its unacknowledged replies and pushes
-	// and its waiting messages. A larger session stays where it is until it has shrunk.
+	// ParcelBytesMax bounds the parcel of a session that moves to another cell, which has the session's waiting
+	// messages. A session with more messages stays where it is until they are delivered.
 	ParcelBytesMax = 3 << 20
 	// BatchMessagesMax and BatchBytesMax bound the messages that one command carries to another cell. The last
 	// message may exceed BatchBytesMax.

@@ -89,13 +89,10 @@ func (a *access) adjustListenerCounts(att *attachment, n int) {
 	}
 }
 
-// denialError returns why a grant gives no access to the session at loc, or nil.
-func denialError(st *store.Store, session string, loc *wire.Location, g *wire.Grant) *wire.Error {
-	switch {
-	case loc.Life().IsSameSession(g.Life()) && loc.GetSecretVersion() > g.GetSecretVersion():
-		return wire.Errorf(wire.Code_BAD_SECRET, "%s", refusalMessage(wire.Code_BAD_SECRET))
-	case st.Revoked(session, g.GetIdentity(), g.GetIssuedUs()):
-		return wire.Errorf(wire.Code_REVOKED, "%s", refusalMessage(wire.Code_REVOKED))
+// denialError returns why a grant gives no access to a session, or nil. The local state machine may lag behind the grant.
+func denialError(st *store.Reader, session string, g *wire.Grant) *wire.Error {
+	if code := store.CheckGrant(st, session, g, true); code != wire.Code_OK {
+		return wire.Errorf(code, "%s", refusalMessage(code))
 	}
 	return nil
 }
@@ -106,7 +103,7 @@ func (a *access) isGrantValid(session string, g *wire.Grant) (ok bool) {
 	if us := g.GetExpiresUs(); us != 0 && us <= a.w.cfg.Wall().UnixMicro() {
 		return false
 	}
-	a.w.cfg.View(func(st *store.Store) { ok = denialError(st, session, st.Location(session), g) == nil })
+	a.w.cfg.View(func(st *store.Reader) { ok = denialError(st, session, g) == nil })
 	return ok
 }
 
@@ -114,7 +111,7 @@ func (a *access) isGrantValid(session string, g *wire.Grant) (ok bool) {
 // machine has caught up with the log.
 func (a *access) checkNotRevoked(ctx context.Context, session string, g *wire.Grant) error {
 	revoked := func() (yes bool) {
-		a.w.cfg.View(func(st *store.Store) { yes = st.Revoked(session, g.GetIdentity(), g.GetIssuedUs()) })
+		a.w.cfg.View(func(st *store.Reader) { yes = st.Revoked(session, g.GetIdentity(), g.GetIssuedUs()) })
 		return yes
 	}
 	if !revoked() {
@@ -138,7 +135,7 @@ func (a *access) checkListener(session string, g *wire.Grant) *wire.Error {
 	ofIdentity, ofAddress := a.listeners[0][g.GetIdentity()]-1, a.listeners[1][string(g.GetAddress())]-1
 	a.mu.Unlock()
 	var ok bool
-	a.w.cfg.View(func(st *store.Store) {
+	a.w.cfg.View(func(st *store.Reader) {
 		ok = st.QuotaAllowsListener(g.GetIdentity(), g.GetAddress(), ofIdentity, ofAddress)
 	})
 	if !ok {
@@ -189,10 +186,9 @@ func (a *access) expelDeniedClients(id, identity string) {
 	}
 	a.forEachSession(id, identity, func(s *session, clients []*attachment) {
 		denied := make([]*wire.Error, len(clients))
-		a.w.cfg.View(func(st *store.Store) {
-			loc := st.Location(s.id)
+		a.w.cfg.View(func(st *store.Reader) {
 			for i, att := range clients {
-				denied[i] = denialError(st, s.id, loc, att.grant)
+				denied[i] = denialError(st, s.id, att.grant)
 			}
 		})
 		for i, why := range denied {
@@ -209,7 +205,7 @@ func (a *access) endStandbyIfDenied(sb *standby) {
 	defer sb.mu.Unlock()
 	var why *wire.Error
 	id := sb.req.GetSession()
-	a.w.cfg.View(func(st *store.Store) { why = denialError(st, id, st.Location(id), sb.att.grant) })
+	a.w.cfg.View(func(st *store.Reader) { why = denialError(st, id, sb.att.grant) })
 	if why != nil && !sb.over {
 		sb.disconnectLocked(errCheckAgain.Code, errCheckAgain.Message)
 	}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // activation is the in-memory copy of the row of a session that this worker
@@ -98,7 +98,7 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 		a.bytes += len(c.GetKey()) + len(c.GetValue()) + wire.EntryOverheadBytes
 	}
 	for _, al := range row.GetTimers() {
-		a.bytes += store.TimerBytes(al)
+		a.bytes += state.TimerBytes(al)
 	}
 	a.closing, a.presence.changed = row.GetClosing(), true
 	for _, c := range row.GetClients() {
@@ -136,7 +136,7 @@ func (a *activation) applyCommand(cmd *wire.Command, res *wire.Result) {
 	a.closing = a.closing || w.GetClose()
 	a.records.add(w, res.GetPosition())
 	if from := w.GetNode(); from != nil {
-		client := store.NodeWindowName(from.GetCaller())
+		client := state.NodeWindowName(from.GetCaller())
 		if a.windows[client] == nil {
 			a.windows[client] = &window{replies: map[uint64]*wire.Reply{}}
 		}

@@ -14,7 +14,7 @@ const (
 	AlarmAttempts = 6
 	// alarmBackoff is the delay after an alarm's first failure.
 	alarmBackoff = time.Second
-	// failureBytesMax bounds the stored text of a failure, so that it fits store.TimerStateFreeBytes.
+	// failureBytesMax bounds the stored text of a failure, so that it fits state.TimerStateFreeBytes.
 	failureBytesMax = 256
 )
 

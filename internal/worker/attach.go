@@ -100,7 +100,7 @@ func (w *Worker) handleAttach(link Link, f *wire.AttachReq) (att *attachment) {
 }
 
 func (w *Worker) nodeInfo(id string) (info *wire.NodeInfo) {
-	w.cfg.View(func(st *store.Store) {
+	w.cfg.View(func(st *store.Reader) {
 		if row := st.Cells().AnyWorker(id); row != nil {
 			info = NodeInfo(row)
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Backend is the worker's interface to the applications on the cluster's nodes, which call
@@ -67,7 +68,7 @@ func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string, cli
 func (b Backend) Serve(ctx context.Context, from string, f *wire.CallReq) (*wire.CallResp, error) {
 	w := b.w
 	var sum store.Summary
-	w.cfg.View(func(st *store.Store) { sum, _ = st.Session(f.GetSession()) })
+	w.cfg.View(func(st *store.Reader) { sum, _ = st.Session(f.GetSession()) })
 	if !w.isOwner(sum.Owner) || w.Stalled() {
 		if len(f.GetCalls()) == 0 {
 			return nil, errNotOwner
@@ -104,7 +105,7 @@ func (b Backend) newRequest(session string, c *wire.NodeCall) *request {
 }
 
 func (b Backend) serveCalls(ctx context.Context, sum store.Summary, life wire.Life, caller *wire.Owner, client string, calls []*wire.NodeCall) (*wire.CallResp, error) {
-	l := &callList{life: life, caller: caller, client: client, window: store.NodeWindowName(caller), done: make(chan struct{})}
+	l := &callList{life: life, caller: caller, client: client, window: state.NodeWindowName(caller), done: make(chan struct{})}
 	for _, c := range calls {
 		r := b.newRequest(sum.ID, c)
 		r.ack = calls[0].GetSeq()

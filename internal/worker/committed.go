@@ -9,7 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // committed is the part of a session's row that handlers read. With AttachedMembers it implements handler.State.
@@ -49,8 +49,8 @@ func (c *committed) applyTimerChanges(w *wire.Write, res *wire.Result) {
 	}
 	for _, change := range w.GetTimers() {
 		c.dropTimer(change.GetId())
-		if t := store.TimerAfter(change, before.Timer(change.GetId()), res.GetTimeUs(), res.GetPosition()); t != nil {
-			c.bytes += store.TimerBytes(t)
+		if t := state.TimerAfter(change, before.Timer(change.GetId()), res.GetTimeUs(), res.GetPosition()); t != nil {
+			c.bytes += state.TimerBytes(t)
 			c.timers = append(c.timers, t)
 		}
 	}
@@ -58,7 +58,7 @@ func (c *committed) applyTimerChanges(w *wire.Write, res *wire.Result) {
 
 func (c *committed) dropTimer(id *wire.TimerID) {
 	if i := c.indexOfTimer(id); i >= 0 {
-		c.bytes -= store.TimerBytes(c.timers[i])
+		c.bytes -= state.TimerBytes(c.timers[i])
 		c.timers = slices.Delete(c.timers, i, i+1)
 	}
 }
@@ -77,7 +77,7 @@ func (c *committed) applyMemberChanges(changes []*wire.MemberChange, position ui
 		if found {
 			c.members = slices.Delete(c.members, i, i+1)
 		}
-		if m := store.MemberAfter(change, position); m != nil {
+		if m := state.MemberAfter(change, position); m != nil {
 			c.members = slices.Insert(c.members, i, m)
 		}
 	}

@@ -53,7 +53,7 @@ func (a *access) checkExternalCaller(session string, act *activation, r *request
 		return wire.Errorf(wire.Code_PERMISSION_DENIED, "this ticket or user may only listen and query")
 	}
 	r.internal = permission == wire.Permission_PERMISSION_INTERNAL
-	a.w.cfg.View(func(st *store.Store) { denial = denialError(st, session, st.Location(session), g) })
+	a.w.cfg.View(func(st *store.Reader) { denial = denialError(st, session, g) })
 	return denial
 }
 
@@ -61,7 +61,7 @@ func (a *access) checkExternalCaller(session string, act *activation, r *request
 // has caught up with the log: a new token may not have arrived yet. An empty hash is accepted.
 func (a *access) checkAPIToken(hash []byte) *wire.Error {
 	isKnown := func() (known bool) {
-		a.w.cfg.View(func(st *store.Store) { known = st.APITokenByHash(hash) != nil })
+		a.w.cfg.View(func(st *store.Reader) { known = st.APITokenByHash(hash) != nil })
 		return known
 	}
 	if len(hash) == 0 || isKnown() {

@@ -324,7 +324,7 @@ func (p peers) Assign(_ context.Context, id string) (*wire.Location, error) {
 }
 
 func (p peers) location(id string) (loc *wire.Location) {
-	p.w.log.View(func(st *store.Store) { loc = st.Location(id) })
+	p.w.log.View(func(st *store.Reader) { loc = st.Location(id) })
 	return loc
 }
 
@@ -601,7 +601,7 @@ func eventually(t testing.TB, what string, cond func() bool) {
 }
 
 func (w *world) row(session string) (row *wire.SessionRow) {
-	w.log.View(func(st *store.Store) { row = st.Row(session) })
+	w.log.View(func(st *store.Reader) { row = st.Row(session) })
 	return row
 }
 

@@ -62,7 +62,7 @@ func (t *recentRecords) dropUpTo(index uint64) {
 	t.list = slices.Delete(t.list, 0, n)
 }
 
-// lookUpKey is store.Store.LookUpKey for the state that the batch's next handler would see.
+// lookUpKey is store.Reader.LookUpKey for the state that the batch's next handler would see.
 func (b *batch) lookUpKey(k *wire.KeyedCall) (reply *wire.Reply, code wire.Code) {
 	for _, cmd := range b.cmds {
 		if w := cmd.GetWrite(); k.HasSameKey(w.GetNode().GetRecord()) {
@@ -71,9 +71,9 @@ func (b *batch) lookUpKey(k *wire.KeyedCall) (reply *wire.Reply, code wire.Code)
 	}
 	w, recent := b.s.w, &b.act.records
 	var applied uint64
-	lookUp := func(st *store.Store) {
+	lookUp := func(st *store.Reader) {
 		applied = st.Index()
-		reply, code = st.LookUpKey(b.act.life.FirstEpoch, k)
+		reply, code = st.LookUpKey(b.s.id, b.act.life.FirstEpoch, k)
 	}
 	if w.cfg.View(lookUp); applied < recent.base {
 		if !w.awaitApplied(recent.base) {

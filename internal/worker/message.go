@@ -32,7 +32,7 @@ func (src messageSource) offer(b *batch) {
 	}
 	var messages []*wire.Message
 	var sum store.Summary
-	s.w.cfg.View(func(st *store.Store) {
+	s.w.cfg.View(func(st *store.Reader) {
 		// A state machine that lags behind the epoch may hold messages that an earlier owner delivered.
 		if sum, _ = st.Session(s.id); sum.Epoch == s.act.epoch {
 			messages = st.Inbox(s.id, s.inbox.delivered, batchRequestsMax)

@@ -328,7 +328,7 @@ func TestExpectedAsItEnds(t *testing.T) {
 	var ended atomic.Bool
 	var ends func() // after the first look at the tables from then on
 	look := b.cfg.View
-	b.cfg.View = func(fn func(*store.Store)) {
+	b.cfg.View = func(fn func(*store.Reader)) {
 		look(fn)
 		if ends != nil && ended.CompareAndSwap(false, true) {
 			ends()

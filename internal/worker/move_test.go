@@ -113,7 +113,7 @@ func (mv *move) failed(ch chan handed, want wire.Code) {
 }
 
 func (mv *move) logged() (m *wire.Migration) {
-	mv.w.log.View(func(st *store.Store) { m = st.Migration(mv.m.GetId()) })
+	mv.w.log.View(func(st *store.Reader) { m = st.Migration(mv.m.GetId()) })
 	return m
 }
 

@@ -56,7 +56,7 @@ func (q nodeQuery) loadInactiveRow(ctx context.Context) (*activation, error) {
 		return nil, errNotOwner
 	}
 	var row *wire.SessionRow
-	q.w.cfg.View(func(st *store.Store) { row = st.Row(q.sum.ID) })
+	q.w.cfg.View(func(st *store.Reader) { row = st.Row(q.sum.ID) })
 	switch {
 	case !q.w.isOwner(row.GetOwner()):
 		return nil, errNotOwner

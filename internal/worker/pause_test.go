@@ -260,7 +260,7 @@ func (s *pauseSim) wake(name string) {
 
 // registered is the incarnation on record.
 func (s *pauseSim) registered(name string) (n uint64) {
-	s.w.log.View(func(st *store.Store) { n = st.Worker(name).GetIncarnation() })
+	s.w.log.View(func(st *store.Reader) { n = st.Worker(name).GetIncarnation() })
 	return n
 }
 

@@ -31,8 +31,12 @@ func (h pastPushes) isBehindOutbox(att *attachment) bool {
 // lags reports whether they may still appear.
 func (h pastPushes) read(seq uint64, maxBytes int) (pushes []*wire.Push, lags bool) {
 	s := h.s
-	s.w.cfg.View(func(st *store.Store) {
-		pushes = st.PastPushes(s.act.life.FirstEpoch, seq, maxBytes)
+	s.w.cfg.View(func(st *store.Reader) {
+		if header := st.Header(s.id); header != nil && header.FirstEpoch == s.act.life.FirstEpoch {
+			pushes, _ = st.PushesAfter(s.id, seq, maxBytes)
+		} else {
+			pushes = st.PastPushes(s.act.life.FirstEpoch, seq, maxBytes)
+		}
 		lags = len(pushes) == 0 && st.Index() < s.act.change>>store.PositionBits && seq+1 >= s.act.history.settled
 	})
 	return pushes, lags

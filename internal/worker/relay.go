@@ -83,7 +83,7 @@ const ownerLost = "the owner was lost: retry"
 
 // validIncarnation returns the incarnation of a worker of any cell that may act, 0 if there is none.
 func (r *relays) validIncarnation(id string) (n uint64) {
-	r.w.cfg.View(func(st *store.Store) {
+	r.w.cfg.View(func(st *store.Reader) {
 		if now := st.Cells().AnyWorker(id).GetIncarnation(); st.Cells().IsValidCaller(&wire.Owner{Worker: id, Incarnation: now}) {
 			n = now
 		}

@@ -87,7 +87,7 @@ func TestRoomAcknowledges(t *testing.T) {
 
 // entries returns how many entries the log has.
 func (w *world) entries() (n uint64) {
-	w.log.View(func(st *store.Store) { n = st.Index() })
+	w.log.View(func(st *store.Reader) { n = st.Index() })
 	return n
 }
 

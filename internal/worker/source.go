@@ -139,7 +139,7 @@ func (src *Source) awaitMigrationBegun(ctx context.Context, m *wire.Migration) e
 	for {
 		changed := src.w.changed.nextWake()
 		var seen *wire.Migration
-		src.w.cfg.View(func(st *store.Store) { seen = st.Migration(m.GetId()) })
+		src.w.cfg.View(func(st *store.Reader) { seen = st.Migration(m.GetId()) })
 		switch {
 		case seen == nil:
 		case seen.GetPhase() != wire.Phase_PHASE_BEGUN:

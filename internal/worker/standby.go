@@ -252,7 +252,7 @@ func (b *standbys) followFailover(sb *standby) {
 	}
 	var loc *wire.Location
 	var planned bool
-	b.w.cfg.View(func(st *store.Store) {
+	b.w.cfg.View(func(st *store.Reader) {
 		loc = st.Location(sb.req.GetSession())
 		planned = sb.owner != nil && st.IsValidOwner(sb.owner) && st.OwnedThroughMigration(sb.req.GetSession())
 	})

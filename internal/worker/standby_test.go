@@ -179,7 +179,7 @@ func TestStandbyMissesAMove(t *testing.T) {
 	w.forgotten("a") // its Detach changes the row
 	m := w.begun("s", "a", "b")
 	var epochs uint64
-	w.workers["a"].cfg.View(func(st *store.Store) { epochs = st.Cluster().GetEpochs() })
+	w.workers["a"].cfg.View(func(st *store.Reader) { epochs = st.Epochs() })
 	for i, res := range w.log.Commit(
 		&wire.Command{Kind: &wire.Command_Pivot{Pivot: &wire.CommitPivot{Migration: m.GetId(), Change: w.row("s").GetChange(), Digest: 1, Attested: m.GetId()}}},
 		&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "b", Incarnation: w.workers["b"].Incarnation(), Reason: "test"}}},

@@ -60,7 +60,7 @@ func (u *successors) findSuccessor(session string) *wire.NodeInfo {
 	defer u.mu.Unlock()
 	if !u.known {
 		u.known, u.workers, u.infos = true, nil, nil
-		u.w.cfg.View(func(st *store.Store) {
+		u.w.cfg.View(func(st *store.Reader) {
 			for _, r := range st.Workers() {
 				u.workers = append(u.workers, migrate.Candidate{
 					ID: r.GetId(), Capacity: r.GetCapacity(),

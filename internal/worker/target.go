@@ -126,7 +126,7 @@ func (t *Target) findOrRegisterIncoming(id uint64, session string) *incoming {
 // localMigration returns a migration from the local state machine, unless it concerns another session: a request
 // may refer to a migration of another cell.
 func (t *Target) localMigration(id uint64, session string) (m *wire.Migration) {
-	t.w.cfg.View(func(st *store.Store) { m = st.Migration(id) })
+	t.w.cfg.View(func(st *store.Reader) { m = st.Migration(id) })
 	if session != "" && session != m.GetSession() {
 		return nil
 	}
@@ -183,7 +183,7 @@ func (t *Target) checkMigrationToken(f *wire.AttachReq) (*incoming, error) {
 	in := cmp.Or(t.findOrRegisterIncoming(f.GetMigration(), f.GetSession()), t.findOrRegisterIncoming(f.GetMigration(), ""))
 	var m *wire.Migration
 	var now uint64
-	t.w.cfg.View(func(st *store.Store) {
+	t.w.cfg.View(func(st *store.Reader) {
 		m = st.Migration(f.GetMigration())
 		now = st.TimeUS()
 	})
@@ -477,7 +477,7 @@ func (t *Target) rejectIfMigrationEnded(key incomingKey) {
 	}
 	var m *wire.Migration
 	var past bool
-	t.w.cfg.View(func(st *store.Store) {
+	t.w.cfg.View(func(st *store.Reader) {
 		m = st.Migration(id)
 		past = st.Index() >= id>>store.PositionBits
 	})

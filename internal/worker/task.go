@@ -31,7 +31,7 @@ const reportGrace = 5 * time.Second
 // local state machine.
 func (w *Worker) hasLostRunner(a *wire.Timer) (lost bool) {
 	if runner := a.GetAttempt().GetRunner(); runner != nil {
-		w.cfg.View(func(st *store.Store) {
+		w.cfg.View(func(st *store.Reader) {
 			lost = st.Index() >= a.GetSet()>>store.PositionBits && !st.Cells().IsValidCaller(runner)
 		})
 	}

@@ -175,7 +175,7 @@ func (t *outgoingTransfer) prepareRetry() error {
 // if the migration has been decided or its deadline has passed.
 func (src *Source) checkMigrationPending(id uint64) (m *wire.Migration, err error) {
 	var now uint64
-	src.w.cfg.View(func(st *store.Store) { m, now = st.Migration(id), st.TimeUS() })
+	src.w.cfg.View(func(st *store.Reader) { m, now = st.Migration(id), st.TimeUS() })
 	switch {
 	case m.GetPhase() != wire.Phase_PHASE_BEGUN:
 		return m, wire.Errorf(wire.Code_MIGRATION_ENDED, "the migration is over: %s", m.GetWhy())

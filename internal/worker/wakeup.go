@@ -8,6 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/live"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // A session without clients is active only while it has work: an alarm that is due soon, a task
@@ -65,8 +66,8 @@ func (u *wakeups) poll(every time.Duration) {
 			continue
 		}
 		var due, lost, mail []string
-		self, from, until := w.selfAsOwner(), uint64(store.DueAlwaysUS+1), w.cfg.LogTime()+uint64(alarmAhead.Microseconds())
-		w.cfg.View(func(st *store.Store) {
+		self, from, until := w.selfAsOwner(), uint64(state.DueAlwaysUS+1), w.cfg.LogTime()+uint64(alarmAhead.Microseconds())
+		w.cfg.View(func(st *store.Reader) {
 			if sweep {
 				from, mail = 0, st.SessionsWithMessages(self)
 			}
@@ -118,7 +119,7 @@ func (u *wakeups) activateSessions(ids []string) {
 // wakeForMessages wakes a session if this worker owns it and a message waits for it.
 func (u *wakeups) wakeForMessages(id string) {
 	var waiting bool
-	u.w.cfg.View(func(st *store.Store) { waiting = st.HasMessages(u.w.selfAsOwner(), id) })
+	u.w.cfg.View(func(st *store.Reader) { waiting = st.HasMessages(u.w.selfAsOwner(), id) })
 	if waiting {
 		u.wakeSession(id, func(s *session) bool {
 			known := s.inbox.pending
@@ -132,7 +133,7 @@ func (u *wakeups) wakeForMessages(id string) {
 // actor, and activates the session if necessary.
 func (u *wakeups) wakeSession(id string, mark func(*session) bool) {
 	var sum store.Summary
-	u.w.cfg.View(func(st *store.Store) { sum, _ = st.Session(id) })
+	u.w.cfg.View(func(st *store.Reader) { sum, _ = st.Session(id) })
 	if sum.Owner.GetWorker() != u.w.cfg.ID {
 		return
 	}
@@ -189,7 +190,7 @@ func (s *session) hasAlarmDueSoon() bool {
 		}
 	}
 	behind := false
-	s.w.cfg.View(func(st *store.Store) {
+	s.w.cfg.View(func(st *store.Reader) {
 		sum, ok := st.Session(s.id)
 		behind = ok && sum.Change < s.act.change && sum.DueUS != 0 && sum.DueUS <= soon
 	})

@@ -87,7 +87,7 @@ type Config struct {
 	Self      func() *wire.NodeInfo
 	ClusterID func() []byte
 	Log       Log
-	View      func(func(*store.Store))
+	View      func(func(*store.Reader))
 	Peers     Peers
 	App       handler.Application
 	Clock     env.Clock
@@ -198,7 +198,7 @@ func New(cfg Config) *Worker {
 	}
 	if cfg.LogTime == nil {
 		cfg.LogTime = func() (us uint64) {
-			cfg.View(func(st *store.Store) { us = st.TimeUS() })
+			cfg.View(func(st *store.Reader) { us = st.TimeUS() })
 			return us
 		}
 	}
@@ -402,10 +402,10 @@ func (w *Worker) fenceIfIncarnationEnded(n uint64) {
 		return
 	}
 	var valid bool
-	w.cfg.View(func(st *store.Store) {
+	w.cfg.View(func(st *store.Reader) {
 		row := st.Worker(w.cfg.ID)
 		valid = row.GetIncarnation() < n || st.IsValidOwner(&wire.Owner{Worker: w.cfg.ID, Incarnation: n})
-		if row == nil && st.Cluster().GetEpochs() >= n { // the registration was applied, and the worker was removed since
+		if row == nil && st.Epochs() >= n { // the registration was applied, and the worker was removed since
 			valid = false
 		}
 	})
@@ -429,7 +429,7 @@ func (w *Worker) deactivateIfEpochOver(id string) {
 	var found bool
 	var index uint64
 	gone, why := wire.Code_RETRY, "the session has ended"
-	w.cfg.View(func(st *store.Store) {
+	w.cfg.View(func(st *store.Reader) {
 		sum, found = st.Session(id)
 		index = st.Index()
 		if found {

@@ -27,6 +27,7 @@ type history struct {
 	removals []removal
 	latest   map[uint64]uint64 // revision of each key's last removal, by the hash of the key
 	sum      uint64
+	dropped  uint64 // the number of removals that were forgotten; it only numbers the others for a Mirror
 }
 
 type removal struct{ hash, revision uint64 }
@@ -51,6 +52,7 @@ func (h *history) addRemoval(r removal) {
 		old := h.removals[0]
 		h.removals, h.horizon = h.removals[1:], max(h.horizon, old.revision)
 		h.sum ^= hashPair(old.hash, old.revision)
+		h.dropped++
 		if h.latest[old.hash] == old.revision {
 			delete(h.latest, old.hash)
 		}

@@ -21,6 +21,7 @@ const overhead = wire.EntryOverheadBytes
 // Table holds all keys. It has no lock: queries may run concurrently with each other, but not with
 // Apply or Snapshot.
 type Table struct {
+	changed *changes // nil unless Open returned the table
 	contents
 	history history
 	writers map[uint64]*writer
@@ -158,6 +159,7 @@ func (t *Table) insertRow(r row) {
 	t.addUsage(r, chargedBytesOf(r.rec))
 	t.updateCensus(r, 1)
 	t.addToJournal(change{row: r, inserted: true})
+	t.changed.noteRow(r)
 }
 
 func (t *Table) removeRow(r row) {
@@ -169,6 +171,7 @@ func (t *Table) removeRow(r row) {
 	t.addUsage(r, -chargedBytesOf(r.rec))
 	t.updateCensus(r, -1)
 	t.addToJournal(change{row: r})
+	t.changed.noteRow(r)
 }
 
 func chargedBytesOf(rec string) uint64 { return uint64(len(rec) + overhead) }
@@ -176,6 +179,9 @@ func chargedBytesOf(rec string) uint64 { return uint64(len(rec) + overhead) }
 // removeAllKeys removes all keys.
 func (t *Table) removeAllKeys() {
 	former := t.contents
+	if t.changed != nil {
+		former.rows.Scan(t.changed.noteRow)
+	}
 	t.addToJournal(change{flushed: &former})
 	t.contents = newContents()
 	for _, w := range t.writers { // xor is commutative, so map order does not matter

@@ -167,6 +167,7 @@ func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, room int64) (*wire
 	if a, ok := w.answers[c.GetSeq()]; ok {
 		return a.unmarshalAnswer(), wire.Code_OK
 	}
+	t.changed.noteWriter(w)
 	t.sum ^= w.hash()
 	t.chargeAnswers(w, -1)
 	defer t.chargeAnswers(w, 1)
@@ -191,6 +192,7 @@ func (t *Table) registerWriter(w *writer) {
 		t.evictWriter(func(*writer) int { return 1 })
 	}
 	t.writers[w.id] = w
+	t.changed.noteWriter(w)
 	t.sum ^= w.hash()
 	t.chargeAnswers(w, 1)
 }
@@ -218,6 +220,7 @@ func (t *Table) evictWriter(cost func(*writer) int) {
 		return cmp.Or(cmp.Compare(byUser[b.user], byUser[a.user]), cmp.Compare(a.user, b.user), cmp.Compare(a.used, b.used), cmp.Compare(a.id, b.id))
 	})
 	delete(t.writers, w.id)
+	t.changed.noteWriter(w)
 	t.sum ^= w.hash()
 	t.chargeAnswers(w, -1)
 }
@@ -229,17 +232,20 @@ func (t *Table) HasWriters() bool { return len(t.writers) > 0 }
 func (t *Table) Writers() iter.Seq[*wire.KeyWriter] {
 	return func(yield func(*wire.KeyWriter) bool) {
 		for _, id := range slices.Sorted(maps.Keys(t.writers)) {
-			w := t.writers[id]
-			p := &wire.KeyWriter{Id: w.id, Ack: w.ack, Used: w.used, User: []byte(w.user)}
-			for _, seq := range slices.Sorted(maps.Keys(w.answers)) {
-				a := w.answers[seq]
-				p.Answers = append(p.Answers, &wire.KeyAnswered{Seq: seq, Answer: a.unmarshalAnswer()})
-			}
-			if !yield(p) {
+			if !yield(t.writers[id].proto()) {
 				return
 			}
 		}
 	}
+}
+
+func (w *writer) proto() *wire.KeyWriter {
+	p := &wire.KeyWriter{Id: w.id, Ack: w.ack, Used: w.used, User: []byte(w.user)}
+	for _, seq := range slices.Sorted(maps.Keys(w.answers)) {
+		a := w.answers[seq]
+		p.Answers = append(p.Answers, &wire.KeyAnswered{Seq: seq, Answer: a.unmarshalAnswer()})
+	}
+	return p
 }
 
 // LoadWriter adds a writer from a snapshot. It reports false if the writer is invalid.

@@ -131,16 +131,16 @@ type Shift struct {
 	Position uint64
 }
 
-// Apply converts a time. It keeps 0, which stands for no time, and 1, which stands for at once.
+// Apply converts a time. It keeps 0, which stands for none, and returns 0 for no other time.
 func (s Shift) Apply(clock Clock, us uint64) uint64 {
 	from, to := s.From[clock], s.To[clock]
 	switch {
-	case us <= 1:
-		return us
+	case us == 0:
+		return 0
 	case us >= from:
-		return max(saturatingAdd(to, us-from), 2)
+		return max(saturatingAdd(to, us-from), 1)
 	}
-	return max(to-min(to, from-us), 2)
+	return max(to-min(to, from-us), 1)
 }
 
 // rebase converts a row that has come from another cell.

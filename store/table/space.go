@@ -1,7 +1,7 @@
 package table
 
 import (
-	"errors"
+	"fmt"
 	"slices"
 )
 
@@ -25,10 +25,7 @@ type Space struct {
 
 // Code passes the space to a Coder. holder is the name that indexes and Sweep report for the space.
 func (s *Space) Code(c *Coder, holder string) {
-	if s.holder = holder; !c.decoding && s.id == 0 {
-		c.Uint(&s.id)
-		return
-	}
+	s.holder = holder
 	if c.Uint(&s.id); s.id != 0 {
 		c.Uint(&s.hash)
 		c.Uint(&s.bytes)
@@ -51,6 +48,9 @@ func (s *Space) Hash() uint64 { return s.hash }
 
 // HasSameRows reports whether two spaces have the same hash and the same charge.
 func (s *Space) HasSameRows(other *Space) bool { return s.tally == other.tally }
+
+// TakeOver gives s the rows of from, whose holder the caller deletes. It does not drop the rows of s.
+func (s *Space) TakeOver(from *Space) { s.id, s.tally = from.id, from.tally }
 
 // prefix appends to k the bytes with which the space's keys begin. s may be nil.
 func (s *Space) prefix(k Key) Key {
@@ -148,18 +148,22 @@ func (s *Space) Page(r Readable, after []byte, maxBytes int) (rows []Row, more b
 	return rows, more
 }
 
-// Stage adds a row of another cell's Page to a suspended space. A repeat changes nothing. It fails, and changes
-// nothing, if the row is malformed.
-func (s *Space) Stage(w Writable, row Row) error {
+// Check returns an error unless the row is well formed, and belongs to a table that lies in spaces or, if inSpace is
+// not set, to a table that travels.
+func (row Row) Check(inSpace bool) error {
 	t, err := tableOf(row.Key)
 	if err != nil {
 		return err
 	}
-	if !t.describe().inSpace {
-		return errors.New("the row does not belong in a space")
+	if d := t.describe(); inSpace && !d.inSpace || !inSpace && !d.travels {
+		return fmt.Errorf("the rows of %s do not come from other cells in this way", d.name)
 	}
-	_, _, err = t.putEncoded(w.writer(), s, row.Key[1:], row.Value, false)
-	return err
+	return t.check(row.Key[1:], row.Value)
+}
+
+// Stage adds a row of another cell's Page to a suspended space. A repeat changes nothing. The row has passed Check.
+func (s *Space) Stage(w Writable, row Row) {
+	_, _, _ = byID[row.Key[0]].putEncoded(w.writer(), s, row.Key[1:], row.Value, false)
 }
 
 // Traveling returns the rows of all tables with Travels whose keys lie in [from, to), and follow the row with the key
@@ -187,24 +191,15 @@ func Traveling(r Readable, from, to Key, after []byte, maxBytes int) (rows []Row
 	return rows, more
 }
 
-// Adopt adds a row that Traveling returned in another cell, unless its key exists. It fails, and changes nothing, if
-// the row is malformed.
-func Adopt(w Writable, row Row, s Shift) error {
-	t, err := tableOf(row.Key)
-	if err != nil {
-		return err
-	}
-	if !t.describe().travels {
-		return errors.New("the row does not travel")
-	}
-	return t.adopt(w.writer(), row.Key[1:], row.Value, s)
+// Adopt adds a row that Traveling returned in another cell, unless its key exists. The row has passed Check.
+func Adopt(w Writable, row Row, s Shift) {
+	byID[row.Key[0]].adopt(w.writer(), row.Key[1:], row.Value, s)
 }
 
-func (t *Table[V]) adopt(tx *Tx, key Key, value []byte, s Shift) error {
-	v, err := t.decodeForeign(key, value)
-	if err == nil && !t.Has(&tx.r, key) {
+func (t *Table[V]) adopt(tx *Tx, key Key, value []byte, s Shift) {
+	if !t.Has(&tx.r, key) {
+		v := t.mustDecode(new(Coder), key, value)
 		t.rebase(v, s)
 		t.Put(tx, v)
 	}
-	return err
 }

@@ -56,7 +56,8 @@ type Table[V any] struct {
 type declared interface {
 	describe() description
 	putEncoded(tx *Tx, in *Space, key Key, value []byte, indexed bool) (spaces []*Space, existed bool, err error)
-	adopt(tx *Tx, key Key, value []byte, s Shift) error
+	check(key Key, value []byte) error
+	adopt(tx *Tx, key Key, value []byte, s Shift)
 	spacesOf(key Key, value []byte) []*Space
 	fillCache(r *Reader)
 	sweep(w Writable, now Times, spaceOf func(holder string) *Space)
@@ -197,10 +198,7 @@ func (p Rows[V]) Put(w Writable, v *V) (old *V) {
 	tx := w.writer()
 	tx.key = p.t.Key(tx.key[:0], v)
 	tx.coder = Coder{buf: tx.value[:0]}
-	if p.t.Code(v, &tx.coder); tx.coder.err != nil {
-		panic(fmt.Sprintf("table: cannot encode a row of %q: %v", p.t.Name, tx.coder.err))
-	}
-	value := tx.coder.buf[:tx.coder.at]
+	value := p.t.encode(&tx.coder, v)
 	if len(value) <= scratchBytesMax {
 		tx.value = tx.coder.buf
 	}
@@ -278,9 +276,18 @@ func (t *Table[V]) mustDecode(c *Coder, key Key, value []byte) *V {
 	return v
 }
 
-// decodeForeign decodes and checks a row from a snapshot or from another cell. The row does not share value's memory
-// if the table would keep it.
-func (t *Table[V]) decodeForeign(key Key, value []byte) (*V, error) {
+// Encode returns the value that the engine holds for a row.
+func (t *Table[V]) Encode(v *V) []byte { return t.encode(new(Coder), v) }
+
+func (t *Table[V]) encode(c *Coder, v *V) []byte {
+	if t.Code(v, c); c.err != nil {
+		panic(fmt.Sprintf("table: cannot encode a row of %q: %v", t.Name, c.err))
+	}
+	return c.buf[:c.at]
+}
+
+// Decode is the inverse of Encode, for a row from a snapshot or from another cell. It fails if the row is malformed.
+func (t *Table[V]) Decode(key Key, value []byte) (*V, error) {
 	if t.Cached {
 		value = bytes.Clone(value)
 	}
@@ -296,7 +303,7 @@ func (t *Table[V]) decodeForeign(key Key, value []byte) (*V, error) {
 
 // putEncoded adds a row from a snapshot or from another cell. It keeps the row's encoding, and so its hash.
 func (t *Table[V]) putEncoded(tx *Tx, in *Space, key Key, value []byte, indexed bool) (spaces []*Space, existed bool, err error) {
-	v, err := t.decodeForeign(key, value)
+	v, err := t.Decode(key, value)
 	if err != nil {
 		return nil, false, err
 	}
@@ -304,6 +311,11 @@ func (t *Table[V]) putEncoded(tx *Tx, in *Space, key Key, value []byte, indexed 
 		spaces = t.Spaces(v)
 	}
 	return spaces, t.In(in).change(tx, key, v, value, indexed) != nil, nil
+}
+
+func (t *Table[V]) check(key Key, value []byte) error {
+	_, err := t.Decode(key, value)
+	return err
 }
 
 func (t *Table[V]) spacesOf(key Key, value []byte) []*Space {

@@ -109,3 +109,26 @@ func (tx *Tx) Commit() {
 
 // View returns a reader of the state at the last commit, in constant time. It may be used while the tables change.
 func (tx *Tx) View() *Reader { return &Reader{src: tx.engine.View(), totals: tx.r.totals} }
+
+// Raw is a range of the engine's keys for state that keeps its own hash and writes its own snapshots.
+type Raw struct {
+	id     byte
+	engine Engine
+}
+
+// DeclareRaw reserves an id, and returns the function that gives a Tx's range for it.
+func DeclareRaw(id byte, name string) func(*Tx) Raw {
+	claimID(id, name)
+	return func(tx *Tx) Raw { return Raw{id, tx.engine} }
+}
+
+// Set stores a value.
+func (r Raw) Set(key, value []byte) { r.engine.Set(append(Key{r.id}, key...), value) }
+
+// Delete removes a key.
+func (r Raw) Delete(key []byte) { r.engine.Delete(append(Key{r.id}, key...)) }
+
+// Scan calls yield for each key in order, until it returns false.
+func (r Raw) Scan(yield func(key, value []byte) bool) {
+	Range{}.scan(r.engine, Key{r.id}, func(key Key, value []byte) bool { return yield(key, value) })
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The log, as package store applies it. A state of the search names a state of
@@ -30,7 +31,7 @@ func (b *book) position(p pos) uint64 {
 	if p == 0 {
 		return 0
 	}
-	return store.CommandPosition(uint64(p>>1), int(p&1))
+	return state.CommandPosition(uint64(p>>1), int(p&1))
 }
 
 type kind uint8

@@ -76,7 +76,7 @@ func (p *process) grant(worker string, r lease.Renewal) lease.Grant {
 	defer p.leases.mu.Unlock()
 	now := p.w.now()
 	facts := lease.Facts{CaughtUp: true}
-	p.view(func(st *store.Store) {
+	p.view(func(st *store.Reader) {
 		row := st.Worker(worker)
 		fenced := row.GetState() == wire.WorkerState_WORKER_STATE_FENCED
 		facts.Current = row.GetIncarnation() == r.Incarnation && !fenced

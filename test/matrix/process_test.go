@@ -125,7 +125,7 @@ func (c clock) AfterFunc(d time.Duration, f func()) env.Timer {
 	})
 }
 
-func (p *process) view(fn func(*store.Store)) { p.replica.View(fn) }
+func (p *process) view(fn func(*store.Reader)) { p.replica.View(fn) }
 
 // nowUS is log time, as the leader reckons it.
 func (p *process) nowUS() (us uint64) {
@@ -135,7 +135,7 @@ func (p *process) nowUS() (us uint64) {
 	if r != nil {
 		return r.stamp(p.w.now())
 	}
-	p.view(func(st *store.Store) { us = st.TimeUS() })
+	p.view(func(st *store.Reader) { us = st.TimeUS() })
 	return us
 }
 
@@ -201,7 +201,7 @@ func (p *process) registerLoop() {
 		return
 	}
 	var last uint64
-	p.view(func(st *store.Store) { last = st.Worker(p.id).GetIncarnation() })
+	p.view(func(st *store.Reader) { last = st.Worker(p.id).GetIncarnation() })
 	for {
 		res, err := p.register(last)
 		if err != nil {

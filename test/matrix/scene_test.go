@@ -242,7 +242,7 @@ func (s *scene) settle() {
 		if p == nil {
 			return false
 		}
-		p.view(func(st *store.Store) { open, lost = len(st.ActiveMigrations()), st.Counts().Ownerless })
+		p.view(func(st *store.Reader) { open, lost = len(st.ActiveMigrations()), st.Counts().Ownerless })
 		return open == 0 && lost == 0
 	})
 }
@@ -252,7 +252,7 @@ func (s *scene) sessionEnds() bool { return s.c.who == "session" }
 
 // gone reports whether it did.
 func (s *scene) gone() (gone bool) {
-	s.w.leaderProc().view(func(st *store.Store) { _, found := st.Session(sessionID); gone = !found })
+	s.w.leaderProc().view(func(st *store.Reader) { _, found := st.Session(sessionID); gone = !found })
 	return gone
 }
 
@@ -273,7 +273,7 @@ func (s *scene) servesAgain() {
 func (s *scene) movesAgain() {
 	var owner string
 	p := s.w.leaderProc()
-	p.view(func(st *store.Store) { owner = st.Row(sessionID).GetOwner().GetWorker() })
+	p.view(func(st *store.Reader) { owner = st.Row(sessionID).GetOwner().GetWorker() })
 	to := nodeNames[(slices.Index(nodeNames, owner)+1)%len(nodeNames)]
 	ctx, cancel := context.WithTimeout(p.ctx, moveTime)
 	defer cancel()
@@ -303,13 +303,13 @@ func (s *scene) verdict() {
 		}
 	}
 	var final int
-	s.w.leaderProc().view(func(st *store.Store) { final = counter(st) })
+	s.w.leaderProc().view(func(st *store.Reader) { final = counter(st) })
 	if final < acked || final > issued || exact && final != issued {
 		s.t.Errorf("the counter is %d after %d calls of which %d were acknowledged", final, issued, acked)
 	}
 }
 
-func counter(st *store.Store) (n int) {
+func counter(st *store.Reader) (n int) {
 	for _, c := range st.Row(sessionID).GetState() {
 		for _, digit := range c.GetValue() {
 			n = n*10 + int(digit-'0')
@@ -427,7 +427,7 @@ func (s *scene) checkReplicas() {
 	defer s.w.log.mu.Unlock()
 	hashes := map[uint64]bool{}
 	for _, p := range s.running() {
-		p.view(func(st *store.Store) { hashes[st.Hash()] = true })
+		p.view(func(st *store.Reader) { hashes[st.Hash()] = true })
 	}
 	if len(hashes) != 1 {
 		s.t.Errorf("the replicas differ: %v", hashes)

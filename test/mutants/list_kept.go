@@ -10,7 +10,7 @@ var keptFailures = []Mutant{
 	},
 	{
 		Name: "result-counts-twice", Fault: "a result must fit beside its stored copy", Package: "test/application", Tests: "TestResultFitsInsteadOfItsCopy",
-		Edits: []Edit{{"internal/worker/handler/overlay.go", "o.bytes -= store.TimerBytes(t)", "_ = t"}},
+		Edits: []Edit{{"internal/worker/handler/overlay.go", "o.bytes -= state.TimerBytes(t)", "_ = t"}},
 	},
 	{
 		Name: "failure-needs-room", Fault: "a full session cannot record a failure", Package: "test/application", Tests: "TestResultFitsInsteadOfItsCopy",

@@ -48,18 +48,22 @@ func (c *caller) checkAccess(st state, session string) error {
 			return errTokenRevoked
 		}
 	}
-	switch loc, g := st.Location(session), c.grant; {
-	case !loc.GetFound():
+	if loc := st.Location(session); !loc.GetFound() {
 		return wire.Errorf(loc.GetGone(), "there is no session %q", session)
-	case g == nil:
-	case !loc.Life().IsSameSession(g.Life()):
-		return errSessionReplaced
-	case loc.GetSecretVersion() != g.GetSecretVersion():
-		return errBadSecret
-	case st.Revoked(session, g.GetIdentity(), g.GetIssuedUs()):
-		return wire.Errorf(wire.Code_REVOKED, "the credentials were revoked: log in again")
 	}
-	return nil
+	if c.grant == nil {
+		return nil
+	}
+	switch code := store.CheckGrant(st, session, c.grant, false); code {
+	case wire.Code_OK:
+		return nil
+	case wire.Code_SESSION_CLOSED:
+		return errSessionReplaced
+	case wire.Code_BAD_SECRET:
+		return errBadSecret
+	default:
+		return wire.Errorf(code, "the credentials were revoked: log in again")
+	}
 }
 
 var errSessionReplaced = wire.Errorf(wire.Code_SESSION_CLOSED, "the session has ended, and another session has its id")
@@ -122,7 +126,7 @@ func (a authenticator) checkCurrent(ctx context.Context, of subject, check func(
 // runCheck runs check on the local state, or on a foreignState if another cell answers for the session.
 func (a authenticator) runCheck(ctx context.Context, of subject, current bool, check func(state) error) (err error) {
 	views, here := a.cfg.Views, false
-	views.local.View(func(st *store.Store) {
+	views.local.View(func(st *store.Reader) {
 		if here = of.session == "" || answersFor(st, of.session); here {
 			err = check(st)
 		}
@@ -136,13 +140,13 @@ func (a authenticator) runCheck(ctx context.Context, of subject, current bool, c
 	}
 	view, err := read(ctx, &wire.SessionViewReq{Session: of.session, Identity: of.identity, Current: current})
 	if err == nil {
-		views.local.View(func(st *store.Store) { err = check(foreignState{st, view}) })
+		views.local.View(func(st *store.Reader) { err = check(foreignState{st, view}) })
 	}
 	return err
 }
 
 // answersFor reports whether st has a session, or may say that it does not exist.
-func answersFor(st *store.Store, session string) bool {
+func answersFor(st *store.Reader, session string) bool {
 	_, here := st.Cells().CellOf(session)
 	return here
 }

@@ -28,7 +28,7 @@ type foreignCells struct {
 // find returns the cell that probably has a session, or nil for this node's cell.
 func (cs *foreignCells) find(session string) *foreignCell {
 	var id, own uint32
-	cs.views.local.View(func(st *store.Store) {
+	cs.views.local.View(func(st *store.Reader) {
 		id, _ = st.Cells().CellOf(session)
 		own = st.Cells().ID()
 	})

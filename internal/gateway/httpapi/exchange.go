@@ -48,7 +48,7 @@ func (x *exchange) serve() (err error) {
 		}
 		return err
 	}
-	if x.api.cfg.Views.local.View(func(st *store.Store) { err = st.Cells().CheckServing() }); err != nil {
+	if x.api.cfg.Views.local.View(func(st *store.Reader) { err = st.Cells().CheckServing() }); err != nil {
 		x.paceStranger()
 		x.w.Header().Set("Retry-After", "1")
 		return err

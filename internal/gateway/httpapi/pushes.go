@@ -177,7 +177,7 @@ func (p *pushStream) sendFrom(view *wire.SessionView) (more bool, err error) {
 	var pushes []*wire.Push
 	var next uint64
 	accessChanged := p.accessChanged.Swap(false)
-	p.x.api.cfg.Views.local.View(func(local *store.Store) {
+	p.x.api.cfg.Views.local.View(func(local *store.Reader) {
 		var st state = local
 		if view != nil {
 			st = foreignState{local, view}

@@ -41,7 +41,7 @@ type state interface {
 // foreignState is the state for a session of another cell. API tokens, quotas and the revocations of whole
 // identities are local, because each cell has a copy. All else comes from the view, whatever the arguments.
 type foreignState struct {
-	*store.Store
+	*store.Reader
 	view *wire.SessionView
 }
 
@@ -52,7 +52,7 @@ func (f foreignState) Session(string) (store.Summary, bool) {
 }
 
 func (f foreignState) Revoked(_, identity string, issuedUS int64) bool {
-	return f.Store.Revoked("", identity, issuedUS) || slices.ContainsFunc(f.view.GetRevocations(), func(v *wire.Revocation) bool {
+	return f.Reader.Revoked("", identity, issuedUS) || slices.ContainsFunc(f.view.GetRevocations(), func(v *wire.Revocation) bool {
 		return appliesTo(v, identity) && issuedUS <= v.GetIssuedUs()
 	})
 }
@@ -70,7 +70,7 @@ func appliesTo(v *wire.Revocation, identity string) bool {
 
 // Replica is this node's copy of its cell's state. All fields are required.
 type Replica struct {
-	View func(func(*store.Store))
+	View func(func(*store.Reader))
 	// WatchSession is fsm.FSM.WatchSession.
 	WatchSession func(id string) (changed <-chan struct{}, stop func())
 	// CatchUp returns when View shows all entries that were committed before the call.
@@ -94,7 +94,7 @@ type Views struct {
 func NewViews(local Replica, client *cells.Client, subscribe func(func(uint64, []store.Event))) *Views {
 	v := &Views{local: local, cells: client}
 	subscribe(v.observe)
-	local.View(func(st *store.Store) { v.loaded.Store(st.Index()) })
+	local.View(func(st *store.Reader) { v.loaded.Store(st.Index()) })
 	return v
 }
 
@@ -213,7 +213,7 @@ func differsFromPoll(view *wire.SessionView, poll *wire.SessionPoll) bool {
 
 func (v *Views) buildView(req *wire.SessionViewReq) *wire.SessionView {
 	view, id, poll := &wire.SessionView{}, req.GetSession(), req.GetPoll()
-	v.local.View(func(st *store.Store) {
+	v.local.View(func(st *store.Reader) {
 		loc := st.Location(id)
 		view.Location, view.Index = loc, st.Index()
 		switch {
@@ -238,7 +238,7 @@ func (v *Views) buildView(req *wire.SessionViewReq) *wire.SessionView {
 
 // addLastPushes adds the pushes of a polled session that has ended. Its secret and revocations have ended with
 // it. So if they may have changed since the poll's last view, the sender gets a gap instead of the pushes (P7).
-func (v *Views) addLastPushes(view *wire.SessionView, st *store.Store, req *wire.SessionViewReq) {
+func (v *Views) addLastPushes(view *wire.SessionView, st *store.Reader, req *wire.SessionViewReq) {
 	poll := req.GetPoll()
 	pushes := st.PastPushes(poll.GetFirstEpoch(), poll.GetAfter(), math.MaxInt)
 	if len(pushes) > 0 {
@@ -251,7 +251,7 @@ func (v *Views) addLastPushes(view *wire.SessionView, st *store.Store, req *wire
 
 // readAccess returns a session's revocations, and their digest for wire.SessionView. The digest is the same in
 // all cells.
-func readAccess(st *store.Store, id string, loc *wire.Location) (digest uint64, revocations []*wire.Revocation) {
+func readAccess(st *store.Reader, id string, loc *wire.Location) (digest uint64, revocations []*wire.Revocation) {
 	revocations = st.SessionRevocations(id)
 	b := binary.AppendUvarint(nil, loc.GetSecretVersion())
 	for _, r := range revocations {

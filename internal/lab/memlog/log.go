@@ -22,7 +22,7 @@ type Config struct {
 	// Stamp returns the log time and the wall time of the next entry, in microseconds.
 	Stamp func() (timeUS uint64, wallUS int64)
 	// OnCommit is called after the leader has applied an entry.
-	OnCommit func(cmds []*wire.Command, results []*wire.Result, leader *store.Store)
+	OnCommit func(cmds []*wire.Command, results []*wire.Result, leader *store.Reader)
 }
 
 // Log is one replicated log. Its methods are safe for concurrent use.
@@ -53,7 +53,7 @@ func New(cfg Config) *Log {
 }
 
 // View runs fn on the leader's state, which has every committed entry.
-func (l *Log) View(fn func(*store.Store)) { l.leader.View(fn) }
+func (l *Log) View(fn func(*store.Reader)) { l.leader.View(fn) }
 
 // Subscribe is [Replica.Subscribe] for the leader's state.
 func (l *Log) Subscribe(fn func([]store.Event)) { l.leader.Subscribe(fn) }
@@ -86,7 +86,7 @@ func (l *Log) commitLocked(cmds []*wire.Command) []*wire.Result {
 		results[i] = proto.CloneOf(results[i]) // as the network does: results share bytes with the store
 	}
 	if l.cfg.OnCommit != nil {
-		l.cfg.OnCommit(cmds, results, l.leader.state)
+		l.cfg.OnCommit(cmds, results, l.leader.state.Reader)
 	}
 	for _, r := range l.followers {
 		r.followLocked()

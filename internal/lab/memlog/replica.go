@@ -44,10 +44,10 @@ func (l *Log) NewPausedReplica() *Replica {
 }
 
 // View runs fn on the replica's state. fn must not call the log.
-func (r *Replica) View(fn func(*store.Store)) {
+func (r *Replica) View(fn func(*store.Reader)) {
 	r.log.mu.RLock()
 	defer r.log.mu.RUnlock()
-	fn(r.state)
+	fn(r.state.Reader)
 }
 
 // Subscribe registers fn for the events of each entry that the replica applies from now on. Most entries

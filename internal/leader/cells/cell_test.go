@@ -81,7 +81,7 @@ func (c *testCell) must(cmd *wire.Command) *wire.Result {
 }
 
 func (c *testCell) record() (r *wire.CellRecord) {
-	c.View(func(st *store.Store) { r = proto.CloneOf(st.Cells().Record(c.id)) })
+	c.View(func(st *store.Reader) { r = proto.CloneOf(st.Cells().Record(c.id)) })
 	return r
 }
 

@@ -36,7 +36,7 @@ type Log interface {
 type Config struct {
 	Self     string // this node's id
 	Log      Log
-	View     func(func(*store.Store))
+	View     func(func(*store.Reader))
 	Peers    *peer.Peers
 	Services *peer.Services
 	Join     []string // the addresses at which a recovering cell looks for the other cells
@@ -47,7 +47,7 @@ type Config struct {
 	Serves     func() bool
 }
 
-func (c *Config) read(fn func(store.Cells)) { c.View(func(st *store.Store) { fn(st.Cells()) }) }
+func (c *Config) read(fn func(store.Cells)) { c.View(func(st *store.Reader) { fn(st.Cells()) }) }
 
 func (c *Config) nameOf(cell uint32) (name string) {
 	c.read(func(cells store.Cells) { name = cells.List().Member(cell).GetName() })
@@ -96,7 +96,7 @@ func (c *Client) proposeHere(ctx context.Context, cmds []*wire.Command) ([]*wire
 // sessionOf returns the session of a command, or the first session of an import. It may return "".
 func sessionOf(cmd *wire.Command, res *wire.Result) string {
 	if parcels := cmd.GetImportSessions().GetParcels(); len(parcels) > 0 {
-		return parcels[0].GetRow().GetId()
+		return parcels[0].GetSession()
 	}
 	return cmp.Or(cmd.Session(), res.GetMigration().GetSession())
 }

@@ -222,7 +222,7 @@ func (h *handoff) exportSessions(ctx context.Context, left int) error {
 func (h *handoff) isBlocked() (blocked bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.client.cfg.View(func(st *store.Store) {
+	h.client.cfg.View(func(st *store.Reader) {
 		for id, f := range h.failures {
 			if _, remains := st.Session(id); remains && f.final {
 				blocked = true
@@ -258,7 +258,7 @@ func (h *handoff) worstFailure(atLeast int) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var worst string
-	h.client.cfg.View(func(st *store.Store) {
+	h.client.cfg.View(func(st *store.Reader) {
 		for id, f := range h.failures {
 			if _, remains := st.Session(id); !remains {
 				delete(h.failures, id)

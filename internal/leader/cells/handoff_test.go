@@ -77,7 +77,7 @@ func (c *testCell) openSessions(n int) (ids []string) {
 }
 
 func (c *testCell) has(session string) (found bool) {
-	c.View(func(st *store.Store) { _, found = st.Session(session) })
+	c.View(func(st *store.Reader) { _, found = st.Session(session) })
 	return found
 }
 
@@ -94,7 +94,7 @@ func TestNewCellIsAwaitedAfterAHandoff(t *testing.T) {
 		version := first.record().GetVersion()
 		first.nodes[0].AwaitAnnounced(t.Context(), version)
 		var known uint64
-		second.View(func(st *store.Store) { known = st.Cells().Record(first.id).GetVersion() })
+		second.View(func(st *store.Reader) { known = st.Cells().Record(first.id).GetVersion() })
 		if second.record().SlotCount() == 0 || known < version {
 			t.Errorf("the second cell has %d slots, and version %d of the first cell's record instead of %d", second.record().SlotCount(), known, version)
 		}

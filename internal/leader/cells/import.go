@@ -9,9 +9,10 @@ import (
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
-// pageBytes is the size from which an ImportSessions gets no further content. With one more record it
+// pageBytes is the size from which an ImportSessions gets no further content. With one more row it
 // still leaves room for the largest parcel.
 const pageBytes = 128 << 10
 
@@ -42,18 +43,10 @@ func (p *importPages) added(content proto.Message) {
 	}
 }
 
-func (p *importPages) addRecords(records []*wire.IdempotencyRecord) {
-	for _, r := range records {
-		p.page.Records = append(p.page.Records, r)
-		p.added(r)
-	}
-}
-
 // take returns the page as a command, and begins the next page.
 func (p *importPages) take() *wire.ImportSessions {
 	page := p.page
-	page.Handoff = p.handoff
-	p.client.read(func(cells store.Cells) { page.Roster, page.ClockUs = cells.Versions(), cells.OpenClockUS() })
+	p.client.read(func(cells store.Cells) { cells.Address(page, p.handoff) })
 	p.page, p.bytes = &wire.ImportSessions{}, 0
 	return page
 }
@@ -77,19 +70,28 @@ func (p *importPages) flush() error {
 	return err
 }
 
-// addParcel adds an exported session and its idempotency records, and returns the parcel or nil. The caller
-// must call added or take next.
+// addParcel adds an exported session after its rows and records, and returns the parcel or nil. It commits the pages
+// that these fill. The caller must call added or take next.
 func (p *importPages) addParcel(session string) (parcel *wire.Parcel) {
-	var records []*wire.IdempotencyRecord
-	p.client.read(func(cells store.Cells) {
-		if proto.Equal(cells.Row().GetRecord().GetOutgoing(), p.handoff) || cells.Unreconciled() {
-			parcel, records = cells.Parcel(session)
-		}
-	})
-	if parcel != nil {
-		if p.addRecords(records); p.bytes+proto.Size(parcel) > wire.ParcelBytesMax {
+	var rows state.ParcelReader
+	for more := true; more && p.err == nil; {
+		p.client.read(func(cells store.Cells) {
+			if !proto.Equal(cells.Own().GetOutgoing(), p.handoff) && !cells.Unreconciled() {
+				parcel = nil
+			} else if parcel == nil {
+				parcel = cells.Parcel(session)
+			}
+			if more = parcel != nil; more {
+				var added int
+				added, more = rows.Read(cells, parcel, p.page, pageBytes-p.bytes)
+				p.bytes += added
+			}
+		})
+		if more || parcel != nil && p.bytes+proto.Size(parcel) > wire.ParcelBytesMax {
 			p.flush()
 		}
+	}
+	if parcel != nil {
 		p.page.Parcels = append(p.page.Parcels, parcel)
 	}
 	return parcel
@@ -106,34 +108,18 @@ func (m *mover) sendParcels(ctx context.Context, h *wire.Handoff, sessions []str
 	return pages.flush()
 }
 
-// sendRecords sends the target of h the idempotency records that store.Cells.ScanRecords finds.
-func (m *mover) sendRecords(ctx context.Context, h *wire.Handoff) error {
-	pages := m.newImportPages(ctx, h)
-	for after := uint64(0); pages.err == nil; {
-		var found []*wire.IdempotencyRecord
-		m.client.read(func(cells store.Cells) { found, after = cells.ScanRecords(h, after) })
-		if pages.addRecords(found); after == 0 {
-			break
-		}
-	}
-	return pages.flush()
-}
-
 // sendRecordsWithoutRow sends the records of ceded slots that no parcel has carried. No command changes them any more.
 func (m *mover) sendRecordsWithoutRow(ctx context.Context, h *wire.Handoff) error {
 	pages := m.newImportPages(ctx, h)
-	for c := range scan(m.client, h, store.Cells.ScanClosed) {
-		pages.page.Closed = append(pages.page.Closed, c)
-		pages.added(c)
+	for row := range scan(m.client, h, store.Cells.ScanRecords) {
+		pages.page.Rows = append(pages.page.Rows, row)
+		pages.added(row)
 	}
 	for v := range scan(m.client, h, store.Cells.ScanRevocations) {
 		pages.page.Revocations = append(pages.page.Revocations, v)
 		pages.added(v)
 	}
-	if err := pages.flush(); err != nil {
-		return err
-	}
-	return m.sendRecords(ctx, h)
+	return pages.flush()
 }
 
 // findMissing returns the sessions that the target of h has not imported, as far as its leader has applied.
@@ -144,7 +130,7 @@ func (m *mover) findMissing(ctx context.Context, h *wire.Handoff, sessions []str
 
 func (m *mover) serveMissing(_ context.Context, req *wire.MissingImports) (*wire.MissingImports, error) {
 	m.client.read(func(cells store.Cells) {
-		if proto.Equal(cells.Row().GetRecord().GetIncoming(), req.GetHandoff()) {
+		if proto.Equal(cells.Own().GetIncoming(), req.GetHandoff()) {
 			req.Sessions = slices.DeleteFunc(req.Sessions, cells.HasImported)
 		}
 	})
@@ -169,9 +155,9 @@ func (m *mover) serveExport(ctx context.Context, req *wire.ExportReq) (*wire.Exp
 		return resp, nil
 	}
 	var h *wire.Handoff
-	m.client.read(func(cells store.Cells) { h = cells.Row().GetRecord().GetOutgoing() })
+	m.client.read(func(cells store.Cells) { h = cells.Own().GetOutgoing() })
 	pages := m.newImportPages(ctx, h)
-	if parcel := pages.addParcel(resp.Result.GetMigration().GetSession()); parcel.GetRow().GetMigration() != req.GetPivot().GetMigration() {
+	if parcel := pages.addParcel(resp.Result.GetMigration().GetSession()); parcel.GetMigration() != req.GetPivot().GetMigration() {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "this node does not have the parcel")
 	}
 	if pages.err != nil {
@@ -193,7 +179,7 @@ func (c *Client) Migration(ctx context.Context, source uint32, id uint64) (*wire
 }
 
 func (m *mover) serveMigration(_ context.Context, req *wire.MigrationReq) (found *wire.Migration, err error) {
-	m.client.cfg.View(func(st *store.Store) {
+	m.client.cfg.View(func(st *store.Reader) {
 		switch found = st.Migration(req.GetMigration()); {
 		case found != nil:
 		case st.Index() < req.GetMigration()>>store.PositionBits:

@@ -46,7 +46,7 @@ func (m *mover) run(ctx context.Context) {
 	var current *handoff
 	for pause := retryMin; ctx.Err() == nil; {
 		var outgoing *wire.Handoff
-		m.client.read(func(cells store.Cells) { outgoing = cells.Row().GetRecord().GetOutgoing() })
+		m.client.read(func(cells store.Cells) { outgoing = cells.Own().GetOutgoing() })
 		var err error
 		if outgoing == nil {
 			err = m.beginNext(ctx)
@@ -90,8 +90,8 @@ func (m *mover) beginNext(ctx context.Context) error {
 			return
 		}
 		expected, plans = expectedHandoff(cells), planHandoffs(cells)
-		if cells.List().Member(cells.ID()).GetState() == wire.CellState_CELL_STATE_LEAVING && !cells.Row().GetRecord().GetRetired() {
-			if waits = len(cells.Row().GetRecord().GetSlots()) == 0 && cells.OutgoingMessages() > 0; cells.IsEmpty() {
+		if cells.List().Member(cells.ID()).GetState() == wire.CellState_CELL_STATE_LEAVING && !cells.Own().GetRetired() {
+			if waits = len(cells.Own().GetSlots()) == 0 && cells.OutgoingMessages() > 0; cells.IsEmpty() {
 				cmd = &wire.Command{Kind: &wire.Command_RetireCell{RetireCell: &wire.RetireCell{}}}
 			}
 		}
@@ -137,7 +137,7 @@ func (m *mover) expect(ctx context.Context, h *wire.Handoff) error {
 		return nil // plan again with the new record
 	}
 	cmd := &wire.ExpectSlots{Handoff: h}
-	m.client.cfg.View(func(st *store.Store) { cmd.FeatureLevel = st.FeatureLevel() })
+	m.client.cfg.View(func(st *store.Reader) { cmd.FeatureLevel = st.FeatureLevel() })
 	for sum := range scan(m.client, h, store.Cells.ScanSessions) {
 		cmd.Bytes += sum.Bytes
 	}

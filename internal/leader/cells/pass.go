@@ -5,6 +5,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"sort"
 	"strconv"
 	"sync"
 	"time"
@@ -117,6 +118,7 @@ func (p *pass) moveIdle(owner string) {
 	if p.ctx.Err() != nil {
 		return
 	}
+	sort.Sort(b)
 	ctx, cancel := context.WithTimeout(p.ctx, moveTimeout)
 	notIdle, err := p.director.MoveIdle(ctx, b.sessions, b.targets, p.requester())
 	cancel()
@@ -134,7 +136,7 @@ func (p *pass) moveIdle(owner string) {
 	}
 	for i, id := range ids {
 		var stays bool
-		p.client.cfg.View(func(st *store.Store) { _, stays = st.Session(id) })
+		p.client.cfg.View(func(st *store.Reader) { _, stays = st.Session(id) })
 		if stays && slices.Contains(notIdle, id) {
 			p.startMove(id, b.targets[i])
 		} else if stays {
@@ -171,4 +173,12 @@ func (p *pass) startMove(session string, to *wire.Owner) {
 func isResistance(err error) bool {
 	code := wire.CodeOf(err)
 	return code == wire.Code_CLIENT_CANNOT_REACH || code == wire.Code_MOVE_REJECTED || code == wire.Code_MOVE_DEFERRED
+}
+
+// A scan finds sessions by slot, and MoveIdle takes them by id.
+
+func (b *idleBatch) Len() int           { return len(b.sessions) }
+func (b *idleBatch) Less(i, j int) bool { return b.sessions[i].ID < b.sessions[j].ID }
+func (b *idleBatch) Swap(i, j int) {
+	b.sessions[i], b.sessions[j], b.targets[i], b.targets[j] = b.sessions[j], b.sessions[i], b.targets[j], b.targets[i]
 }

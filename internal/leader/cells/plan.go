@@ -17,7 +17,7 @@ const handoffSlotsMax = wire.Slots / 16
 func Shares(cells store.Cells) map[uint32]int {
 	var active []uint32
 	for _, m := range cells.List().GetMembers() {
-		retired := m.GetId() != cells.ID() && cells.Record(m.GetId()).GetRetired() || m.GetId() == cells.ID() && cells.Row().GetRecord().GetRetired()
+		retired := m.GetId() != cells.ID() && cells.Record(m.GetId()).GetRetired() || m.GetId() == cells.ID() && cells.Own().GetRetired()
 		if m.GetState() == wire.CellState_CELL_STATE_ACTIVE && !retired {
 			active = append(active, m.GetId())
 		}
@@ -34,7 +34,7 @@ func Shares(cells store.Cells) map[uint32]int {
 // planHandoffs returns the handoffs that would bring this cell closer to its share, one for each possible target,
 // the neediest first. There are none while the cell has an outgoing handoff.
 func planHandoffs(cells store.Cells) (plans []*wire.Handoff) {
-	own, shares := cells.Row().GetRecord(), Shares(cells)
+	own, shares := cells.Own(), Shares(cells)
 	excess := own.SlotCount() - shares[own.GetId()]
 	if excess <= 0 || own.GetOutgoing() != nil || cells.List().GetPaused() {
 		return nil
@@ -69,7 +69,7 @@ func lastSlots(runs []*wire.SlotRange, limit uint32) (first, count uint32) {
 // expectedHandoff returns a handoff that another cell expects and this cell can offer, or nil. An earlier leader
 // may have begun it.
 func expectedHandoff(cells store.Cells) *wire.Handoff {
-	own := cells.Row().GetRecord()
+	own := cells.Own()
 	for _, other := range cells.Others() {
 		if h := other.GetIncoming(); h != nil && h.GetSource() == own.GetId() && h.GetGeneration() == own.GetGeneration()+1 {
 			return h

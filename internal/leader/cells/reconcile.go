@@ -44,7 +44,7 @@ func (r reconciler) run(ctx context.Context) {
 		var recovering, unreconciled bool
 		var slots int
 		r.client.read(func(cells store.Cells) {
-			recovering, unreconciled, slots = cells.Recovering(), cells.Unreconciled(), cells.Row().GetRecord().SlotCount()
+			recovering, unreconciled, slots = cells.Recovering(), cells.Unreconciled(), cells.Own().SlotCount()
 		})
 		if !recovering {
 			if began {
@@ -191,7 +191,7 @@ func (r reconciler) serveSurvey(ctx context.Context, req *wire.SurveyReq) (*wire
 	if req.GetRevocationsAfter() == nil {
 		resp.Copy = r.exchange.newerThan(req.GetVersions(), noCell)
 	}
-	r.client.cfg.View(func(st *store.Store) {
+	r.client.cfg.View(func(st *store.Reader) {
 		if st.Index() < res.GetPosition()>>store.PositionBits {
 			resp = nil
 			return
@@ -221,7 +221,7 @@ func (r reconciler) regainRevocations(ctx context.Context, reports []*wire.CellR
 				return err
 			}
 			var cmds []*wire.Command
-			r.client.cfg.View(func(st *store.Store) {
+			r.client.cfg.View(func(st *store.Reader) {
 				for _, after = range resp.GetRevocations() {
 					if !st.Revoked("", after.GetIdentity(), after.GetIssuedUs()) {
 						revoke := &wire.Revoke{Identity: after.GetIdentity(), IssuedUs: after.GetIssuedUs(), By: "a recovery"}
@@ -245,7 +245,7 @@ func (r reconciler) regainRevocations(ctx context.Context, reports []*wire.CellR
 func (r reconciler) completeHandoff(ctx context.Context, h *wire.Handoff) error {
 	own := &wire.OwnSlots{Handoff: h}
 	var leasesEndUS uint64
-	r.client.cfg.View(func(st *store.Store) { leasesEndUS = st.AssignAfterUS() })
+	r.client.cfg.View(func(st *store.Reader) { leasesEndUS = st.AssignAfterUS() })
 	if now := r.client.cfg.Log.LogTimeUS(); now < leasesEndUS { // a node of the former log may still serve reads (C2)
 		return env.Sleep(ctx, r.client.cfg.Clock, time.Duration(leasesEndUS-now)*time.Microsecond)
 	}
@@ -263,8 +263,8 @@ func (r reconciler) completeHandoff(ctx context.Context, h *wire.Handoff) error 
 	if err != nil {
 		return err
 	}
-	r.client.cfg.View(func(st *store.Store) {
-		own.Exported, own.Epochs, own.ClockUs = resp.GetReport().GetImported(), st.Cluster().GetEpochs(), st.Cells().OpenClockUS()
+	r.client.cfg.View(func(st *store.Reader) {
+		own.Exported, own.Epochs, own.ClockUs = resp.GetReport().GetImported(), st.Epochs(), st.Cells().OpenClockUS()
 	})
 	_, err = r.client.commit(ctx, h.GetTarget(), &wire.Command{Kind: &wire.Command_OwnSlots{OwnSlots: own}})
 	return err

@@ -117,7 +117,7 @@ func (r *run) sendConfirms() {
 	r.confirms = nil
 	for _, b := range batches {
 		var source, target *wire.WorkerRow
-		r.cfg.View(func(s *store.Store) {
+		r.cfg.View(func(s *store.Reader) {
 			source, target = s.Worker(b.source.GetWorker()), s.Cells().AnyWorker(b.target.GetWorker())
 		})
 		req := &wire.ConfirmReq{}

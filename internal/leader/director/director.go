@@ -104,7 +104,7 @@ func setDefault[T int | time.Duration](v *T, to T) {
 // DirectorConfig holds a Director's dependencies and settings.
 type DirectorConfig struct {
 	// View runs fn on the applied state, under its read lock.
-	View func(fn func(*store.Store))
+	View func(fn func(*store.Reader))
 	// Propose commits cmds and calls done once, from any goroutine, with a result for
 	// each. It never blocks. An error is a *wire.Error: SHUTTING_DOWN leaves the
 	// outcome unknown, and any other code means that nothing was proposed.
@@ -259,7 +259,7 @@ func (d *Director) AssignNow(ctx context.Context, session string) (*wire.Locatio
 		}
 		var cmd *wire.Command
 		var was store.Summary
-		d.cfg.View(func(s *store.Store) {
+		d.cfg.View(func(s *store.Reader) {
 			sum, ok := s.Session(session)
 			if !ok || sum.Valid {
 				return
@@ -322,7 +322,7 @@ func (d *Director) PlanRebalance(opt RebalanceOptions) Rebalance {
 // locateSession confirms that through the log, because this node may lag.
 func (d *Director) locateSession(ctx context.Context, session string) (*wire.Location, error) {
 	var loc *wire.Location
-	d.cfg.View(func(s *store.Store) { loc = s.Location(session) })
+	d.cfg.View(func(s *store.Reader) { loc = s.Location(session) })
 	if loc.GetFound() {
 		return loc, nil
 	}

@@ -35,7 +35,7 @@ func (d *idleDrain) mayBeIdle(sum *store.Summary) bool {
 }
 
 // startBatch starts a batch of up to room sessions of drain j, unless a batch is pending.
-func (d *idleDrain) startBatch(r *run, j *jobRun, now time.Duration, s *store.Store, p *placer, room int) {
+func (d *idleDrain) startBatch(r *run, j *jobRun, now time.Duration, s *store.Reader, p *placer, room int) {
 	if room <= 0 || d.pending > 0 || now < d.notBefore {
 		return
 	}
@@ -108,7 +108,7 @@ func (d *Director) MoveIdle(ctx context.Context, sessions []store.Summary, targe
 		return nil, errNotLeader()
 	}
 	b := &idleBatch{priority: migrate.PriorityDefault, cmd: &wire.MoveIdle{Source: sessions[0].Owner, By: by}}
-	d.cfg.View(func(s *store.Store) {
+	d.cfg.View(func(s *store.Reader) {
 		b.source = s.Worker(b.cmd.Source.GetWorker())
 		for i := range sessions {
 			b.add(s, &sessions[i], targets[i])
@@ -138,7 +138,7 @@ type refusedMove struct {
 }
 
 // add adds the move of a session, unless the command cannot name another target.
-func (b *idleBatch) add(s *store.Store, sum *store.Summary, to *wire.Owner) {
+func (b *idleBatch) add(s *store.Reader, sum *store.Summary, to *wire.Owner) {
 	i := slices.IndexFunc(b.targets, func(w *wire.WorkerRow) bool { return w.GetId() == to.GetWorker() })
 	if i < 0 {
 		if i = len(b.targets); i == wire.JobTargetsMax {

@@ -33,7 +33,7 @@ func TestDrainMovesIdleSessionsInBatches(t *testing.T) {
 		if batches > 2 || migrations != 600+12 {
 			t.Errorf("%d batches and %d migrations", batches, migrations)
 		}
-		w.view(func(s *store.Store) {
+		w.view(func(s *store.Reader) {
 			if owned := s.Counts().Owned; owned["n2"] < 450 || owned["n3"] < 450 {
 				t.Errorf("uneven: %v", owned)
 			}

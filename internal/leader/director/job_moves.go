@@ -13,7 +13,7 @@ import (
 // planDrain returns up to room moves off a draining worker: first in the order that the
 // worker suggested, then by id the remaining sessions that are not idle. It reads only as many
 // sessions as it is likely to need, because it runs whenever a few slots are free.
-func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer, room int) []*move {
+func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Reader, p *placer, room int) []*move {
 	starts, more := r.planMovesInWorkerOrder(j, now, nowUS, s, p, room)
 	if more {
 		return starts
@@ -71,7 +71,7 @@ const drainPageMin = 16
 // session whose epoch differs from the planned epoch, because the session has moved
 // since. This is how a new leader finds the remaining steps, and why a plan never moves
 // a session twice.
-func (r *run) planRebalanceMoves(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer, room int) []*move {
+func (r *run) planRebalanceMoves(j *jobRun, now time.Duration, nowUS uint64, s *store.Reader, p *placer, room int) []*move {
 	var starts []*move
 	again := j.retries
 	j.retries = nil
@@ -93,7 +93,7 @@ func (r *run) planRebalanceMoves(j *jobRun, now time.Duration, nowUS uint64, s *
 	return starts
 }
 
-func (r *run) planRebalanceMove(j *jobRun, place int, now time.Duration, nowUS uint64, s *store.Store, p *placer) *move {
+func (r *run) planRebalanceMove(j *jobRun, place int, now time.Duration, nowUS uint64, s *store.Reader, p *placer) *move {
 	step, ok := s.PlanStep(j.row.GetId(), place)
 	if !ok {
 		return nil

@@ -37,7 +37,7 @@ type drainOrder struct {
 
 // planMovesInWorkerOrder returns up to room moves of sessions in the worker's order. left is true
 // if the order has more sessions, or more pages are expected.
-func (r *run) planMovesInWorkerOrder(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer, room int) (starts []*move, left bool) {
+func (r *run) planMovesInWorkerOrder(j *jobRun, now time.Duration, nowUS uint64, s *store.Reader, p *placer, room int) (starts []*move, left bool) {
 	o := &j.order
 	id := j.row.GetWorker()
 	for looked := 0; len(o.sessions) > 0 && len(starts) < room && looked < r.cfg.AssignBatch; looked++ {

@@ -97,7 +97,7 @@ func newJobs() jobs {
 // planJobs starts and ends jobs, and returns their next moves. Jobs with a higher
 // priority come first. Jobs of equal priority take turns, so that a drain of a million
 // sessions does not hold up a drain of ten.
-func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Store) []*move {
+func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Reader) []*move {
 	d := &r.jobs
 	d.dropExpiredBackoffs(now)
 	r.startMissingDrains(s)
@@ -148,7 +148,7 @@ func (j *jobRun) movesAllowedByPace(now time.Duration) int {
 
 // syncOpenJobs brings runs up to date with the tables, and returns them in the order
 // in which they are served.
-func (r *run) syncOpenJobs(s *store.Store) []*jobRun {
+func (r *run) syncOpenJobs(s *store.Reader) []*jobRun {
 	d := &r.jobs
 	rows := s.OpenJobs()
 	present := make(map[uint64]bool, len(rows))
@@ -207,7 +207,7 @@ func (d *jobs) applyPauseBudget(open []*jobRun) {
 
 // startMissingDrains starts a drain job for every draining worker that owns sessions
 // but has no job, or whose last job finished before these sessions arrived.
-func (r *run) startMissingDrains(s *store.Store) {
+func (r *run) startMissingDrains(s *store.Reader) {
 	workers := s.Workers()
 	active := slices.ContainsFunc(workers, func(w *wire.WorkerRow) bool {
 		return w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE
@@ -242,7 +242,7 @@ func (r *run) startMissingDrains(s *store.Store) {
 
 // endJobOrAllowMoves reports whether a job may begin moves. It ends a job that is finished or
 // past its deadline. If the job only has to wait, j.wait is set to the reason.
-func (r *run) endJobOrAllowMoves(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer) bool {
+func (r *run) endJobOrAllowMoves(j *jobRun, now time.Duration, nowUS uint64, s *store.Reader, p *placer) bool {
 	j.wait = nil
 	if j.ending {
 		return false
@@ -294,7 +294,7 @@ func (r *run) endJobOrAllowMoves(j *jobRun, now time.Duration, nowUS uint64, s *
 
 // describeEmptyDrain returns the reason and the failed moves of a drain whose worker has no sessions
 // left. If the worker was lost, a failover has taken the sessions that had not moved or ended.
-func (j *jobRun) describeEmptyDrain(s *store.Store) (reason string, failed uint64) {
+func (j *jobRun) describeEmptyDrain(s *store.Reader) (reason string, failed uint64) {
 	row := j.row
 	switch lost := s.Worker(row.GetWorker()).GetState() == wire.WorkerState_WORKER_STATE_FENCED; {
 	case lost && row.GetPlanned() > row.GetMoved():
@@ -309,7 +309,7 @@ func (j *jobRun) describeEmptyDrain(s *store.Store) (reason string, failed uint6
 // handleJobWithoutTarget handles a job without an active target. The job fails after a while,
 // so that its caller learns that no node can take the sessions. The drained
 // node stays draining and keeps them.
-func (r *run) handleJobWithoutTarget(j *jobRun, now time.Duration, s *store.Store, code wire.Code, why, advice string) {
+func (r *run) handleJobWithoutTarget(j *jobRun, now time.Duration, s *store.Reader, code wire.Code, why, advice string) {
 	if !j.noTarget {
 		j.noTarget, j.noTargetSince = true, now
 	}
@@ -322,7 +322,7 @@ func (r *run) handleJobWithoutTarget(j *jobRun, now time.Duration, s *store.Stor
 }
 
 // remainingMoves counts the moves that a job has not made yet.
-func (r *run) remainingMoves(j *jobRun, s *store.Store) (n uint64) {
+func (r *run) remainingMoves(j *jobRun, s *store.Reader) (n uint64) {
 	if j.row.GetKind() == wire.JobKind_JOB_KIND_DRAIN {
 		return uint64(s.Counts().Owned[j.row.GetWorker()])
 	}

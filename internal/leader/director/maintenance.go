@@ -40,7 +40,7 @@ type maintenance struct {
 // queueAssignments assigns the next batch of ownerless sessions. Sessions that had a client
 // or have an alarm come first, with no delay between batches, because clients are
 // waiting. The other sessions follow at one batch per scan. nowUS is log time.
-func (r *run) queueAssignments(nowUS uint64, s *store.Store) {
+func (r *run) queueAssignments(nowUS uint64, s *store.Reader) {
 	k := &r.maint
 	if k.assigning || nowUS < s.AssignAfterUS() || s.Cells().Recovering() {
 		return
@@ -78,12 +78,12 @@ func (r *run) queueAssignments(nowUS uint64, s *store.Store) {
 // assignOwnerlessNow assigns the next batch of ownerless sessions without waiting for a scan.
 func (r *run) assignOwnerlessNow() {
 	nowUS := r.cfg.NowUS()
-	r.cfg.View(func(s *store.Store) { r.queueAssignments(nowUS, s) })
+	r.cfg.View(func(s *store.Reader) { r.queueAssignments(nowUS, s) })
 	r.flushMaintenance()
 }
 
 // planAssignments places sessions that have no valid owner.
-func (r *run) planAssignments(s *store.Store, lost []store.Summary) []proposal {
+func (r *run) planAssignments(s *store.Reader, lost []store.Summary) []proposal {
 	p := newAssigner(s, r.cfg.Alive, r.cfg.Placement)
 	if err := p.checkAnyEligible(); err != nil {
 		r.warnOnce("sessions without an owner cannot be given one", err)
@@ -105,7 +105,7 @@ func (r *run) planAssignments(s *store.Store, lost []store.Summary) []proposal {
 // queueExpiries proposes the expiry of the next batch of sessions past their TTL. For a while
 // after an election only the sessions expire whose TTL passed during an outage, so that clients
 // that returned in time but found no leader can retry.
-func (r *run) queueExpiries(now time.Duration, s *store.Store) {
+func (r *run) queueExpiries(now time.Duration, s *store.Reader) {
 	k := &r.maint
 	if k.expiring {
 		return
@@ -140,7 +140,7 @@ func (r *run) queueExpiries(now time.Duration, s *store.Store) {
 //
 // An idle cluster commits log time too: the next leader continues from the log, and some
 // deadlines, such as open tokens' deadlines, are in no table.
-func (r *run) queueTickIfDue(now time.Duration, nowUS uint64, s *store.Store) {
+func (r *run) queueTickIfDue(now time.Duration, nowUS uint64, s *store.Reader) {
 	k := &r.maint
 	at, pending := s.NextDeadline()
 	drop, keys := s.NextKeyringExpiry() // a week away, so a regular scan is soon enough

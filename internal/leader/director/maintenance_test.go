@@ -30,7 +30,7 @@ func isFence(c *wire.Command) bool { return c.GetFenceWorker() != nil }
 
 func (w *world) owned() map[string]int {
 	var c store.Counts
-	w.view(func(s *store.Store) { c = s.Counts() })
+	w.view(func(s *store.Reader) { c = s.Counts() })
 	return c.Owned
 }
 
@@ -348,7 +348,7 @@ func TestReassignmentServesClientsFirst(t *testing.T) {
 				return nil
 			}
 			var sum store.Summary
-			w.view(func(s *store.Store) { sum, _ = s.Session(c.GetAssign().GetSession()) })
+			w.view(func(s *store.Reader) { sum, _ = s.Session(c.GetAssign().GetSession()) })
 			switch now := w.Now(); {
 			case sum.Attached == 0:
 				late = now
@@ -433,7 +433,7 @@ func TestMassExpiryStallsNobody(t *testing.T) {
 		})
 		defer end()
 		left := func() (n int) {
-			w.view(func(s *store.Store) { n = s.Counts().Sessions })
+			w.view(func(s *store.Reader) { n = s.Counts().Sessions })
 			return n
 		}
 		time.Sleep(time.Hour + 1500*time.Millisecond - w.Now())
@@ -598,7 +598,7 @@ func TestExpiry(t *testing.T) {
 		}
 		w.open("attached", "n1", true)
 		count := func() (n int) {
-			w.view(func(s *store.Store) { n = s.Counts().Sessions })
+			w.view(func(s *store.Reader) { n = s.Counts().Sessions })
 			return n
 		}
 		time.Sleep(opened + time.Hour - time.Second - w.Now())
@@ -641,7 +641,7 @@ func TestManyKeysExpireAtOnce(t *testing.T) {
 			keys  int
 		}{{4 * time.Second, 20_000}, {3 * time.Second, 0}} {
 			time.Sleep(step.after)
-			w.view(func(s *store.Store) {
+			w.view(func(s *store.Reader) {
 				if keys, _ := s.KeyCount(); keys != step.keys {
 					t.Errorf("%d keys at %v, want %d", keys, w.Now(), step.keys)
 				}

@@ -141,7 +141,7 @@ func TestTwoDirectors(t *testing.T) {
 		for i := range sessions {
 			row := w.row(fmt.Sprint("s", i))
 			var valid bool
-			w.view(func(s *store.Store) { valid = s.IsValidOwner(row.GetOwner()) })
+			w.view(func(s *store.Reader) { valid = s.IsValidOwner(row.GetOwner()) })
 			if !valid || row.GetMigration() != 0 {
 				t.Errorf("s%d: %v", i, row)
 			}

@@ -154,7 +154,7 @@ func (r *run) runAction(m *move, a migrate.Action) {
 	case migrate.ActObserve:
 		var in migrate.Input
 		var changed bool
-		r.cfg.View(func(s *store.Store) { in, changed = m.observedInput(s) })
+		r.cfg.View(func(s *store.Reader) { in, changed = m.observedInput(s) })
 		if changed {
 			r.stepMove(m, in)
 		}
@@ -242,7 +242,7 @@ func (r *run) callWorkerAsync(m *move, a migrate.Action) {
 	mig := m.machine.Migration()
 	var source, target *wire.WorkerRow
 	var sourceCell *uint32
-	r.cfg.View(func(s *store.Store) {
+	r.cfg.View(func(s *store.Reader) {
 		if foreign, _ := s.Cells().ForeignWorker(mig.GetTarget().GetWorker()); foreign != nil {
 			sourceCell = proto.Uint32(s.Cells().ID())
 		}
@@ -333,11 +333,11 @@ func isCurrentIncarnation(o *wire.Owner, w *wire.WorkerRow) bool {
 
 // resolveMovePlan looks up the source and target of a move in the store.
 func (r *run) resolveMovePlan(m *move) (plan *migrate.Plan, err error) {
-	r.cfg.View(func(s *store.Store) { plan, err = r.resolveMovePlanIn(m, s) })
+	r.cfg.View(func(s *store.Reader) { plan, err = r.resolveMovePlanIn(m, s) })
 	return plan, err
 }
 
-func (r *run) resolveMovePlanIn(m *move, s *store.Store) (*migrate.Plan, error) {
+func (r *run) resolveMovePlanIn(m *move, s *store.Reader) (*migrate.Plan, error) {
 	sum, ok := s.Session(m.req.Session)
 	if !ok {
 		code := s.Location(m.req.Session).GetGone()
@@ -367,7 +367,7 @@ func (r *run) resolveMovePlanIn(m *move, s *store.Store) (*migrate.Plan, error) 
 
 // resolveTarget finds the worker that a request names by id or name, or places the
 // session if it names none.
-func (r *run) resolveTarget(m *move, s *store.Store, sum *store.Summary) (*wire.Owner, error) {
+func (r *run) resolveTarget(m *move, s *store.Reader, sum *store.Summary) (*wire.Owner, error) {
 	if m.req.Target == "" {
 		p := newPlacer(s, r.cfg.Alive, nil)
 		p.policy = r.cfg.Placement
@@ -403,7 +403,7 @@ func (r *run) resolveTarget(m *move, s *store.Store, sum *store.Summary) (*wire.
 }
 
 // findOrphanedMigrations returns the begun or pivoted migrations that this director is not running.
-func (r *run) findOrphanedMigrations(s *store.Store) []*wire.Migration {
+func (r *run) findOrphanedMigrations(s *store.Reader) []*wire.Migration {
 	ours := make(map[string]bool, len(r.moves))
 	for m := range r.moves {
 		// Match by nonce, because a move has no id while its Begin is pending.
@@ -421,7 +421,7 @@ type observation struct {
 // observeMoves returns an input for each move whose migration has pivoted or ended in
 // the applied state. The caller processes them outside View, because a step may call
 // View itself.
-func (r *run) observeMoves(s *store.Store) []observation {
+func (r *run) observeMoves(s *store.Reader) []observation {
 	var all []observation
 	for m := range r.moves {
 		if in, changed := m.observedInput(s); changed {
@@ -434,7 +434,7 @@ func (r *run) observeMoves(s *store.Store) []observation {
 
 // observedInput returns the InObserved input for a move. It returns false if the migration is
 // still in phase BEGUN, or if s has not yet applied its BeginMigration.
-func (m *move) observedInput(s *store.Store) (in migrate.Input, changed bool) {
+func (m *move) observedInput(s *store.Reader) (in migrate.Input, changed bool) {
 	mig := m.machine.Migration()
 	if mig == nil || s.Index() < mig.GetId()>>store.PositionBits {
 		return in, false

@@ -44,7 +44,7 @@ func (p *placer) reconnectUS() uint64 {
 
 // newPlacer returns a placer for the workers in s. A worker is eligible if it is
 // active, gossip does not report it dead, and avoid does not exclude it.
-func newPlacer(s *store.Store, alive func(string) (bool, bool), avoid func(id string) bool) *placer {
+func newPlacer(s *store.Reader, alive func(string) (bool, bool), avoid func(id string) bool) *placer {
 	counts := s.Counts()
 	p := &placer{index: map[string]int{}, ownerless: counts.Ownerless, sessions: counts.Sessions}
 	owned := counts.Owned
@@ -72,7 +72,7 @@ func newPlacer(s *store.Store, alive func(string) (bool, bool), avoid func(id st
 // newAssigner is newPlacer for sessions without a valid owner. If no worker is active,
 // it falls back to live workers whose drain has finished, and then to workers that are
 // still draining. Workers that are shutting down are never eligible.
-func newAssigner(s *store.Store, alive func(string) (bool, bool), policy wire.Placement) *placer {
+func newAssigner(s *store.Reader, alive func(string) (bool, bool), policy wire.Placement) *placer {
 	p := newPlacer(s, alive, nil)
 	p.policy = policy
 	if p.active > 0 {
@@ -198,7 +198,7 @@ func (p *placer) checkAnyEligible() error {
 }
 
 // assignCommand returns the command that gives the session of sum to worker to.
-func (p *placer) assignCommand(s *store.Store, sum *store.Summary, to *wire.Owner, by string) *wire.Command {
+func (p *placer) assignCommand(s *store.Reader, sum *store.Summary, to *wire.Owner, by string) *wire.Command {
 	reason, ended := ownerlessReason(s, sum.Owner)
 	return &wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{
 		Session: sum.ID, Replaces: sum.Epoch, Owner: to, Reason: reason, ProcessEnded: ended, By: by,
@@ -208,7 +208,7 @@ func (p *placer) assignCommand(s *store.Store, sum *store.Summary, to *wire.Owne
 
 // ownerlessReason returns the reason for a reassignment, for the session's history, and
 // whether the process of its owner o is known to have ended.
-func ownerlessReason(s *store.Store, o *wire.Owner) (reason string, ended bool) {
+func ownerlessReason(s *store.Reader, o *wire.Owner) (reason string, ended bool) {
 	w := s.Worker(o.GetWorker())
 	switch {
 	case w == nil:

@@ -47,9 +47,9 @@ const planPage = 256
 // of them elsewhere, because each move pauses a client.
 //
 // PlanRebalance calls view many times. A million sessions take seconds.
-func PlanRebalance(view func(func(*store.Store)), alive func(string) (bool, bool), opt RebalanceOptions) Rebalance {
+func PlanRebalance(view func(func(*store.Reader)), alive func(string) (bool, bool), opt RebalanceOptions) Rebalance {
 	var p *placer
-	view(func(s *store.Store) { p = newPlacer(s, alive, nil) })
+	view(func(s *store.Reader) { p = newPlacer(s, alive, nil) })
 	b := newBalancer(view, p, opt)
 	b.planMoves(true)
 	b.planMoves(false)
@@ -57,7 +57,7 @@ func PlanRebalance(view func(func(*store.Store)), alive func(string) (bool, bool
 }
 
 // newBalancer returns a balancer with an empty plan for the eligible workers of p.
-func newBalancer(view func(func(*store.Store)), p *placer, opt RebalanceOptions) *balancer {
+func newBalancer(view func(func(*store.Reader)), p *placer, opt RebalanceOptions) *balancer {
 	p.policy = opt.Policy
 	b := &balancer{view: view, p: p, loads: make([]int, len(p.workers)), quota: make([]int, len(p.workers)), taken: map[string]bool{}, movesMax: wire.JobMovesMax}
 	if opt.MovesMax > 0 {
@@ -92,7 +92,7 @@ func (b *balancer) result() Rebalance {
 const moveBytes = 24
 
 type balancer struct {
-	view         func(func(*store.Store))
+	view         func(func(*store.Reader))
 	p            *placer
 	loads, quota []int
 	moves        []PlannedMove
@@ -122,7 +122,7 @@ func (b *balancer) planMoves(preferredOnly bool) {
 		w := &b.p.workers[from]
 		for after := ""; w.Eligible && b.loads[from] > b.quota[from] && !b.isPlanFull(); {
 			var page []store.Summary
-			b.view(func(s *store.Store) { page = s.SessionsOf(w.ID, store.Page{After: after, Limit: planPage}) })
+			b.view(func(s *store.Reader) { page = s.SessionsOf(w.ID, store.Page{After: after, Limit: planPage}) })
 			for i := range page {
 				if b.loads[from] <= b.quota[from] || b.isPlanFull() {
 					break

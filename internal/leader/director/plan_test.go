@@ -118,7 +118,7 @@ func TestPlanRebalanceIsNoPause(t *testing.T) {
 		w.open(fmt.Sprintf("s%04d", i), "n1", false)
 	}
 	views := 0
-	view := func(fn func(*store.Store)) {
+	view := func(fn func(*store.Reader)) {
 		views++
 		w.view(fn)
 	}

@@ -223,7 +223,7 @@ func (r *run) nextRefillTime() time.Duration { return r.lastRefill + r.cfg.ScanE
 func (r *run) refillJobs(now time.Duration) {
 	var starts []*move
 	nowUS := r.cfg.NowUS()
-	r.cfg.View(func(s *store.Store) { starts = r.planJobs(now, nowUS, s) })
+	r.cfg.View(func(s *store.Reader) { starts = r.planJobs(now, nowUS, s) })
 	r.beginJobMoves(starts)
 }
 
@@ -255,7 +255,7 @@ func (r *run) scanStore(now time.Duration) {
 	var seen []observation
 	var starts []*move
 	nowUS := r.cfg.NowUS()
-	r.cfg.View(func(s *store.Store) {
+	r.cfg.View(func(s *store.Reader) {
 		orphans = r.findOrphanedMigrations(s)
 		seen = r.observeMoves(s)
 		workers, r.maint.lease = s.Workers(), s.LeaseDuration()

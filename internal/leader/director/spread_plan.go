@@ -70,11 +70,11 @@ type sessionSearch struct {
 
 // run returns up to want sessions, the preferred sessions first. It leaves the cursor at the
 // last session that it returns.
-func (c *sessionSearch) run(view func(func(*store.Store))) []store.Summary {
+func (c *sessionSearch) run(view func(func(*store.Reader))) []store.Summary {
 	var left int
-	view(func(s *store.Store) { left = min(s.Counts().Owned[c.worker], spreadScanMax) })
+	view(func(s *store.Reader) { left = min(s.Counts().Owned[c.worker], spreadScanMax) })
 	for after, more := c.cursor, true; more && left > 0 && len(c.preferred) < c.want; {
-		view(func(s *store.Store) {
+		view(func(s *store.Reader) {
 			page := s.SessionsOf(c.worker, store.Page{After: after, Limit: min(left, planPage)})
 			for i := range page {
 				c.consider(s, &page[i])
@@ -94,7 +94,7 @@ func (c *sessionSearch) run(view func(func(*store.Store))) []store.Summary {
 	return found
 }
 
-func (c *sessionSearch) consider(s *store.Store, sum *store.Summary) {
+func (c *sessionSearch) consider(s *store.Reader, sum *store.Summary) {
 	list := &c.preferred
 	if c.idleFirst && sum.Attached > 0 {
 		list = &c.fallback

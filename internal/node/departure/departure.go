@@ -95,7 +95,7 @@ func (d *Departure) Leave(ctx context.Context) error {
 
 // isDrained reports whether this node is closed to new sessions.
 func (d *Departure) isDrained() (yes bool) {
-	d.cfg.Cluster.FSM().View(func(st *store.Store) { yes = st.Worker(d.cfg.ID).GetState() == wire.WorkerState_WORKER_STATE_DRAINING })
+	d.cfg.Cluster.FSM().View(func(st *store.Reader) { yes = st.Worker(d.cfg.ID).GetState() == wire.WorkerState_WORKER_STATE_DRAINING })
 	return yes
 }
 
@@ -261,7 +261,7 @@ func (d *Departure) RecordUnfinishedDrain(ctx context.Context, drainErr error) {
 	}
 	d.unfinished.Store(&why)
 	end := &wire.EndJob{State: wire.JobState_JOB_STATE_FAILED, Code: wire.Code_JOB_NOT_DONE, Failed: uint64(left), Reason: why + "; see `baton report`"}
-	d.cfg.Cluster.FSM().View(func(st *store.Store) { end.Job = st.Worker(d.cfg.ID).GetJob() })
+	d.cfg.Cluster.FSM().View(func(st *store.Reader) { end.Job = st.Worker(d.cfg.ID).GetJob() })
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endDrainTimeout)
 	defer cancel()
 	if err := d.apply(ctx, &wire.Command{Kind: &wire.Command_EndJob{EndJob: end}}); err != nil {
@@ -317,7 +317,7 @@ func (d *Departure) awaitDrained(ctx context.Context, job uint64) error {
 
 // drainEndReason returns why a drain was ended early or cannot continue, or "".
 func (d *Departure) drainEndReason(job uint64) (why string) {
-	d.cfg.Cluster.FSM().View(func(st *store.Store) {
+	d.cfg.Cluster.FSM().View(func(st *store.Reader) {
 		switch st.Job(job).GetState() {
 		case wire.JobState_JOB_STATE_CANCELLED, wire.JobState_JOB_STATE_FAILED:
 			why = "its drain was ended"
@@ -331,14 +331,14 @@ func (d *Departure) drainEndReason(job uint64) (why string) {
 
 // CountOwned counts this node's sessions in the local replica of the state.
 func (d *Departure) CountOwned() (count int) {
-	d.cfg.Cluster.FSM().View(func(st *store.Store) { count = st.Counts().Owned[d.cfg.ID] })
+	d.cfg.Cluster.FSM().View(func(st *store.Reader) { count = st.Counts().Owned[d.cfg.ID] })
 	return count
 }
 
 // isSoleWorker reports whether no other node could take over this node's sessions.
 func (d *Departure) isSoleWorker() bool {
 	sole := true
-	d.cfg.Cluster.FSM().View(func(st *store.Store) {
+	d.cfg.Cluster.FSM().View(func(st *store.Reader) {
 		for _, r := range st.Workers() {
 			if r.GetId() != d.cfg.ID && r.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE {
 				alive, known := d.cfg.Alive(r.GetId())

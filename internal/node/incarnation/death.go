@@ -17,7 +17,7 @@ type DeathsConfig struct {
 	// Ready reports whether the node has finished starting. View and OnDeath are not called
 	// before that.
 	Ready func() bool
-	View  func(func(*store.Store))
+	View  func(func(*store.Reader))
 	// OnDeath is called once for each incarnation whose process is proven to have ended.
 	OnDeath func(worker string)
 	Log     *slog.Logger
@@ -53,7 +53,7 @@ func (d *Deaths) handleNotice(notice lease.Death) bool {
 		return false // the supervisor sends it again
 	}
 	var row *wire.WorkerRow
-	d.cfg.View(func(st *store.Store) { row = st.Worker(notice.Worker) })
+	d.cfg.View(func(st *store.Reader) { row = st.Worker(notice.Worker) })
 	if row == nil || notice.Worker == d.cfg.Self || !bytes.Equal(row.GetNonce(), notice.Hash()) {
 		return false
 	}

@@ -53,7 +53,7 @@ type Config struct {
 	// Describe returns the registration without nonce and predecessor.
 	Describe func() (*wire.RegisterWorker, error)
 	Group    Group
-	View     func(func(*store.Store))
+	View     func(func(*store.Reader))
 	// Propose commits a command, and retries while the log is overloaded.
 	Propose func(context.Context, *wire.Command) ([]*wire.Result, error)
 	Worker  Worker
@@ -98,7 +98,7 @@ func (k *Keeper) RegisterPeerCalls(s *peer.Services) {
 
 // Register obtains the first incarnation of this process.
 func (k *Keeper) Register(ctx context.Context) (err error) {
-	k.cfg.View(func(st *store.Store) { k.last = st.Worker(k.cfg.ID).GetIncarnation() })
+	k.cfg.View(func(st *store.Reader) { k.last = st.Worker(k.cfg.ID).GetIncarnation() })
 	// The local state machine may lag behind, so any current incarnation is accepted as the
 	// predecessor.
 	k.last, err = k.registerAsSuccessor(ctx, k.last, true)
@@ -220,7 +220,7 @@ func (k *Keeper) serveFenceRequest(ctx context.Context, req *wire.SucceedReq) (*
 		return nil, &wire.Error{Code: wire.Code_NOT_LEADER, Message: "this node is not the leader", Leader: addr}
 	}
 	var row *wire.WorkerRow
-	k.cfg.View(func(st *store.Store) { row = st.Worker(req.GetWorker()) })
+	k.cfg.View(func(st *store.Reader) { row = st.Worker(req.GetWorker()) })
 	if row.GetIncarnation() != req.GetIncarnation() || row.GetState() == wire.WorkerState_WORKER_STATE_FENCED {
 		return &wire.SucceedResp{}, nil // the registration will fail or succeed accordingly
 	}

@@ -21,7 +21,7 @@ type renewer struct {
 	id     string
 	clock  env.Clock
 	group  Group
-	view   func(func(*store.Store))
+	view   func(func(*store.Reader))
 	worker Worker
 	// onEnded is called when the renewer has ended the worker's incarnation.
 	onEnded func()
@@ -105,7 +105,7 @@ func (r *renewer) sendRenewals(ctx context.Context, slept time.Duration) time.Du
 	var t time.Duration
 	var index uint64
 	var voters []string
-	r.view(func(st *store.Store) {
+	r.view(func(st *store.Reader) {
 		index, voters = st.Voters()
 		t = st.LeaseDuration()
 	})

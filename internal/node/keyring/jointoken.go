@@ -83,7 +83,7 @@ func (k *Keyring) JoinTokens() []admin.JoinTokenInfo {
 	out := []admin.JoinTokenInfo{}
 	now := k.cfg.Log.LogTimeUS()
 	var rows []*wire.JoinToken
-	k.cfg.View(func(st *store.Store) { rows = st.JoinTokens() })
+	k.cfg.View(func(st *store.Reader) { rows = st.JoinTokens() })
 	for _, t := range rows {
 		var usedBy []string
 		for _, u := range t.GetUses() {

@@ -34,7 +34,7 @@ type Config struct {
 	PKI       string // directory; it may hold the authority's key
 	ClusterID func() []byte
 	Log       Log
-	View      func(func(*store.Store))
+	View      func(func(*store.Reader))
 	Roster    *roster.Roster
 	Cells     *cells.Client
 	// ChooseID, which is optional, may replace the random session id of an open token; see locate.Router.ChooseID.
@@ -119,7 +119,7 @@ func (k *Keyring) Reload() error {
 	defer k.mu.Unlock()
 	var id []byte
 	var keys []*wire.KeyGeneration
-	k.cfg.View(func(st *store.Store) {
+	k.cfg.View(func(st *store.Reader) {
 		id, keys = st.Cluster().GetClusterId(), st.Keyring()
 		for _, g := range keys {
 			if g.ReplacedUs != 0 { // the ring compares it with the expiries of open tokens

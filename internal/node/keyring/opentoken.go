@@ -77,6 +77,6 @@ func (k *Keyring) RedeemOpenToken(token []byte, session string, resume bool) (wo
 // openClockUS returns the open clock, which is log time in a cluster of one cell.
 func (k *Keyring) openClockUS() uint64 {
 	us := k.cfg.Log.LogTimeUS()
-	k.cfg.View(func(st *store.Store) { us += st.Cells().OpenClockOffsetUS() })
+	k.cfg.View(func(st *store.Reader) { us += st.Cells().OpenClockOffsetUS() })
 	return us
 }

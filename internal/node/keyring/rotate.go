@@ -89,7 +89,7 @@ func (k *Keyring) Rotate(ctx context.Context, req admin.KeyRotation) (admin.KeyR
 		return admin.KeyRing{}, err
 	}
 	var next uint64 = 1
-	k.cfg.View(func(st *store.Store) {
+	k.cfg.View(func(st *store.Reader) {
 		if keys := st.Keyring(); len(keys) > 0 {
 			next = keys[len(keys)-1].GetGeneration() + 1
 		}
@@ -144,7 +144,7 @@ func (k *Keyring) Describe(ctx context.Context) admin.KeyRing {
 	now := k.cfg.Log.LogTimeUS()
 	var keys []*wire.KeyGeneration
 	out := admin.KeyRing{Generations: []admin.KeyGeneration{}, Nodes: []admin.KeysInUse{}}
-	k.cfg.View(func(st *store.Store) { keys, now = st.Keyring(), max(now, st.TimeUS()) })
+	k.cfg.View(func(st *store.Reader) { keys, now = st.Keyring(), max(now, st.TimeUS()) })
 	for _, w := range k.cfg.Roster.ClusterWorkers() {
 		l, reachable := states[w.GetId()]
 		out.Nodes = append(out.Nodes, admin.KeysInUse{Node: w.GetName(), Generation: l.Generation, Reachable: reachable})

@@ -50,7 +50,7 @@ func (r *Reader) OfAllCells() *Reader { return &Reader{r.local, r.roster, r.rost
 func (r *Reader) readExcerpt(ctx context.Context, req excerptRequest) (excerpt, error) {
 	e, err := r.local.readExcerpt(ctx, req)
 	var hasCells bool
-	r.roster.View(func(st *store.Store) { hasCells = st.Cells().Enabled() })
+	r.roster.View(func(st *store.Reader) { hasCells = st.Cells().Enabled() })
 	if hasCells && !req.Events {
 		e.Owners = map[string]string{}
 		for id := range e.Load.Sessions {
@@ -101,7 +101,7 @@ func (r *Reader) Top(ctx context.Context, req admin.TopRequest) (admin.Top, erro
 
 // ownerName returns the name of a session's owner, or "" if the session has ended.
 func (r *Reader) ownerName(session string) (name string) {
-	r.roster.View(func(st *store.Store) {
+	r.roster.View(func(st *store.Reader) {
 		if sum, ok := st.Session(session); ok {
 			name = st.Worker(sum.Owner.GetWorker()).GetName()
 		}

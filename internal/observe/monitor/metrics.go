@@ -112,7 +112,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	to.gauge(metricClock, src.Gossip.ClockAhead().Seconds())
 	src.collectRaft(to)
-	src.View(func(s *store.Store) { collectState(to, s, m.cfg.ID) })
+	src.View(func(s *store.Reader) { collectState(to, s, m.cfg.ID) })
 	src.collectClients(to)
 	src.collectApplication(to)
 	src.collectHTTP(to)
@@ -162,7 +162,7 @@ func (src *Sources) collectRaft(to sink) {
 	to.gauge(metricPending, float64(st.Pending))
 }
 
-func collectState(to sink, s *store.Store, self string) {
+func collectState(to sink, s *store.Reader, self string) {
 	counts := s.Counts()
 	bytesUsed, bytesLimit := s.ByteBudget()
 	keys, _ := s.KeyCount()

@@ -32,7 +32,7 @@ func (src *Sources) collectApplication(to sink) {
 	to.counter(metricMessages, count(worker.MessageDelivered), "delivered")
 	to.counter(metricMessages, count(worker.MessageReturned), "returned")
 	to.counter(metricMessages, count(worker.MessageDropped), "dropped")
-	src.View(func(s *store.Store) {
+	src.View(func(s *store.Reader) {
 		to.gauge(metricInboxes, float64(s.WaitingMessages()))
 		to.gauge(metricKept, float64(s.KeptFailures()))
 	})
@@ -50,7 +50,7 @@ func (src *Sources) collectApplication(to sink) {
 
 // collectRecords reports idempotency records and the push history.
 func (src *Sources) collectRecords(to sink) {
-	src.View(func(s *store.Store) {
+	src.View(func(s *store.Reader) {
 		records, bytes := s.IdempotencyRecords()
 		to.gauge(metricRecords, float64(records))
 		to.gauge(metricRecordBytes, float64(bytes))

@@ -32,19 +32,19 @@ var (
 // had a second cell.
 func (m *Monitor) cellName() (name string) {
 	if src := m.cfg.Sources(); src != nil {
-		src.View(func(s *store.Store) { name = s.Cells().Row().GetRecord().GetName() })
+		src.View(func(s *store.Reader) { name = s.Cells().Own().GetName() })
 	}
 	return name
 }
 
 func (src *Sources) collectCells(to sink) {
 	stats := src.CellStats()
-	src.View(func(s *store.Store) {
+	src.View(func(s *store.Reader) {
 		all := s.Cells()
 		if !all.Enabled() {
 			return
 		}
-		own := all.Row().GetRecord()
+		own := all.Own()
 		to.gauge(metricCellSlots, float64(own.SlotCount()), "owned")
 		to.gauge(metricCellSlots, float64(cells.Shares(all)[all.ID()]), "share")
 		to.gauge(metricCellHandoff, float64(own.GetIncoming().GetCount()), "in")

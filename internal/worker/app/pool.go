@@ -35,7 +35,7 @@ type Config struct {
 	Self string
 	// Nodes returns the nodes that may own sessions, in a stable order.
 	Nodes func() []Node
-	View  func(func(*store.Store))
+	View  func(func(*store.Reader))
 	Log   *slog.Logger
 }
 
@@ -95,7 +95,7 @@ func (p *Pool) connections() ([]*conn, <-chan struct{}) {
 
 // findToken returns the valid token of an app that has a hash, or nil.
 func (p *Pool) findToken(hash []byte) (t *wire.APIToken) {
-	p.cfg.View(func(st *store.Store) { t = st.APITokenByHash(hash) })
+	p.cfg.View(func(st *store.Reader) { t = st.APITokenByHash(hash) })
 	if t.GetRole() != wire.TokenRole_TOKEN_ROLE_APP {
 		return nil
 	}
@@ -107,7 +107,7 @@ func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	text, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	hash := wire.HashAPIToken(text)
 	var unavailable error
-	p.cfg.View(func(st *store.Store) { unavailable = st.Cells().CheckServing() })
+	p.cfg.View(func(st *store.Reader) { unavailable = st.Cells().CheckServing() })
 	token := p.findToken(hash)
 	switch {
 	case unavailable != nil:

@@ -88,7 +88,7 @@ func (r Router) routeMethod(v *handler.View, method string) (toApp bool, err err
 
 func (r Router) isServedByApps(session string) (ok bool) {
 	if _, ok = typeOf(session); ok {
-		r.Pool.cfg.View(func(st *store.Store) { ok = st.HasAppToken(session) })
+		r.Pool.cfg.View(func(st *store.Reader) { ok = st.HasAppToken(session) })
 	}
 	return ok
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Overlay holds the uncommitted changes of handlers that run one after the other, on top of a State. Each handler sees
@@ -65,7 +65,7 @@ func (o *Overlay) RemoveTimer(t *wire.Timer) {
 // releaseBytes lets a handler use the bytes of a timer. So a result fits if it fits instead of its stored copy.
 func (o *Overlay) releaseBytes(t *wire.Timer) {
 	if t.GetState().GetEveryUs() == 0 {
-		o.bytes -= store.TimerBytes(t)
+		o.bytes -= state.TimerBytes(t)
 	}
 }
 
@@ -92,7 +92,7 @@ func timersAfter(base State, changes []*wire.TimerChange) []*wire.Timer {
 
 // uncommittedTimer returns the timer that c sets, or nil. Its due time is valid only if c names a log time.
 func uncommittedTimer(base State, c *wire.TimerChange) *wire.Timer {
-	return store.TimerAfter(c, base.Timer(c.GetId()), 0, 0)
+	return state.TimerAfter(c, base.Timer(c.GetId()), 0, 0)
 }
 
 func (o *Overlay) get(key string) ([]byte, bool) {

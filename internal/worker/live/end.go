@@ -74,7 +74,7 @@ func (l *Table) EndAllSessions(why handler.EndReason) {
 // findEndReason returns why the session's epoch is over according to the local state
 // machine, "" if it is not.
 func (l *Table) findEndReason(session string, h *holding) (why handler.EndReason) {
-	l.cfg.View(func(st *store.Store) {
+	l.cfg.View(func(st *store.Reader) {
 		sum, found := st.Session(session)
 		switch {
 		case found && sum.Epoch <= h.epoch, !found && h.first>>store.PositionBits > st.Index():

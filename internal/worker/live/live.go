@@ -39,7 +39,7 @@ type holding struct {
 // Config of a Table. All fields are required.
 type Config struct {
 	App   *handler.Guard
-	View  func(func(*store.Store))
+	View  func(func(*store.Reader))
 	Clock env.Clock
 	// Incarnation returns the worker's current incarnation, or 0.
 	Incarnation func() uint64
@@ -97,7 +97,7 @@ func (l *Table) Identity(session string) (identity string) {
 	if h := l.findBySession(session); h != nil {
 		return h.identity
 	}
-	l.cfg.View(func(st *store.Store) {
+	l.cfg.View(func(st *store.Reader) {
 		sum, _ := st.Session(session)
 		identity = sum.Identity
 	})

@@ -42,8 +42,8 @@ func (r *Router) drawNonce(ctx context.Context, nearby bool) []byte {
 func (r *Router) accepts(ctx context.Context, id string, nearby bool) bool {
 	var cell uint32
 	var here, leaving, hasSlots bool
-	r.cfg.View(func(st *store.Store) {
-		own := st.Cells().Row().GetRecord()
+	r.cfg.View(func(st *store.Reader) {
+		own := st.Cells().Own()
 		cell, here = st.Cells().CellOf(id)
 		leaving, hasSlots = own.GetOutgoing().Contains(wire.SlotOf(id)), own.SlotCount() > int(own.GetOutgoing().GetCount())
 	})
@@ -59,7 +59,7 @@ func (r *Router) IsNearby(id string) bool { return r.accepts(r.ctx, id, true) }
 // NearbyNonce returns the nonce of a generated id for which IsNearby holds. It returns nil if there is one cell, or no such id.
 func (r *Router) NearbyNonce() []byte {
 	var enabled bool
-	r.cfg.View(func(st *store.Store) { enabled = st.Cells().Enabled() })
+	r.cfg.View(func(st *store.Reader) { enabled = st.Cells().Enabled() })
 	if !enabled {
 		return nil
 	}

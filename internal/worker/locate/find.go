@@ -18,7 +18,7 @@ const (
 // LocalLocation reads the session's location from the local state machine, which may
 // lag.
 func (r *Router) LocalLocation(id string) (loc *wire.Location) {
-	r.cfg.View(func(st *store.Store) { loc = st.Location(id) })
+	r.cfg.View(func(st *store.Reader) { loc = st.Location(id) })
 	return loc
 }
 

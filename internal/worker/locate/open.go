@@ -71,7 +71,7 @@ func (r *Router) proposeOpen(ctx context.Context, o *wire.OpenSession, forwarded
 		return res[0], nil
 	}
 	var known uint64
-	r.cfg.View(func(st *store.Store) { known = st.Cells().OpenClockUS() })
+	r.cfg.View(func(st *store.Reader) { known = st.Cells().OpenClockUS() })
 	for again := false; ; again = true {
 		o := proto.CloneOf(o) // copied, because the log may still reference the previous command
 		o.DeadlineUs = known + uint64(openGrace/time.Microsecond)
@@ -91,7 +91,7 @@ func (r *Router) proposeOpen(ctx context.Context, o *wire.OpenSession, forwarded
 // cannot reach that worker can use a relay.)
 func (r *Router) chooseFirstOwner(session string, forwarded bool) *wire.Owner {
 	owner := r.cfg.Self()
-	r.cfg.View(func(st *store.Store) {
+	r.cfg.View(func(st *store.Reader) {
 		if !forwarded && st.Worker(owner.GetWorker()).GetState() != wire.WorkerState_WORKER_STATE_DRAINING {
 			return
 		}
@@ -124,7 +124,7 @@ func (r *Router) seemsDead(id string) bool {
 // the nonce by a client with another secret. This saves the log entry that
 // would return the same refusal.
 func (r *Router) isNonceUsedByOtherClient(o *wire.OpenSession) (used bool) {
-	r.cfg.View(func(st *store.Store) {
+	r.cfg.View(func(st *store.Reader) {
 		hash, opened := st.LookupOpen(o.GetSession(), o.GetNonce())
 		used = opened && subtle.ConstantTimeCompare(o.GetSecretHash(), hash) == 0
 	})

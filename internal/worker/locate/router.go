@@ -33,7 +33,7 @@ type Config struct {
 	Self func() *wire.Owner
 	// Serving reports whether this node can serve other cells.
 	Serving func() bool
-	View    func(func(*store.Store))
+	View    func(func(*store.Reader))
 	// Changed returns a channel that is closed when View next shows a change.
 	Changed func() <-chan struct{}
 	// CatchUp returns when View shows all that was committed when it was called.
@@ -66,7 +66,7 @@ func New(ctx context.Context, cfg Config) *Router { return &Router{cfg: cfg, ctx
 
 // OwnCell returns the id of this node's cell.
 func (r *Router) OwnCell() (id uint32) {
-	r.cfg.View(func(st *store.Store) { id = st.Cells().ID() })
+	r.cfg.View(func(st *store.Reader) { id = st.Cells().ID() })
 	return id
 }
 
@@ -114,7 +114,7 @@ func (r *Router) locateIn(ctx context.Context, cell uint32, req *wire.LocateReq)
 
 // hasEnded reports whether the local state machine shows that an incarnation of a worker of any cell is over.
 func (r *Router) hasEnded(o *wire.Owner) (ended bool) {
-	r.cfg.View(func(st *store.Store) {
+	r.cfg.View(func(st *store.Reader) {
 		ended = st.Cells().AnyWorker(o.GetWorker()).GetIncarnation() >= o.GetIncarnation() && !st.Cells().IsValidCaller(o)
 	})
 	return ended
@@ -132,7 +132,7 @@ func (r *Router) locateHere(ctx context.Context, req *wire.LocateReq) (resp *wir
 	id, hash := req.GetSession(), req.GetSecretHash()
 	resp = &wire.LocateResp{}
 	var loc *wire.Location
-	r.cfg.View(func(st *store.Store) {
+	r.cfg.View(func(st *store.Reader) {
 		loc = st.Location(id)
 		resp.AttemptEnded = req.GetAttempt() != nil && loc.GetEpoch() >= req.GetEpoch() && !st.IsCurrentAttempt(id, req.GetAttempt())
 	})

@@ -32,7 +32,7 @@ type Link interface {
 // Config of a Table. All fields are required.
 type Config struct {
 	App   *handler.Guard
-	View  func(func(*store.Store))
+	View  func(func(*store.Reader))
 	Clock env.Clock
 	// Incarnation returns the worker's current incarnation, or 0.
 	Incarnation func() uint64
@@ -355,7 +355,7 @@ func (t *Table) EndIfEpochOver(id string) {
 		return
 	}
 	var why error
-	t.cfg.View(func(st *store.Store) {
+	t.cfg.View(func(st *store.Reader) {
 		sum, found := st.Session(id)
 		switch {
 		case found && sum.Epoch > e.epoch:

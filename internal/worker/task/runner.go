@@ -56,7 +56,7 @@ type Config struct {
 	Call func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
 	// HasEnded is locate.Router.HasAttemptEnded. It is called only if there are several cells.
 	HasEnded func(ctx context.Context, session string, epoch uint64, attempt *wire.AttemptRef) bool
-	View     func(func(*store.Store))
+	View     func(func(*store.Reader))
 	Clock    env.Clock
 	Log      *slog.Logger
 }
@@ -247,7 +247,7 @@ func (r *Runner) callFunction(a *Attempt, def *Definition) (_ []byte, err error)
 func (r *Runner) watchAttempt(ctx context.Context, cancel context.CancelCauseFunc, info handler.TaskAttempt) {
 	for every := watchEvery; env.Sleep(ctx, r.cfg.Clock, every) == nil; {
 		var here bool
-		r.cfg.View(func(st *store.Store) {
+		r.cfg.View(func(st *store.Reader) {
 			_, here = st.Cells().CellOf(info.Session)
 			if st.Index() >= info.Index && (here && !st.IsCurrentAttempt(info.Session, info.Ref) || !st.IsValidOwner(info.Runner)) {
 				cancel(errSuperseded)

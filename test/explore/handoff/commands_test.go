@@ -118,7 +118,7 @@ type proposer struct {
 
 func (k *catalog) factsOf(s *store.Store) facts {
 	cells, slot := s.Cells(), &wire.Handoff{First: wire.SlotOf(moving), Count: 1}
-	own, loc := cells.Row().GetRecord(), s.Location(moving)
+	own, loc := cells.Own(), s.Location(moving)
 	p := &proposer{catalog: k, s: s, self: uint8(cells.ID()), other: 1 - uint8(cells.ID()), worker: ownerOf(s.Workers()[0])}
 	p.facts = facts{
 		row: s.Row(moving), ownerValid: loc.GetValid(), timeUS: s.TimeUS(), deniesIt: !loc.GetFound() && loc.GetGone() != wire.Code_OTHER_CELL,

@@ -176,7 +176,7 @@ func (s *Service) serveKeyQueries(ctx context.Context, req *wire.KeyQueryReq) (*
 func (s *Service) AnswerQueriesAsLeader(ctx context.Context, queries []*wire.KeyQuery, asker string, theirs uint64) []*wire.KeyAnswer {
 	r := s.group.LeaderTerm()
 	var recovering bool
-	s.cfg.View(func(st *store.Store) { recovering = st.Cells().Recovering() })
+	s.cfg.View(func(st *store.Reader) { recovering = st.Cells().Recovering() })
 	if r == nil || recovering || s.keyWrites.waitForWrites(ctx, queries) != nil {
 		return nil
 	}
@@ -189,7 +189,7 @@ func (s *Service) AnswerQueriesAsLeader(ctx context.Context, queries []*wire.Key
 		var a *wire.KeyAnswer
 		// Lock the state for one query at a time, so that a batch of scans does not
 		// block the log.
-		ask := func(st *store.Store) { a = st.QueryKeys(q, clock+st.JumpedUS()) }
+		ask := func(st *store.Reader) { a = st.QueryKeys(q, clock+st.JumpedUS()) }
 		if s.cfg.View(ask); a == nil && s.group.Barrier(ctx) == nil { // a key has expired: a new entry deletes it
 			s.cfg.View(ask)
 		}
@@ -207,7 +207,7 @@ func (s *Service) AnswerQueriesAsLeader(ctx context.Context, queries []*wire.Key
 // ReadIfLeased runs fn at once on a state with all writes acknowledged before the call, and
 // passes it the log time. Unless this node leads and holds the leader lease it does nothing;
 // use QueryKeys then.
-func (s *Service) ReadIfLeased(fn func(s *store.Store, clockUS uint64)) {
+func (s *Service) ReadIfLeased(fn func(s *store.Reader, clockUS uint64)) {
 	r := s.group.LeaderTerm()
 	if r == nil || !s.group.CheckAndRenewLease(r) {
 		return
@@ -215,7 +215,7 @@ func (s *Service) ReadIfLeased(fn func(s *store.Store, clockUS uint64)) {
 	// The leader applies an entry before it responds, so the state has all writes
 	// acknowledged before the lease was checked.
 	clock := r.LogTimeUS(s.cfg.Clock)
-	s.cfg.View(func(st *store.Store) {
+	s.cfg.View(func(st *store.Reader) {
 		if !st.Cells().Recovering() {
 			fn(st, clock+st.JumpedUS())
 		}

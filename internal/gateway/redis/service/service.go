@@ -31,7 +31,7 @@ type Group interface {
 
 // Config holds the dependencies of a Service.
 type Config struct {
-	View        func(func(*store.Store)) // reads this node's replicated state
+	View        func(func(*store.Reader)) // reads this node's replicated state
 	Peers       *peer.Peers
 	Clock       env.Clock
 	CallTimeout time.Duration // timeout of one request to the leader

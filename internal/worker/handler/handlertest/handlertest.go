@@ -9,7 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Session is a handler.State in memory. The zero value is an empty session. It is not safe for concurrent use.
@@ -44,7 +44,7 @@ func (s *Session) Bytes() (n int) {
 		n += len(key) + len(value) + wire.EntryOverheadBytes
 	}
 	for _, t := range s.timers {
-		n += store.TimerBytes(t)
+		n += state.TimerBytes(t)
 	}
 	return n
 }
@@ -81,7 +81,7 @@ func (s *Session) Apply(w *wire.Write) {
 	for _, c := range w.GetTimers() {
 		old := s.Timer(c.GetId())
 		s.timers = slices.DeleteFunc(s.timers, func(t *wire.Timer) bool { return t == old })
-		if t := store.TimerAfter(c, old, 0, 0); t != nil {
+		if t := state.TimerAfter(c, old, 0, 0); t != nil {
 			s.timers = append(s.timers, t)
 		}
 	}

@@ -1,0 +1,111 @@
+package store
+
+import (
+	"cmp"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
+)
+
+func init() {
+	declare((*wire.Command).GetInitCluster, applyInitCluster, properties{1, beforeInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetTick, applyTick, properties{1, beforeInit, anyCell, runsInRecovery, isFollowersBarrier})
+	declare((*wire.Command).GetSetLease, applySetLease, properties{1, afterInit, firstCellOnly, runsInRecovery, followersLag})
+	declare((*wire.Command).GetSetLimits, applySetLimits, properties{1, afterInit, firstCellOnly, runsInRecovery, followersLag})
+	declare((*wire.Command).GetRaiseLevel, applyRaiseLevel, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
+}
+
+func applyInitCluster(tx *state.Tx, c *wire.InitCluster, res *wire.Result) {
+	switch {
+	case len(tx.Cluster().GetClusterId()) != 0:
+		res.Code = wire.Code_ALREADY_INITIALISED
+		return
+	case !validLabel(c.GetClusterId()), c.GetCell() != nil && c.GetCell().GetId() == wire.FirstCell:
+		res.Code = wire.Code_BAD_REQUEST
+		return
+	}
+	tx.UpdateCluster(func(row *wire.ClusterRow) {
+		row.ClusterId, row.ByteBudget = c.GetClusterId(), cmp.Or(c.GetByteBudget(), wire.ByteBudgetDefault)
+		row.FeatureLevel, row.LeaseUs = c.GetFeatureLevel(), state.ClampLease(c.GetLeaseUs())
+	})
+	if c.GetCell() != nil {
+		beginAsCell(tx, c.GetCell())
+	}
+	tx.Emit(Event{Kind: EventCluster})
+}
+
+// applyTick does nothing: the entry has already advanced log time.
+func applyTick(*state.Tx, *wire.Tick, *wire.Result) {}
+
+func isFollowersBarrier(_ *wire.Command, forwarded bool) bool { return forwarded }
+
+func applySetLease(tx *state.Tx, c *wire.SetLease, res *wire.Result) {
+	switch us := c.GetLeaseUs(); {
+	case us < wire.LeaseUSMin || us > wire.LeaseUSMax:
+		res.Code = wire.Code_BAD_REQUEST
+	case us == tx.Cluster().GetLeaseUs():
+		res.Duplicate = true
+	default:
+		tx.UpdateCluster(func(row *wire.ClusterRow) { row.LeaseUs = us })
+		tx.Emit(Event{Kind: EventCluster})
+	}
+}
+
+// applySetLimits changes cluster-wide limits. A byte budget or quota may be set below current usage; the sessions then
+// keep their data but can only shrink.
+func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
+	old, keys := tx.Cluster(), c.GetKeyQuota()
+	next := limits{
+		cmp.Or(c.GetByteBudget(), old.GetByteBudget()), old.GetLeaseUs(),
+		cmp.Or(c.GetIdentityQuota(), old.GetIdentityQuota()), cmp.Or(c.GetAddressQuota(), old.GetAddressQuota()),
+	}
+	switch {
+	case c.GetByteBudget() == 0 && c.GetIdentityQuota() == nil && c.GetAddressQuota() == nil && keys == nil, len(keys.GetPrefix()) > wire.KeyBytesMax:
+		res.Code = wire.Code_BAD_REQUEST
+	case keys != nil && !tx.Keyspace().SetQuota(keys):
+		res.Code = wire.Code_TOO_MANY
+	case !next.set(tx) && keys == nil:
+		res.Duplicate = true
+	default:
+		tx.Emit(Event{Kind: EventCluster})
+	}
+}
+
+// limits holds the limits in the cluster's row.
+type limits struct {
+	byteBudget, leaseUS uint64
+	identity, address   *wire.Quota
+}
+
+// set stores the limits, and reports whether they have changed. It stores a quota without any limit as nil.
+func (l limits) set(tx *state.Tx) (changed bool) {
+	for _, q := range []**wire.Quota{&l.identity, &l.address} {
+		if proto.Size(*q) == 0 {
+			*q = nil
+		}
+	}
+	old := tx.Cluster()
+	if old.ByteBudget == l.byteBudget && old.LeaseUs == l.leaseUS && proto.Equal(old.IdentityQuota, l.identity) && proto.Equal(old.AddressQuota, l.address) {
+		return false
+	}
+	tx.UpdateCluster(func(row *wire.ClusterRow) {
+		row.ByteBudget, row.LeaseUs, row.IdentityQuota, row.AddressQuota = l.byteBudget, l.leaseUS, l.identity, l.address
+	})
+	return true
+}
+
+// applyRaiseLevel enables the commands of a feature level. The level never falls, because rows may hold data that
+// depends on it.
+func applyRaiseLevel(tx *state.Tx, c *wire.RaiseLevel, res *wire.Result) {
+	switch {
+	case c.GetLevel() == 0:
+		res.Code = wire.Code_BAD_REQUEST
+	case c.GetLevel() <= tx.FeatureLevel():
+		res.Duplicate = true
+	default:
+		tx.UpdateCluster(func(row *wire.ClusterRow) { row.FeatureLevel = c.GetLevel() })
+		tx.Emit(Event{Kind: EventCluster})
+	}
+}

@@ -1,0 +1,69 @@
+package state
+
+import (
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/table"
+)
+
+// ClosedMemoryUS is the minimum log time for which a closed or expired session is remembered, so that its client, and a
+// repeated Close, learn why it is gone. A later deadline of its Open extends that time (S10).
+const ClosedMemoryUS = 60_000_000
+
+// Closed records that a session was closed or has expired, or that its Open was refused, and why. A record is kept as
+// long as the Open could be accepted: up to and including its deadline.
+var Closed = table.Declare(&table.Table[wire.Closed]{
+	ID: 40, Name: "closed sessions", Code: table.Message[wire.Closed], Travels: true,
+	Key: func(k table.Key, c *wire.Closed) table.Key { return closedKey(k, c.GetSession(), c.GetNonce()) },
+	// Repeated opens and closes must not grow the tables without bound. Closing frees more, so it is never refused (S9).
+	Charge: func(c *wire.Closed) int { return len(c.GetSession()) + len(c.GetNonce()) + wire.EntryOverheadBytes },
+	Expiry: &table.Expiry[wire.Closed]{
+		Clock: table.EntryTime, At: func(c *wire.Closed) *uint64 { return &c.UntilUs }, GraceUS: 1, Prompt: true,
+		Removed: func(w table.Writable, c *wire.Closed) { w.(*Tx).raiseVersionBeforeForgetting(c) },
+	},
+	Sums: []*table.Sum[wire.Closed]{refusedOpens},
+})
+
+var refusedOpens = &table.Sum[wire.Closed]{ID: 41, Term: func(k table.Key, c *wire.Closed) (table.Key, table.Counts) {
+	return k, table.Counts{one(IsPassingRefusal(c.GetWhy()))}
+}}
+
+// closedKey orders the records of an id by descending nonce.
+func closedKey(k table.Key, session string, nonce []byte) table.Key {
+	return SessionKey(k, session).Reversed(table.NewKey().Text(string(nonce)))
+}
+
+// IsPassingRefusal reports whether an Open that was refused with code could be accepted a moment later.
+func IsPassingRefusal(code wire.Code) bool {
+	return code == wire.Code_SESSION_EXISTS || code == wire.Code_BUDGET_EXCEEDED || code == wire.Code_QUOTA_EXCEEDED
+}
+
+// ClosedRecord returns the record of the Open with a nonce, or nil.
+func (r *Reader) ClosedRecord(session string, nonce []byte) *wire.Closed {
+	return Closed.Get(r, closedKey(table.NewKey(), session, nonce))
+}
+
+// RefusedOpens returns the number of records of refusals.
+func (r *Reader) RefusedOpens() int { return int(refusedOpens.Get(r, nil)[0]) }
+
+// LookupOpen reports whether the Open with this nonce has taken effect, as far as closed sessions are remembered.
+// secretHash is nil if the session has ended.
+func (r *Reader) LookupOpen(session string, nonce []byte) (secretHash []byte, opened bool) {
+	if s := r.Header(session); s != nil && string(s.Nonce) == string(nonce) {
+		return s.SecretHash, true
+	}
+	return nil, r.ClosedRecord(session, nonce) != nil
+}
+
+// MissingSessionCode returns why a session does not exist: closed or expired if that is on record, otherwise
+// UNKNOWN_SESSION. Of several records for the id it uses the last by nonce. It returns OTHER_CELL if this cell cannot tell.
+func (r *Reader) MissingSessionCode(id string) wire.Code {
+	if _, elsewhere := r.Cells().OtherCellOf(id); elsewhere {
+		return wire.Code_OTHER_CELL
+	}
+	for c := range Closed.Scan(r, table.Range{Prefix: SessionKey(table.NewKey(), id)}) {
+		if !IsPassingRefusal(c.GetWhy()) {
+			return c.GetWhy()
+		}
+	}
+	return wire.Code_UNKNOWN_SESSION
+}

@@ -1,0 +1,139 @@
+package state
+
+import (
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/table"
+)
+
+// Summary is a session without its state, windows and history. It is cheap to build.
+type Summary struct {
+	ID    string
+	Owner *wire.Owner
+	Epoch uint64
+	// Attached is the number of attachments.
+	Attached int
+	// ExpiresUS is the log time at which the TTL ends, 0 while it does not run.
+	ExpiresUS uint64
+	TTLUS     uint64
+	// DueUS is the log time at which the first timer is due, DueAlwaysUS, or 0 if the session has no work without a client.
+	DueUS uint64
+	// KeptFailures is the number of failures that wait for an operator.
+	KeptFailures int
+	// Bytes is the session's charge against the byte budget.
+	Bytes uint64
+	// Change is the position of the last command that changed the row.
+	Change uint64
+	// Migration is the id of the active migration, or 0.
+	Migration uint64
+	// Identity is the identity of the client that opened the session.
+	Identity string
+	// Shared is true if several clients may attach at once.
+	Shared bool
+	// StateVersion is the lowest state version of a worker that may own the session.
+	StateVersion uint32
+	// Valid is true if the owner's incarnation is current and not fenced.
+	Valid bool
+}
+
+func (r *Reader) summary(s *Session) Summary {
+	return Summary{
+		ID: s.ID, Owner: s.Owner.Proto(), Epoch: s.Epoch, Attached: len(s.Attachments),
+		ExpiresUS: r.ExpiryOf(s), TTLUS: s.TTLUS, DueUS: s.DueUS(), KeptFailures: s.kept, Bytes: uint64(s.Bytes()), Change: s.Change,
+		Migration: s.Migration, Identity: s.Identity, Shared: s.Shared, StateVersion: s.StateVersion, Valid: r.IsValid(s.Owner),
+	}
+}
+
+// Session returns the summary of a session.
+func (r *Reader) Session(id string) (Summary, bool) {
+	s := r.Header(id)
+	if s == nil {
+		return Summary{}, false
+	}
+	return r.summary(s), true
+}
+
+// Location returns the owner of a session, or why the session does not exist. It never returns nil.
+func (r *Reader) Location(id string) *wire.Location {
+	s := r.Header(id)
+	if s == nil {
+		cell, _ := r.Cells().CellOf(id)
+		return &wire.Location{Gone: r.MissingSessionCode(id), Cell: cell}
+	}
+	return &wire.Location{
+		Found: true, SecretHash: s.SecretHash, Owner: s.Owner.Proto(), Epoch: s.Epoch, Valid: r.IsValid(s.Owner), Cell: r.Cells().ID(),
+		FirstEpoch: s.FirstEpoch, Recovery: s.Recovery, SecretVersion: s.SecretVersion, Endpoint: r.Worker(s.Owner.Worker).GetEndpoint(),
+	}
+}
+
+// SmallBytesMax is the size up to which a session travels whole in the results of commands.
+const SmallBytesMax = 16 << 20
+
+// Row describes a whole session, or returns nil if there is none. Its cost grows with the size of the session.
+func (r *Reader) Row(id string) *wire.SessionRow {
+	s := r.Header(id)
+	if s == nil {
+		return nil
+	}
+	return describeWhole(r, s)
+}
+
+// Describe describes a session for the result of a command. The row is partial unless the session is small.
+func (r *Reader) Describe(s *Session) *wire.SessionRow {
+	if s.Rows.Bytes()+s.Pushes.Outbox.size(wire.EntryOverheadBytes) > SmallBytesMax {
+		return describeHeader(r, s)
+	}
+	return describeWhole(r, s)
+}
+
+// describeHeader returns a partial row.
+func describeHeader(r table.Readable, s *Session) *wire.SessionRow {
+	p := &wire.SessionRow{
+		Id: s.ID, SecretHash: s.SecretHash, SecretVersion: s.SecretVersion, OpenNonce: s.Nonce, OpenDeadlineUs: s.OpenDeadlineUS,
+		Identity: s.Identity, Address: s.Address, TtlUs: s.TTLUS, Shared: s.Shared, FirstEpoch: s.FirstEpoch, Recovery: s.Recovery,
+		SlotGeneration: s.Opened.Generation, SlotRecord: s.Opened.Record, StateVersion: s.StateVersion,
+		Owner: s.Owner.Proto(), Epoch: s.Epoch, Migration: s.Migration, Change: s.Change, ExpiresUs: s.ExpiresUS, Closing: s.Closing,
+		AttachHigh: s.AttachHigh, Suspects: s.Suspects, SuspectsNumber: s.SuspectsNumber, Bytes: uint64(s.Bytes()), StateBytes: uint64(s.stateBytes),
+		PushNext: s.Pushes.Last + 1, OutboxPushes: uint32(s.Pushes.Outbox.Count), History: historyOf(r, s), Partial: true,
+	}
+	for _, a := range s.Attachments {
+		p.Attachments = append(p.Attachments, &wire.Attachment{Number: a.Number, Client: []byte(a.Client)})
+	}
+	for _, w := range s.Windows {
+		p.Clients = append(p.Clients, &wire.ClientWindow{
+			Client: []byte(w.Client), Last: w.Last, Ack: w.Ack, PushAck: w.PushAck, Attached: w.Attached, Identity: w.Identity,
+		})
+	}
+	return p
+}
+
+// addWork adds the session's replies, timers and members to a row. The row may describe a later header than s, as long
+// as none of these have been added in between.
+func addWork(r table.Readable, s *Session, p *wire.SessionRow) {
+	for _, c := range p.Clients {
+		if w := s.Window(string(c.Client)); w != nil && w.Replies.Count > 0 {
+			for reply := range repliesOf(r, s, w.Client) {
+				c.Replies = append(c.Replies, &wire.CachedReply{Reply: reply.Proto(), Digest: reply.Digest})
+			}
+		}
+	}
+	if s.timers > 0 {
+		p.Timers = slices.Collect(timers.In(&s.Rows).All(r))
+	}
+	if s.members > 0 {
+		p.Members = slices.Collect(members.In(&s.Rows).All(r))
+	}
+}
+
+func describeWhole(r table.Readable, s *Session) *wire.SessionRow {
+	p := describeHeader(r, s)
+	addWork(r, s, p)
+	if s.stateBytes > 0 {
+		for e := range entries.In(&s.Rows).All(r) {
+			p.State = append(p.State, &wire.Change{Key: e.key, Value: e.value})
+		}
+	}
+	p.Outbox, p.Partial = s.Pushes.read(r, s.Pushes.OutboxFirst()-1, noLimit), false
+	return p
+}

@@ -1,0 +1,73 @@
+package state
+
+import (
+	"slices"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// The keyring is a list in the cluster's row. Invariant: a generation's ReplacedUs is 0 exactly while it is the newest
+// for at least one of its kinds. Such a generation is never dropped.
+
+// KeyRetentionUS is wire.KeyRetention in log time.
+const KeyRetentionUS = uint64(wire.KeyRetention / time.Microsecond)
+
+// Keyring returns the keyring, sorted by generation. An empty result means that only generation 0 exists.
+func (r *Reader) Keyring() []*wire.KeyGeneration { return r.cluster.GetKeys() }
+
+// NextKeyringGeneration returns the number of the keyring's next generation.
+func (r *Reader) NextKeyringGeneration() uint64 {
+	if keys := r.Keyring(); len(keys) > 0 {
+		return keys[len(keys)-1].GetGeneration() + 1
+	}
+	return 1
+}
+
+// NextKeyringExpiry returns the log time at which the next key generation is dropped. ok is false if no generation has
+// been replaced.
+func (r *Reader) NextKeyringExpiry() (us uint64, ok bool) {
+	for _, g := range r.Keyring() {
+		if at := SaturatingAdd(g.GetReplacedUs(), KeyRetentionUS); g.GetReplacedUs() != 0 && (!ok || at < us) {
+			us, ok = at, true
+		}
+	}
+	return us, ok
+}
+
+// sweepKeyring drops the replaced generations whose retention has ended.
+func (tx *Tx) sweepKeyring() {
+	if until, ok := tx.NextKeyringExpiry(); !ok || tx.TimeUS() < until {
+		return
+	}
+	tx.UpdateCluster(func(c *wire.ClusterRow) {
+		c.Keys = slices.DeleteFunc(c.Keys, func(g *wire.KeyGeneration) bool {
+			return g.ReplacedUs != 0 && tx.TimeUS() >= SaturatingAdd(g.ReplacedUs, KeyRetentionUS)
+		})
+	})
+	tx.Emit(Event{Kind: EventKeys})
+}
+
+// IsNewestGeneration reports whether keys[at] is the newest generation for at least one of the kinds of keys that it covers.
+func IsNewestGeneration(keys []*wire.KeyGeneration, at int) bool {
+	kinds := keys[at].GetKinds()
+	for _, later := range keys[at+1:] {
+		kinds &^= later.GetKinds()
+	}
+	return kinds != 0
+}
+
+// IsValidKeyring reports whether a list has the keyring's invariants.
+func IsValidKeyring(keys []*wire.KeyGeneration) bool {
+	for i, g := range keys {
+		size := wire.WrappedRootBytes
+		if g.GetGeneration() == 0 {
+			size = 0
+		}
+		if len(g.GetRoot()) != size || g.GetKinds() == 0 || g.GetKinds()&^wire.KeyKindsAll != 0 ||
+			i > 0 && g.GetGeneration() <= keys[i-1].GetGeneration() || IsNewestGeneration(keys, i) != (g.GetReplacedUs() == 0) {
+			return false
+		}
+	}
+	return len(keys) == 0 || len(keys) <= wire.KeyGenerationsMax && keys[len(keys)-1].GetGeneration() > 0
+}

@@ -1,0 +1,57 @@
+package state
+
+import (
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/table"
+)
+
+// entry is one key and value of a session's state.
+type entry struct {
+	key   string
+	value []byte
+}
+
+// KeysID is the id of the table of the sessions' keys.
+const KeysID = 20
+
+var entries = table.Declare(&table.Table[entry]{
+	ID: KeysID, Name: "keys", InSpace: true,
+	Key: func(k table.Key, e *entry) table.Key { return k.Tail(e.key) },
+	Code: func(e *entry, c *table.Coder) {
+		if key, ok := c.Decoding(); ok {
+			e.key = string(key)
+		}
+		c.Bytes(&e.value)
+	},
+	Charge: (*entry).size,
+})
+
+// EntryBytes returns the bytes that a key and its value count towards wire.StateBytesMax and the byte budget. The
+// overhead covers the bookkeeping of small entries.
+func EntryBytes(key string, value []byte) int { return len(key) + len(value) + wire.EntryOverheadBytes }
+
+// size returns the entry's charge, or 0 if e is nil.
+func (e *entry) size() int {
+	if e == nil {
+		return 0
+	}
+	return EntryBytes(e.key, e.value)
+}
+
+// KeyGrowth returns by how many bytes a change would grow a session's state.
+func (r *Reader) KeyGrowth(s *Session, c *wire.Change) int {
+	old := entries.In(&s.Rows).Get(r, table.Key(c.GetKey())).size()
+	if c.GetDelete() {
+		return -old
+	}
+	return EntryBytes(c.GetKey(), c.GetValue()) - old
+}
+
+// ChangeKey sets or deletes a key of a session.
+func (tx *Tx) ChangeKey(s *Session, c *wire.Change) {
+	if e := (&entry{c.GetKey(), c.GetValue()}); c.GetDelete() {
+		s.stateBytes -= entries.In(&s.Rows).Delete(tx, e).size()
+	} else {
+		s.stateBytes += e.size() - entries.In(&s.Rows).Put(tx, e).size()
+	}
+}

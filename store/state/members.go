@@ -1,0 +1,41 @@
+package state
+
+import (
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/table"
+)
+
+// The owner records a session's members, so that their join and leave hooks alternate whatever crashes. They count
+// against the byte budget, but neither it nor a quota refuses them (S9).
+var members = table.Declare(&table.Table[wire.Member]{
+	ID: 25, Name: "members", InSpace: true, Code: table.Message[wire.Member],
+	Key:    func(k table.Key, m *wire.Member) table.Key { return k.Tail(m.GetId()) },
+	Charge: func(m *wire.Member) int { return len(m.GetId()) + len(m.GetIdentity()) + wire.EntryOverheadBytes },
+	Rebase: func(m *wire.Member, shift table.Shift) { m.Set = shift.Position },
+})
+
+// MemberAfter returns the member that the change c sets in a Write at a position, or nil if c deletes it.
+func MemberAfter(c *wire.MemberChange, position uint64) *wire.Member {
+	if c.GetDelete() {
+		return nil
+	}
+	m := c.GetMember()
+	return &wire.Member{Id: m.GetId(), Identity: m.GetIdentity(), Cause: m.GetCause(), Joining: m.GetJoining(), Set: position}
+}
+
+// Members returns the number of the session's members.
+func (s *Session) Members() int { return s.members }
+
+// HasMember reports whether a session has the member with an id.
+func (r *Reader) HasMember(s *Session, id string) bool {
+	return members.In(&s.Rows).Get(r, table.Key(id)) != nil
+}
+
+// ChangeMember adds, replaces or deletes a member of a session.
+func (tx *Tx) ChangeMember(s *Session, c *wire.MemberChange) {
+	if m := MemberAfter(c, tx.Position()); m == nil {
+		s.members -= int(one(members.In(&s.Rows).Delete(tx, c.GetMember()) != nil))
+	} else {
+		s.members += int(one(members.In(&s.Rows).Put(tx, m) == nil))
+	}
+}

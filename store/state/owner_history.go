@@ -1,0 +1,151 @@
+package state
+
+import (
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/table"
+)
+
+// ownerHistory holds the last wire.HistoryMax changes of a session's owner, oldest first. Its bytes are paid at the Open.
+type ownerHistory struct{ changes []*wire.OwnerChange }
+
+var ownerHistories = table.Declare(&table.Table[ownerHistory]{
+	ID: 26, Name: "owner history", InSpace: true, Key: singleton[ownerHistory], Code: (*ownerHistory).code,
+})
+
+// code keeps the row small, because each deploy moves a session for as long as it lives. Numbers are differences from
+// the previous change, and a string is written once.
+func (h *ownerHistory) code(c *table.Coder) {
+	_, decoding := c.Decoding()
+	texts := []string{""}
+	text := func(p *string) {
+		i := slices.Index(texts, *p)
+		if i < 0 {
+			i = len(texts)
+		}
+		switch table.Number(c, &i); {
+		case i == len(texts):
+			c.String(p)
+			texts = append(texts, *p)
+		case i > len(texts):
+			c.Fail()
+		case decoding:
+			*p = texts[i]
+		}
+	}
+	difference := func(p *uint64, base uint64) {
+		d := int64(*p - base)
+		if c.Int(&d); decoding {
+			*p = base + uint64(d)
+		}
+	}
+	before := &wire.OwnerChange{}
+	table.List(c, &h.changes, func(p **wire.OwnerChange, c *table.Coder) {
+		if decoding {
+			*p = &wire.OwnerChange{Owner: &wire.Owner{}}
+		}
+		v := *p
+		for _, s := range [...]*string{&v.Owner.Worker, &v.From, &v.Reason, &v.By} {
+			text(s)
+		}
+		wall, moved := uint64(v.WallUs), v.Migration != 0
+		c.Uint(&v.Owner.Incarnation)
+		difference(&v.Epoch, before.Epoch)
+		difference(&v.Index, before.Index)
+		difference(&wall, uint64(before.WallUs))
+		if c.Bool(&moved); moved {
+			difference(&v.Migration, CommandPosition(v.Index, 0))
+			c.Uint(&v.PauseUs)
+		}
+		c.Bool(&v.ProcessEnded)
+		v.WallUs, before = int64(wall), v
+	})
+}
+
+func historyOf(r table.Readable, s *Session) []*wire.OwnerChange {
+	if h := ownerHistories.In(&s.Rows).Get(r, nil); h != nil {
+		return h.changes
+	}
+	return nil
+}
+
+// History returns the last changes of a session's owner, oldest first, or nil if there is no such session.
+func (r *Reader) History(id string) []*wire.OwnerChange {
+	if s := r.Header(id); s != nil {
+		return historyOf(r, s)
+	}
+	return nil
+}
+
+// AssignOwner gives a session a new epoch and owner, and records the change. c has its reason. The caller updates
+// attachments and TTL.
+func (tx *Tx) AssignOwner(s *Session, to Owner, c *wire.OwnerChange) {
+	c.From, c.Owner, c.Epoch, c.Index, c.WallUs = s.Owner.Worker, to.Proto(), tx.AllocateEpoch(), tx.Index(), tx.wallUS
+	s.Owner, s.Epoch = to, c.Epoch
+	changes := append(historyOf(tx, s), c)
+	ownerHistories.In(&s.Rows).Put(tx, &ownerHistory{changes[max(0, len(changes)-wire.HistoryMax):]})
+	tx.Emit(Event{Kind: EventSession, Session: s.ID, Worker: to.Worker})
+}
+
+// RecordPause adds a migration's pause to its session's history. The session's change position stays, because the owner
+// does not depend on it.
+func (tx *Tx) RecordPause(m *wire.Migration) {
+	changes := tx.History(m.GetSession())
+	if i := slices.IndexFunc(changes, func(c *wire.OwnerChange) bool { return c.Migration == m.GetId() }); i >= 0 && m.GetPauseUs() != 0 {
+		changes[i].PauseUs = m.GetPauseUs()
+		ownerHistories.In(&tx.Edit(m.GetSession()).Rows).Put(tx, &ownerHistory{changes})
+	}
+}
+
+// lastOwnerChange returns the change that gave a session its owner, or nil.
+func (r *Reader) lastOwnerChange(id string) *wire.OwnerChange {
+	if changes := r.History(id); len(changes) > 0 {
+		return changes[len(changes)-1]
+	}
+	return nil
+}
+
+// OwnedThroughMigration reports whether a session's current owner got it through a migration.
+func (r *Reader) OwnedThroughMigration(id string) bool {
+	return r.lastOwnerChange(id).GetMigration() != 0
+}
+
+// RequestedMoveTime returns the leader's wall clock, in Unix microseconds, at which a session came to its owner, if an
+// operator or the application requested that move. Moves of jobs and handoffs do not count. Once the migration's record
+// is dropped, neither do requested moves with the reason of a job.
+func (r *Reader) RequestedMoveTime(id string) (wallUS int64, ok bool) {
+	last := r.lastOwnerChange(id)
+	if m := r.Migration(last.GetMigration()); m != nil {
+		return last.GetWallUs(), m.GetJob() == 0
+	}
+	reason := last.GetReason()
+	byJob := reason == ReasonLabel(wire.Reason_REASON_PLANNED_MAINTENANCE) || reason == ReasonLabel(wire.Reason_REASON_LOAD_BALANCING)
+	return last.GetWallUs(), last.GetMigration() != 0 && !byJob && reason != ReasonOtherCell
+}
+
+// Reasons in a session's history, besides those of ReasonLabel.
+const (
+	ReasonOpened    = "opened"
+	ReasonOtherCell = "moved from another cell"
+)
+
+// ReasonLabel returns the name of a reason in a session's history. The names are part
+// of the replicated state, so they are not derived from the enum's names.
+func ReasonLabel(r wire.Reason) string {
+	switch r {
+	case wire.Reason_REASON_PLANNED_MAINTENANCE:
+		return "planned_maintenance"
+	case wire.Reason_REASON_LOAD_BALANCING:
+		return "load_balancing"
+	case wire.Reason_REASON_HEALTH_DEGRADATION:
+		return "health_degradation"
+	case wire.Reason_REASON_ADMIN_REQUEST:
+		return "admin_request"
+	case wire.Reason_REASON_USER_REQUESTED:
+		return "user_requested"
+	case wire.Reason_REASON_EMERGENCY:
+		return "emergency"
+	}
+	return "unspecified"
+}

@@ -1,0 +1,195 @@
+package state
+
+import (
+	"iter"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/table"
+)
+
+// Size counts replies, pushes or messages, and the bytes of their contents.
+type Size struct{ Count, Bytes int }
+
+// Plus returns the sum of two sizes.
+func (q Size) Plus(o Size) Size { return Size{q.Count + o.Count, q.Bytes + o.Bytes} }
+
+// Minus returns the difference of two sizes.
+func (q Size) Minus(o Size) Size { return Size{q.Count - o.Count, q.Bytes - o.Bytes} }
+
+// Exceeds reports whether the size is above either limit.
+func (q Size) Exceeds(count, bytes int) bool { return q.Count > count || q.Bytes > bytes }
+
+// size returns the bytes, with an overhead for each item.
+func (q Size) size(overhead int) int { return q.Bytes + q.Count*overhead }
+
+// Charge returns the bytes that replies of this size count against the byte budget.
+func (q Size) Charge() int { return q.size(wire.EntryOverheadBytes) }
+
+func (q *Size) code(c *table.Coder) {
+	table.Number(c, &q.Count)
+	table.Number(c, &q.Bytes)
+}
+
+// Window is the deduplication window of one client instance. Its replies are kept until the client acknowledges them, so
+// that a retried request is answered without being applied again. Invariant: their seqs are in [Ack, Last].
+type Window struct {
+	Client   string
+	Identity string
+	Last     uint64 // seq of the last applied call; for a node's calls, the highest
+	Ack      uint64 // the client has received all replies below this seq
+	PushAck  uint64 // the client has received the pushes up to this seq
+	Attached uint64 // position of the client's last Attach
+	Replies  Size
+}
+
+func (w *Window) code(c *table.Coder) {
+	c.String(&w.Client)
+	c.String(&w.Identity)
+	c.Uint(&w.Last)
+	c.Uint(&w.Ack)
+	c.Uint(&w.PushAck)
+	c.Uint(&w.Attached)
+	w.Replies.code(c)
+}
+
+// Charge returns the bytes that the window counts against the byte budget, without its replies.
+func (w *Window) Charge() int { return len(w.Client) + len(w.Identity) + wire.EntryOverheadBytes }
+
+func (s *Session) findWindow(client string) (int, bool) {
+	return slices.BinarySearchFunc(s.Windows, client, func(w Window, client string) int { return strings.Compare(w.Client, client) })
+}
+
+// Window returns a client's window, or nil. The pointer is valid until a window is added or dropped.
+func (s *Session) Window(client string) *Window {
+	if i, ok := s.findWindow(client); ok {
+		return &s.Windows[i]
+	}
+	return nil
+}
+
+// AddWindow adds the window of a client that has none.
+func (s *Session) AddWindow(client, identity string) {
+	i, _ := s.findWindow(client)
+	s.Windows = slices.Insert(s.Windows, i, Window{Client: client, Identity: identity})
+}
+
+// DropWindow removes a client's window with its replies. The client's next request then fails with CLIENT_GONE.
+func (tx *Tx) DropWindow(s *Session, client string) {
+	if i, ok := s.findWindow(client); ok {
+		tx.DropReplies(s, &s.Windows[i], tx.RepliesBelow(s, &s.Windows[i], math.MaxUint64))
+		s.Windows = slices.Delete(s.Windows, i, i+1)
+	}
+}
+
+// A node that calls a session for its application has a window like a client, but is not attached. Its calls may be
+// applied in any order, so the window keeps every reply that the node has not acknowledged. The window can be dropped
+// once the node's incarnation has ended, because its calls are then refused.
+
+// nodePrefix begins the name of a node's window. It is longer than a client instance's id, so the names cannot collide.
+const nodePrefix = "calls of the node "
+
+// NodeWindowName returns the name of the window for the calls of a node.
+func NodeWindowName(o *wire.Owner) string {
+	return nodePrefix + o.GetWorker() + " " + strconv.FormatUint(o.GetIncarnation(), 10)
+}
+
+// IsOfNode reports whether the window is a node's.
+func (w *Window) IsOfNode() bool { return strings.HasPrefix(w.Client, nodePrefix) }
+
+// IsWindowOfValidNode reports whether w is the window of a node whose incarnation is still valid.
+func (r *Reader) IsWindowOfValidNode(w *Window) bool {
+	name, ok := strings.CutPrefix(w.Client, nodePrefix)
+	if !ok {
+		return false
+	}
+	i := strings.LastIndexByte(name, ' ')
+	incarnation, _ := strconv.ParseUint(name[i+1:], 10, 64)
+	return r.IsValidCaller(Owner{name[:max(i, 0)], incarnation})
+}
+
+// Reply is the outcome of a request that its client has not acknowledged.
+type Reply struct {
+	Client  string
+	Seq     uint64
+	Code    wire.Code
+	Message string
+	Payload []byte
+	Digest  uint64
+}
+
+var replies = table.Declare(&table.Table[Reply]{
+	ID: 21, Name: "replies", InSpace: true,
+	Key: func(k table.Key, p *Reply) table.Key { return k.Text(p.Client).Uint(p.Seq) },
+	Code: func(p *Reply, c *table.Coder) {
+		if key, ok := c.Decoding(); ok {
+			p.Client, key = key.CutText()
+			p.Seq, _ = key.CutUint()
+		}
+		c.Uint(&p.Digest)
+		c.Bytes(&p.Payload)
+		codeErrorCode(c, &p.Code)
+		c.String(&p.Message)
+	},
+	Charge: func(p *Reply) int { return p.Size().Charge() },
+})
+
+// codeErrorCode accepts any code, because the log does not check those of replies.
+func codeErrorCode(c *table.Coder, code *wire.Code) {
+	n := int64(*code)
+	c.Int(&n)
+	*code = wire.Code(n)
+}
+
+// Size returns the size of this one reply.
+func (p *Reply) Size() Size { return Size{1, len(p.Message) + len(p.Payload)} }
+
+// Proto returns the reply as a message.
+func (p *Reply) Proto() *wire.Reply {
+	return &wire.Reply{Seq: p.Seq, Code: p.Code, Message: p.Message, Payload: p.Payload}
+}
+
+func repliesOf(r table.Readable, s *Session, client string) iter.Seq[*Reply] {
+	return replies.In(&s.Rows).Scan(r, table.Range{Prefix: table.NewKey().Text(client)})
+}
+
+// Reply returns the reply to seq in a window, or nil.
+func (r *Reader) Reply(s *Session, w *Window, seq uint64) *Reply {
+	if w.Replies.Count == 0 || seq > w.Last || seq < w.Ack {
+		return nil
+	}
+	return replies.In(&s.Rows).Get(r, table.NewKey().Text(w.Client).Uint(seq))
+}
+
+// RepliesBelow returns the replies of a window that an acknowledgement of the seqs below ack would drop.
+func (r *Reader) RepliesBelow(s *Session, w *Window, ack uint64) (list []*Reply) {
+	if w.Replies.Count == 0 || ack <= w.Ack {
+		return nil
+	}
+	for p := range repliesOf(r, s, w.Client) {
+		if p.Seq >= ack {
+			break
+		}
+		if list = append(list, p); len(list) == w.Replies.Count {
+			break
+		}
+	}
+	return list
+}
+
+// DropReplies removes replies that RepliesBelow has returned for w.
+func (tx *Tx) DropReplies(s *Session, w *Window, list []*Reply) {
+	for _, p := range list {
+		replies.In(&s.Rows).Delete(tx, p)
+		w.Replies = w.Replies.Minus(p.Size())
+	}
+}
+
+// AddReply adds a reply to its window.
+func (tx *Tx) AddReply(s *Session, w *Window, p *Reply) {
+	replies.In(&s.Rows).Put(tx, p)
+	w.Last, w.Replies = max(w.Last, p.Seq), w.Replies.Plus(p.Size())
+}

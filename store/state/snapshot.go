@@ -1,0 +1,194 @@
+package state
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
+	"github.com/baton-cluster/baton/store/table"
+)
+
+// Snapshot is the whole state at one log index. It may be written from another goroutine while further entries are applied.
+type Snapshot struct {
+	View
+	hash      uint64
+	level     uint32
+	part      BackupPart
+	keyspace  *keyspace.Table
+	keyQuotas []*wire.KeyQuota
+
+	singleUse, written bool
+}
+
+// Snapshot takes a snapshot in constant time (S11). It must not run concurrently with a reader.
+func (m *Machine) Snapshot() *Snapshot {
+	r := &m.reader
+	quotas, _ := r.KeyQuotas()
+	return &Snapshot{View: r.View(), hash: r.Hash(), level: r.FeatureLevel(), part: r.Cells().backupPart(), keyspace: r.keyspace.Snapshot(), keyQuotas: quotas}
+}
+
+// SingleUse makes WriteRecords drop large values and Redis keys from p once they are written, and returns p. The garbage
+// collector can then free those that have been replaced since, instead of keeping them until the whole snapshot is
+// written. A second call of WriteRecords fails.
+func (p *Snapshot) SingleUse() *Snapshot {
+	p.singleUse = true
+	return p
+}
+
+// WriteRecords streams the snapshot as encoded wire.SnapshotRecords. It stops at write's first error and returns it. A
+// record is valid until write returns.
+func (p *Snapshot) WriteRecords(write func(record []byte) error) (err error) {
+	scanKeys := p.keyspace.ForEachRow
+	if p.singleUse {
+		if p.written {
+			return errors.New("the snapshot was written before")
+		}
+		p.written, scanKeys = true, p.keyspace.DrainRows
+	}
+	var buf []byte
+	var records uint64
+	emit := func(rec *wire.SnapshotRecord) bool {
+		if err == nil {
+			buf, err = proto.MarshalOptions{}.MarshalAppend(buf[:0], rec)
+		}
+		if err == nil {
+			records, err = records+1, write(buf)
+		}
+		return err == nil
+	}
+	emit(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Begin{Begin: &wire.SnapshotBegin{FeatureLevel: p.level}}})
+	row := &wire.Row{} // there may be millions, so their messages are reused
+	record := &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Row{Row: row}}
+	_ = p.tables.Export(p.singleUse, func(r table.Row) error {
+		row.Key, row.Value = r.Key, r.Value
+		emit(record)
+		return err
+	})
+	for _, q := range p.keyQuotas {
+		emit(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_KeyQuota{KeyQuota: q}})
+	}
+	for w := range p.keyspace.Writers() {
+		emit(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_KeyWriter{KeyWriter: w}})
+	}
+	if h := p.keyspace.History(); h != nil {
+		emit(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_KeyHistory{KeyHistory: h}})
+	}
+	key := &wire.SnapshotRecord_Key{}
+	record.Kind = key
+	scanKeys(func(k *wire.KeyRow) bool {
+		key.Key = k
+		return emit(record)
+	})
+	emit(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_End{End: &wire.SnapshotEnd{Records: records, StateHash: p.hash, LastSpace: p.tables.LastSpace()}}})
+	return err
+}
+
+// Load fills an empty state with the records of a Snapshot. next returns io.EOF after the last record. Load verifies each
+// row, the number of records and the state hash. After an error the state must not be used. WRONG_VERSION means that a
+// newer build wrote the records.
+func (m *Machine) Load(next func() (*wire.SnapshotRecord, error)) error {
+	rows := table.NewLoader(m.tx.tables)
+	var begin *wire.SnapshotBegin
+	var end *wire.SnapshotEnd
+	for n := uint64(0); ; n++ {
+		rec, err := next()
+		switch {
+		case errors.Is(err, io.EOF) && end == nil:
+			return fmt.Errorf("truncated: no end record after %d records", n)
+		case errors.Is(err, io.EOF) && end.GetRecords() != n-1:
+			return fmt.Errorf("%d records, but the end record has %d", n-1, end.GetRecords())
+		case errors.Is(err, io.EOF):
+			return m.finishLoad(rows, begin, end)
+		case err != nil:
+			return err
+		case end != nil || (n == 0) != (rec.GetBegin() != nil):
+			return fmt.Errorf("record %d is out of place", n)
+		case n == 0:
+			begin = rec.GetBegin()
+		}
+		if err := m.loadRecord(rows, rec); err != nil {
+			return fmt.Errorf("record %d: %w", n, err)
+		}
+		end = rec.GetEnd()
+	}
+}
+
+func (m *Machine) loadRecord(rows *table.Loader, rec *wire.SnapshotRecord) error {
+	switch k := rec.GetKind().(type) {
+	case *wire.SnapshotRecord_Begin:
+		if level := k.Begin.GetFeatureLevel(); level > wire.FeatureLevel {
+			return wire.Errorf(wire.Code_WRONG_VERSION, "the cluster has feature level %d, this build knows %d", level, wire.FeatureLevel)
+		}
+	case *wire.SnapshotRecord_Row:
+		err := rows.Add(table.Row{Key: k.Row.GetKey(), Value: k.Row.GetValue()})
+		if errors.Is(err, table.ErrUnknownTable) {
+			return wire.Errorf(wire.Code_WRONG_VERSION, "%v", err)
+		}
+		return err
+	case *wire.SnapshotRecord_End:
+	case nil:
+		return wire.Errorf(wire.Code_WRONG_VERSION, "unknown kind of record")
+	default:
+		if !m.tx.keyspace.LoadRecord(rec) {
+			return errors.New("a record of the keyspace is repeated, too large or unreadable")
+		}
+	}
+	return nil
+}
+
+func (m *Machine) finishLoad(rows *table.Loader, begin *wire.SnapshotBegin, end *wire.SnapshotEnd) error {
+	if err := rows.Finish(end.GetLastSpace()); err != nil {
+		return err
+	}
+	m.readResident()
+	if r := &m.reader; r.Hash() != end.GetStateHash() || r.FeatureLevel() != begin.GetFeatureLevel() {
+		return fmt.Errorf("state hash %016x and feature level %d, but the snapshot claims %016x and %d", r.Hash(), r.FeatureLevel(), end.GetStateHash(), begin.GetFeatureLevel())
+	}
+	m.commitEngine()
+	return nil
+}
+
+// BackupPart describes a snapshot as a part of a backup of all cells.
+type BackupPart struct {
+	Cell string // the cell's name; empty if the cluster has never had a second cell
+	// Sum is a checksum. The sums of several snapshots add up to 0, modulo 2^64, if there is one snapshot of each
+	// listed cell, each slot is in exactly one of them, and they agree on the handoffs that have moved sessions.
+	Sum uint64
+}
+
+// Part describes the snapshot.
+func (p *Snapshot) Part() BackupPart { return p.part }
+
+func (c Cells) backupPart() (part BackupPart) {
+	own := c.Own()
+	if own == nil {
+		return part
+	}
+	term := func(kind string, a, b uint64) uint64 { return xxhash.Sum64(table.NewKey().Text(kind).Uint(a).Uint(b)) }
+	slots := func(first, count uint32) uint64 {
+		return term("slot", uint64(first+count), 0) - term("slot", uint64(first), 0)
+	}
+	handoff := func(o *wire.Handoff) uint64 { return term("handoff", uint64(o.GetSource()), o.GetGeneration()) }
+	part = BackupPart{Cell: own.GetName(), Sum: term("cell", uint64(own.GetId()), 0)}
+	for _, run := range own.GetSlots() {
+		part.Sum += slots(run.GetFirst(), run.GetCount())
+	}
+	if c.Exported() > 0 {
+		part.Sum += handoff(own.GetOutgoing())
+	}
+	if c.Imported() > 0 {
+		part.Sum -= handoff(own.GetIncoming())
+	}
+	if own.GetId() == wire.FirstCell {
+		part.Sum -= slots(0, wire.Slots)
+		for _, m := range own.GetCells().GetMembers() {
+			part.Sum -= term("cell", uint64(m.GetId()), 0)
+		}
+	}
+	return part
+}

@@ -1,0 +1,137 @@
+package state
+
+import (
+	"cmp"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/table"
+)
+
+// A timer's id and the position at which it was set identify it, so that it takes effect once: running it removes it,
+// and setting it again gives it a new position.
+var timers = table.Declare(&table.Table[wire.Timer]{
+	ID: 22, Name: "timers", InSpace: true, Code: table.Message[wire.Timer], Charge: TimerBytes,
+	Key:   func(k table.Key, t *wire.Timer) table.Key { return timerKey(k, t.GetId()) },
+	Valid: func(t *wire.Timer) bool { return t.GetDueUs() != 0 },
+	Rebase: func(t *wire.Timer, shift table.Shift) {
+		t.DueUs, t.Set = shift.Apply(table.LogTime, t.DueUs), shift.Position
+		if t.State != nil {
+			t.State.ScheduledUs = shift.Apply(table.LogTime, t.State.ScheduledUs)
+		}
+	},
+	Indexes: []*table.Index[wire.Timer]{timersByDue, tasksByRunner},
+})
+
+var (
+	timersByDue   = &table.Index[wire.Timer]{ID: 23, PerSpace: true, Key: func(k table.Key, t *wire.Timer) table.Key { return k.Uint(t.GetDueUs()) }}
+	tasksByRunner = &table.Index[wire.Timer]{ID: 24, Key: func(k table.Key, t *wire.Timer) table.Key {
+		if t.GetAttempt() == nil {
+			return nil
+		}
+		return k.Text(t.GetAttempt().GetRunner().GetWorker()).Uint(t.GetAttempt().GetRunner().GetIncarnation())
+	}}
+)
+
+func timerKey(k table.Key, id *wire.TimerID) table.Key {
+	return k.Uint(uint64(id.GetKind())).Text(id.GetName()).Tail(id.GetKey())
+}
+
+// TimerStateFreeBytes of a timer's state are not charged. Recording a failure may add as many, and is never refused for
+// lack of space (S9).
+const TimerStateFreeBytes = 384
+
+// TimerBytes returns the bytes that a timer counts towards wire.StateBytesMax and the byte budget, or 0 if t is nil.
+func TimerBytes(t *wire.Timer) int {
+	if t == nil {
+		return 0
+	}
+	return EntryBytes(t.GetId().GetName(), t.GetPayload()) + len(t.GetId().GetKey()) + max(0, proto.Size(t.GetState())-TimerStateFreeBytes)
+}
+
+// TimerAfter returns the timer that the change c sets in a Write at a log time and position, or nil if c cancels it.
+// old is the timer before that Write, or nil.
+func TimerAfter(c *wire.TimerChange, old *wire.Timer, nowUS, position uint64) *wire.Timer {
+	if c.GetCancel() {
+		return nil
+	}
+	t := &wire.Timer{
+		Id: c.GetId(), DueUs: cmp.Or(c.GetDueUs(), SaturatingAdd(max(nowUS, 1), c.GetAfterUs())),
+		Payload: c.GetPayload(), Set: position, State: c.GetState(), Attempt: c.GetAttempt(),
+	}
+	if c.GetKeepPayload() && old != nil {
+		t.Payload = old.GetPayload()
+	}
+	return t
+}
+
+// Timers returns the number of the session's timers.
+func (s *Session) Timers() int { return s.timers }
+
+// Timer returns a session's timer with an id, or nil.
+func (r *Reader) Timer(s *Session, id *wire.TimerID) *wire.Timer {
+	return timers.In(&s.Rows).Get(r, timerKey(table.NewKey(), id))
+}
+
+// ReplaceTimer replaces a session's timer with an id, if there is one, by t, unless t is nil.
+func (tx *Tx) ReplaceTimer(s *Session, id *wire.TimerID, t *wire.Timer) {
+	var old *wire.Timer
+	if t == nil {
+		old = timers.In(&s.Rows).Delete(tx, &wire.Timer{Id: id})
+	} else {
+		old = timers.In(&s.Rows).Put(tx, t)
+	}
+	s.stateBytes += TimerBytes(t) - TimerBytes(old)
+	s.timers += int(one(t != nil) - one(old != nil))
+	s.kept += int(one(t.KeepsFailure()) - one(old.KeepsFailure()))
+	tx.findFirstTimer(s)
+}
+
+func (tx *Tx) findFirstTimer(s *Session) {
+	key, _ := timersByDue.First(tx, timersByDue.In(&s.Rows))
+	s.firstTimerUS, _ = key.CutUint()
+}
+
+// A task is a timer that the owner sets again for each step. The store enforces two rules (T1, T2): only the current
+// attempt reports, and an attempt is replaced only after it has reported its end, has timed out, or has lost its runner.
+
+// IsDue reports whether a timer's handler may run.
+func (r *Reader) IsDue(t *wire.Timer) bool {
+	return t.GetDueUs() <= r.TimeUS() || t.GetAttempt() != nil && !r.IsValidCaller(OwnerOf(t.GetAttempt().GetRunner()))
+}
+
+// IsCurrentAttempt reports whether ref names the running attempt of a session's task.
+func (r *Reader) IsCurrentAttempt(session string, ref *wire.AttemptRef) bool {
+	s := r.Header(session)
+	if s == nil {
+		return false
+	}
+	attempt := r.Timer(s, ref.GetTask()).GetAttempt()
+	return attempt != nil && attempt.GetToken() == ref.GetToken()
+}
+
+// LostTasks returns the sorted ids of an owner's sessions with a task whose runner's incarnation has ended.
+func (r *Reader) LostTasks(o *wire.Owner) (ids []string) {
+	var from table.Key
+	for {
+		key, ok := tasksByRunner.First(r, table.Range{From: from})
+		if !ok {
+			slices.Sort(ids)
+			return slices.Compact(ids)
+		}
+		var runner Owner
+		runner.Worker, key = key.CutText()
+		runner.Incarnation, _ = key.CutUint()
+		prefix := table.NewKey().Text(runner.Worker).Uint(runner.Incarnation)
+		if from = append(prefix, 0xff); r.IsValidCaller(runner) { // the number of a space follows, which begins lower
+			continue
+		}
+		for _, id := range tasksByRunner.Scan(r, table.Range{Prefix: prefix}) {
+			if r.ownsSession(OwnerOf(o), id) {
+				ids = append(ids, id)
+			}
+		}
+	}
+}

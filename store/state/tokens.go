@@ -1,0 +1,104 @@
+package state
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/table"
+)
+
+// JoinTokens holds the tokens with which new nodes get their certificates, by id. Invariant: a token has at most as
+// many uses as nodes, and fewer if it is revoked. (The theft of a token that any number of nodes could use would go
+// unnoticed.)
+var JoinTokens = table.Declare(&table.Table[wire.JoinToken]{
+	ID: 74, Name: "join tokens", Code: table.Message[wire.JoinToken], Cached: true,
+	Key: func(k table.Key, t *wire.JoinToken) table.Key { return k.Tail(string(t.GetId())) },
+	Valid: func(t *wire.JoinToken) bool {
+		return len(t.GetUses()) <= int(t.GetNodes()) && !(IsUsedUp(t) && t.GetRevoked())
+	},
+	Expiry: &table.Expiry[wire.JoinToken]{At: func(t *wire.JoinToken) *uint64 { return &t.ExpiresUs }, GraceUS: wire.JoinTokenMemoryUS},
+})
+
+// IsUsedUp reports whether a join token has no use left.
+func IsUsedUp(t *wire.JoinToken) bool { return len(t.GetUses()) >= int(t.GetNodes()) }
+
+// JoinTokens lists the join tokens on record by id.
+func (r *Reader) JoinTokens() []*wire.JoinToken { return slices.Collect(JoinTokens.All(r)) }
+
+// apiTokens holds the API tokens by name. They are not charged to the byte budget.
+var apiTokens = table.Declare(&table.Table[wire.APIToken]{
+	ID: 75, Name: "API tokens", Code: table.Message[wire.APIToken],
+	Key:   func(k table.Key, t *wire.APIToken) table.Key { return k.Tail(t.GetName()) },
+	Valid: func(t *wire.APIToken) bool { return t.Check() == nil },
+	Expiry: &table.Expiry[wire.APIToken]{
+		At: func(t *wire.APIToken) *uint64 { return &t.ExpiresUs }, Prompt: true,
+		Removed: func(w table.Writable, expired *wire.APIToken) {
+			tx := w.(*Tx)
+			tx.apiTokens = newAPITokenIndex(slices.DeleteFunc(slices.Clone(tx.APITokens()), func(t *wire.APIToken) bool { return t.GetName() == expired.GetName() }))
+			tx.Emit(Event{Kind: EventAPITokens})
+		},
+	},
+})
+
+// apiTokenIndex serves the lookups of each HTTP request. It is immutable.
+type apiTokenIndex struct {
+	list        []*wire.APIToken // sorted by name
+	byHash      map[string]*wire.APIToken
+	appPrefixes []string
+}
+
+func readAPITokens(r *Reader) apiTokenIndex {
+	return newAPITokenIndex(slices.Collect(apiTokens.All(r)))
+}
+
+func newAPITokenIndex(list []*wire.APIToken) apiTokenIndex {
+	x := apiTokenIndex{list: list, byHash: make(map[string]*wire.APIToken, len(list))}
+	for _, t := range list {
+		if x.byHash[string(t.GetHash())] = t; t.GetRole() == wire.TokenRole_TOKEN_ROLE_APP {
+			x.appPrefixes = append(x.appPrefixes, t.GetPrefix())
+		}
+	}
+	return x
+}
+
+// AreValidAPITokens reports whether a list could be the result of APITokens.
+func AreValidAPITokens(list []*wire.APIToken) bool {
+	for i, t := range list {
+		if t.Check() != nil || i > 0 && list[i-1].GetName() >= t.GetName() {
+			return false
+		}
+	}
+	return len(list) <= wire.APITokensMax && len(newAPITokenIndex(list).byHash) == len(list)
+}
+
+// ChangeAPITokens deletes and then adds API tokens.
+func (tx *Tx) ChangeAPITokens(deleted, added []*wire.APIToken) {
+	for _, t := range deleted {
+		apiTokens.Delete(tx, t)
+	}
+	for _, t := range added {
+		apiTokens.Put(tx, t)
+	}
+	tx.apiTokens = readAPITokens(&tx.Reader)
+}
+
+// APITokens returns all API tokens, sorted by name.
+func (r *Reader) APITokens() []*wire.APIToken { return r.apiTokens.list }
+
+// APITokenByHash returns the token with the given wire.HashAPIToken, or nil if it is unknown, revoked or expired.
+func (r *Reader) APITokenByHash(hash []byte) *wire.APIToken { return r.apiTokens.byHash[string(hash)] }
+
+// APITokenByName is like APITokenByHash for a token's name.
+func (r *Reader) APITokenByName(name string) *wire.APIToken {
+	list := r.apiTokens.list
+	if i, ok := slices.BinarySearchFunc(list, name, func(t *wire.APIToken, name string) int { return strings.Compare(t.GetName(), name) }); ok {
+		return list[i]
+	}
+	return nil
+}
+
+// HasAppToken reports whether the prefix of an app's token covers a session id.
+func (r *Reader) HasAppToken(session string) bool {
+	return slices.ContainsFunc(r.apiTokens.appPrefixes, func(prefix string) bool { return strings.HasPrefix(session, prefix) })
+}

@@ -1,0 +1,127 @@
+package state
+
+import (
+	"iter"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/table"
+)
+
+// Usage holds the totals of the sessions of one identity or one address.
+type Usage struct {
+	Sessions int64
+	// Private and shared sessions count separately. The quota applies to each, because the other members of a shared
+	// session must not fill its opener's private quota (P9).
+	PrivateBytes, SharedBytes int64
+	Attached                  int64 // sessions with a client
+}
+
+// The keys of usage are hashes, to keep the sums small with a million users.
+var (
+	usageOfIdentity = &table.Sum[Session]{ID: 33, Term: func(k table.Key, s *Session) (table.Key, table.Counts) {
+		if s.Identity == "" {
+			return nil, table.Counts{}
+		}
+		return k.Uint(xxhash.Sum64String(s.Identity)), s.usage()
+	}}
+	usageOfAddress = &table.Sum[Session]{ID: 34, Term: func(k table.Key, s *Session) (table.Key, table.Counts) {
+		if len(s.Address) == 0 {
+			return nil, table.Counts{}
+		}
+		return k.Uint(xxhash.Sum64(s.Address)), s.usage()
+	}}
+)
+
+func (s *Session) usage() table.Counts {
+	bytes := int64(s.Bytes())
+	return table.Counts{1, bytes * one(!s.Shared), bytes * one(s.Shared), one(s.HasAttachedClient())}
+}
+
+// Allowance is the quota of one identity or one address, with its usage. Quota is nil if there is no limit.
+type Allowance struct {
+	Quota *wire.Quota
+	Usage
+}
+
+// Allowances returns the allowance of an identity, and that of an address. An empty identity or address has no limit.
+func (r *Reader) Allowances(identity string, address []byte) (ofIdentity, ofAddress Allowance) {
+	read := func(q *wire.Quota, sum *table.Sum[Session], hash uint64) Allowance {
+		n := sum.Get(r, table.NewKey().Uint(hash))
+		return Allowance{q, Usage{n[0], n[1], n[2], n[3]}}
+	}
+	if q := r.cluster.GetIdentityQuota(); q != nil && identity != "" {
+		ofIdentity = read(q, usageOfIdentity, xxhash.Sum64String(identity))
+	}
+	if q := r.cluster.GetAddressQuota(); q != nil && len(address) > 0 {
+		ofAddress = read(q, usageOfAddress, xxhash.Sum64(address))
+	}
+	return ofIdentity, ofAddress
+}
+
+// WouldBeExceeded reports whether more sessions, and more bytes in a shared or private session, would exceed the quota.
+func (a Allowance) WouldBeExceeded(sessions, bytes int, shared bool) bool {
+	used := a.PrivateBytes
+	if shared {
+		used = a.SharedBytes
+	}
+	return a.Quota.GetSessions() > 0 && sessions > 0 && uint64(a.Sessions)+uint64(sessions) > a.Quota.GetSessions() ||
+		a.Quota.GetBytes() > 0 && bytes > 0 && uint64(used)+uint64(bytes) > a.Quota.GetBytes()
+}
+
+// WouldExceedQuota reports whether more bytes in a session would exceed the quota of its identity or address.
+func (r *Reader) WouldExceedQuota(s *Session, bytes int) bool {
+	if bytes <= 0 {
+		return false
+	}
+	ofIdentity, ofAddress := r.Allowances(s.Identity, s.Address)
+	return ofIdentity.WouldBeExceeded(0, bytes, s.Shared) || ofAddress.WouldBeExceeded(0, bytes, s.Shared)
+}
+
+// QuotaAllowsListener reports whether the session quotas allow one more listener for an identity and an address. Their
+// attached sessions and their existing listeners, ofIdentity and ofAddress, count against the quotas.
+func (r *Reader) QuotaAllowsListener(identity string, address []byte, ofIdentity, ofAddress int) bool {
+	allows := func(a Allowance, listeners int) bool {
+		a.Sessions = a.Attached
+		return !a.WouldBeExceeded(listeners+1, 0, false)
+	}
+	byIdentity, byAddress := r.Allowances(identity, address)
+	return allows(byIdentity, ofIdentity) && allows(byAddress, ofAddress)
+}
+
+// Quotas returns the quota per identity and the quota per address. Each is nil if unset.
+func (r *Reader) Quotas() (identity, address *wire.Quota) {
+	return r.cluster.GetIdentityQuota(), r.cluster.GetAddressQuota()
+}
+
+// FirstAttachUS is how long a new session waits for its first client before it counts as idle.
+const FirstAttachUS = 10_000_000
+
+// idleSessions orders the private sessions that are not in use by identity, and then by the log time since which they
+// are idle. That time is in the future while clients may reconnect after a failover.
+var idleSessions = &table.Index[Session]{ID: 35, Key: func(k table.Key, s *Session) table.Key {
+	if s.ExpiresUS == 0 || s.Shared || s.Identity == "" {
+		return nil
+	}
+	since := TimeLeft(s.ExpiresUS, s.TTLUS)
+	if len(s.Windows) == 0 {
+		since = SaturatingAdd(since, FirstAttachUS)
+	}
+	return k.Uint(xxhash.Sum64String(s.Identity)).Uint(since).Tail(s.ID)
+}}
+
+// IdleSessionsOf returns the idle sessions of an identity, the longest idle first.
+func (r *Reader) IdleSessionsOf(identity string) iter.Seq[*Session] {
+	return func(yield func(*Session) bool) {
+		for key := range idleSessions.Scan(r, table.Range{Prefix: table.NewKey().Uint(xxhash.Sum64String(identity))}) {
+			since, id := key.CutUint()
+			if since > r.TimeUS() {
+				return
+			}
+			if s := r.Header(string(id)); s.Identity != identity || !yield(s) { // another identity may have the same hash
+				return
+			}
+		}
+	}
+}
