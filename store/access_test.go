@@ -95,13 +95,16 @@ func TestOneUserDoesNotFillARoom(t *testing.T) {
 		h.ok(attach("eve", fmt.Sprint("stays", i)))
 	}
 	h.refuse(wire.Code_TOO_MANY, attach("eve", "more"))
-	i, _ := h.s.row("s").attachmentOf("ada")
-	h.ok(h.detachCmd("s", h.s.row("s").attachments[i].number))
+	for _, a := range h.s.Header("s").Attachments {
+		if a.Client == "ada" {
+			h.ok(h.detachCmd("s", a.Number))
+		}
+	}
 	h.refuse(wire.Code_TOO_MANY, attach("eve", "more"))
 	h.ok(attach("bob", "bob"))
 	h.ok(with(attach("ada", "ada"), func(c *wire.Command) { c.GetAttach().Fresh = false }))
-	if r := h.s.row("s"); !r.isAttached("ada") || r.isAttached("stays0") {
-		t.Errorf("the attachments are %v", r.attachments)
+	if r := h.s.Header("s"); !r.IsAttached("ada") || r.IsAttached("stays0") {
+		t.Errorf("the attachments are %v", r.Attachments)
 	}
 }
 
@@ -139,8 +142,8 @@ func TestOneUserDoesNotEvictReplies(t *testing.T) {
 	for i := range uint64(20) {
 		visit("eve", fmt.Sprint("eve", i), i+2, 100<<10)
 	}
-	if r := h.s.row("s"); r.window("ada") == nil || r.window("eve0") != nil {
-		t.Errorf("%d windows are left, Ada's: %v", len(r.windows), r.window("ada") != nil)
+	if r := h.s.Header("s"); r.Window("ada") == nil || r.Window("eve0") != nil {
+		t.Errorf("%d windows are left, Ada's: %v", len(r.Windows), r.Window("ada") != nil)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // trio is a cluster of three cells, indexed by id, whose leaders' steps a test takes one by one.
@@ -84,7 +85,7 @@ func (c *trio) export(h *wire.Handoff, id string) {
 		c.apply(h.Source, &wire.Assign{Session: id, Replaces: r.Epoch, Owner: c.worker(h.Source)})
 		r = c.cells[h.Source].Row(id)
 		c.must(h.Source, &wire.MoveIdle{
-			Source: r.Owner, Number: c.cells[h.Source].index, Moves: []*wire.PlannedMove{{Session: id, Epoch: r.Epoch}}, Targets: []*wire.Owner{c.worker(h.Target)},
+			Source: r.Owner, Number: c.cells[h.Source].Index(), Moves: []*wire.PlannedMove{{Session: id, Epoch: r.Epoch}}, Targets: []*wire.Owner{c.worker(h.Target)},
 		})
 	}
 }

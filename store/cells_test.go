@@ -2,13 +2,15 @@ package store
 
 import (
 	"fmt"
-	"maps"
+	"math"
 	"slices"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/store/storetest"
 )
 
 // checkCells checks the invariants of the tables of cells.

@@ -3,45 +3,11 @@ package store
 import (
 	"bytes"
 	"fmt"
-	"maps"
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
-
-// checkRecordsAndHistory adds the records and past pushes of s to fresh, compares their indexes, and checks I3.
-func checkRecordsAndHistory(t fataler, s, fresh *testStore) {
-	t.Helper()
-	s.records.byPosition.Scan(func(_ uint64, v *record) bool {
-		again := *v
-		fresh.addRecord(&again)
-		if _, kept := s.records.byPosition.Get(v.previous); kept && again.previous != v.previous || !kept && again.previous != 0 {
-			t.Fatalf("record %d follows %d, recomputed %d", v.position, v.previous, again.previous)
-		}
-		return true
-	})
-	if a, b := s.records, fresh.records; !maps.Equal(a.positions, b.positions) || !maps.Equal(a.newest, b.newest) || !maps.Equal(a.shareBytes, b.shareBytes) || !maps.Equal(a.userBytes, b.userBytes) || a.bytes != b.bytes {
-		t.Fatalf("indexes of the records %v, recomputed %v", a, b)
-	}
-	s.pushes.byAge.Scan(func(p *pastPush) bool {
-		fresh.sum ^= fresh.h.hashPastPush(p)
-		if own := fresh.pushes.add(p); own.list[0].seq+uint64(len(own.list)-1) != p.seq {
-			t.Fatalf("the history has a hole before push %d", p.seq)
-		}
-		return true
-	})
-	same := func(a, b *sessionPushes) bool { return len(a.list) == len(b.list) && a.payloadBytes == b.payloadBytes }
-	if !maps.EqualFunc(s.pushes.byFirstEpoch, fresh.pushes.byFirstEpoch, same) || s.pushes.bytes != fresh.pushes.bytes {
-		t.Fatalf("the sizes of the push history are not those of its content")
-	}
-	s.sessions.Scan(func(e slot) bool {
-		r := s.rowOf(e)
-		if own := s.pushes.byFirstEpoch[r.firstEpoch]; own != nil && own.list[len(own.list)-1].seq != r.pushNext-1 {
-			t.Fatalf("session %s: its history lacks the last push", r.id)
-		}
-		return true
-	})
-}
 
 func keyedCall(credential, key, input string) *wire.KeyedCall {
 	return wire.NewKeyedCall("s", &wire.NodeCall{Method: "m", Payload: []byte(input), Key: key, Caller: &wire.ExternalCaller{Credential: credential}})
@@ -160,7 +126,7 @@ func TestRecordsSurviveRecovery(t *testing.T) {
 	err := h.s.RecoverAsNewCluster(Recovery{
 		ClusterID: []byte("new"), Index: h.s.Index() + 1, Voter: "v", Root: make([]byte, wire.WrappedRootBytes), Nonce: []byte("n"),
 	})
-	if reply, _ := h.s.LookUpKey(first, keyedCall("ada", "k", "x")); err != nil || reply == nil || h.row("s").FirstEpoch != first {
+	if reply, _ := h.s.LookUpKey("s", first, keyedCall("ada", "k", "x")); err != nil || reply == nil || h.row("s").FirstEpoch != first {
 		t.Errorf("reply %v, error %v", reply, err)
 	}
 }

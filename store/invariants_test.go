@@ -2,10 +2,9 @@ package store
 
 import (
 	"bytes"
-	"fmt"
+	"math"
 	"slices"
 	"testing"
-	"unsafe"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
@@ -13,6 +12,9 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/store/storetest"
+	"github.com/baton-cluster/baton/store/table"
 )
 
 // fataler is *testing.T or *rapid.T.

@@ -17,15 +17,10 @@ func init() {
 	declare((*wire.Command).GetRevokeJoinToken, applyRevokeJoinToken, properties{1, afterInit, firstCellOnly, runsInRecovery, followersLag})
 }
 
-// validJoinNodes reports whether a token for the given node name, which may be empty, can admit that many nodes.
-func validJoinNodes(nodes uint32, name string) bool {
-	return nodes == 1 || nodes > 1 && nodes <= wire.JoinTokenNodesMax && name == ""
-}
-
 func applyMakeJoinToken(tx *state.Tx, c *wire.MakeJoinToken, res *wire.Result) {
 	switch old := state.JoinTokens.Get(tx, c.GetId()); {
 	case len(c.GetId()) != wire.IDBytes || len(c.GetSecretHash()) != wire.HashBytes || len(c.GetName()) > labelBytesMax ||
-		c.GetLifeUs() == 0 || c.GetLifeUs() > wire.JoinTokenLifeUSMax || !validJoinNodes(c.GetNodes(), c.GetName()):
+		c.GetLifeUs() == 0 || c.GetLifeUs() > wire.JoinTokenLifeUSMax || !state.AreValidJoinNodes(c.GetNodes(), c.GetName()):
 		res.Code = wire.Code_BAD_REQUEST
 	case old != nil && bytes.Equal(old.GetSecretHash(), c.GetSecretHash()):
 		res.Duplicate = true

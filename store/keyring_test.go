@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -167,7 +168,7 @@ func TestKeysInASnapshot(t *testing.T) {
 	} {
 		row := proto.Clone(h.s.Cluster()).(*wire.ClusterRow)
 		change(row)
-		if _, ok := loadKeyring(row.Keys); ok {
+		if state.IsValidKeyring(row.Keys) {
 			t.Errorf("%s: loads", name)
 		}
 	}

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -9,10 +10,14 @@ import (
 func TestWritersHaveUsers(t *testing.T) {
 	h := newHarness(t)
 	h.ok(&wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 7, User: []byte("shop:")}}})
-	for w := range h.s.space.Writers() {
-		if string(w.GetUser()) != "shop:" {
-			t.Errorf("the writer belongs to %q", w.GetUser())
+	var users []string
+	for _, r := range records(t, h.s.Snapshot()) {
+		if w := r.GetKeyWriter(); w != nil {
+			users = append(users, string(w.GetUser()))
 		}
+	}
+	if !slices.Equal(users, []string{"shop:"}) {
+		t.Errorf("the writers belong to %q", users)
 	}
 }
 
@@ -28,7 +33,7 @@ func TestOthersWrote(t *testing.T) {
 		c.GetKeyWrite().User = []byte(step.user)
 		h.ok(c)
 		if h.s.OthersWrote("shop:", 0) != step.shop || h.s.OthersWrote("blog:", 0) != step.blog || h.s.OthersWrote("shop:", h.s.TimeUS()+1) {
-			t.Errorf("after write %d: %+v", i, h.s.activity)
+			t.Errorf("wrong answers after write %d", i)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // toThird hands the slots of the first cell in a split trio to the cell c.
@@ -162,7 +163,7 @@ func TestRecoveryWaitsForRevocations(t *testing.T) {
 // P9, S9: the keys of closes are bounded, but a full byte budget refuses none.
 func TestKeysOfClosesAreBounded(t *testing.T) {
 	c, id, _ := newSplitTrio(t)
-	c.cells[0].byteBudget = 1
+	c.must(0, &wire.SetLimits{ByteBudget: 1, By: "by"})
 	bind := func(i int) *wire.BindClose {
 		return &wire.BindClose{Session: id, FirstEpoch: c.cells[0].Row(id).FirstEpoch, Key: wire.NewKeyedClose(id, nil, fmt.Sprint(i))}
 	}

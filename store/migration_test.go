@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func TestBegin(t *testing.T) {
@@ -178,19 +179,18 @@ func TestPivotChecksEpochAndOwner(t *testing.T) {
 	h := newHarness(t).attached()
 	m := h.begin("s", "w2")
 	p := h.pivotCmd(m).GetPivot()
-	row := *h.s.row("s")
-	row.epoch++
-	if code := h.s.checkPivot(h.s.migration(m.Id), &row, p); code != wire.Code_STALE_EPOCH {
-		t.Errorf("epoch: %v", code)
-	}
-	row = *h.s.row("s")
-	row.owner = ownerOf(h.owner("w3"))
-	if code := h.s.checkPivot(h.s.migration(m.Id), &row, p); code != wire.Code_SOURCE_STALE {
-		t.Errorf("owner: %v", code)
-	}
-	if code := h.s.checkPivot(h.s.migration(m.Id), nil, p); code != wire.Code_UNKNOWN_SESSION {
-		t.Errorf("no row: %v", code)
-	}
+	otherEpoch, otherOwner := h.s.Header("s"), h.s.Header("s")
+	otherEpoch.Epoch++
+	otherOwner.Owner = state.OwnerOf(h.owner("w3"))
+	h.edit(func(tx *state.Tx) {
+		for want, s := range map[wire.Code]*state.Session{
+			wire.Code_STALE_EPOCH: otherEpoch, wire.Code_SOURCE_STALE: otherOwner, wire.Code_UNKNOWN_SESSION: nil,
+		} {
+			if code := checkPivot(tx, m, s, p); code != want {
+				t.Errorf("got %v, want %v", code, want)
+			}
+		}
+	})
 }
 
 func TestPivotAtTheDeadline(t *testing.T) {

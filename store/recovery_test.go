@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // recovered returns populated's state as a new cluster with w1 as its only server, and
@@ -33,14 +34,14 @@ func TestRecover(t *testing.T) {
 	for _, floor := range []uint64{0, 1 << 40} {
 		before, h := recovered(t, floor)
 		old, now := before.s.Cluster(), h.s.Cluster()
-		if want := max(floor, old.Epochs) + state.EpochLeap; now.Epochs != want {
-			t.Errorf("epochs go on from %d, want %d", now.Epochs, want)
+		if want := max(floor, before.s.Epochs()) + state.EpochLeap; h.s.Epochs() != want {
+			t.Errorf("epochs go on from %d, want %d", h.s.Epochs(), want)
 		}
 		if bytes.Equal(old.ClusterId, now.ClusterId) || len(now.Keys) != 1 || now.Keys[0].Generation != old.Keys[len(old.Keys)-1].Generation+1 {
 			t.Errorf("identity %x, keys %v", now.ClusterId, now.Keys)
 		}
-		if len(old.JoinTokens) == 0 || len(now.JoinTokens) != 0 {
-			t.Errorf("join tokens: %v, before %v", now.JoinTokens, old.JoinTokens)
+		if len(before.s.JoinTokens()) == 0 || len(h.s.JoinTokens()) != 0 {
+			t.Errorf("join tokens: %v, before %v", h.s.JoinTokens(), before.s.JoinTokens())
 		}
 		for _, w := range h.s.Workers() {
 			if w.State != wire.WorkerState_WORKER_STATE_FENCED || h.s.IsValidOwner(&wire.Owner{Worker: w.Id, Incarnation: w.Incarnation}) {
@@ -75,7 +76,7 @@ func TestRecoveredClusterRestsBeforeItAssigns(t *testing.T) {
 	}
 	h.tick(h.s.AssignAfterUS())
 	res := h.ok(h.assignCmd("s", "w1"))
-	if incarnation <= before.s.Cluster().Epochs+state.EpochLeap-1 || res.Epoch <= incarnation {
+	if incarnation <= before.s.Epochs()+state.EpochLeap-1 || res.Epoch <= incarnation {
 		t.Errorf("incarnation %d, epoch %d", incarnation, res.Epoch)
 	}
 	h.ok(h.openCmd("new", "w1"))

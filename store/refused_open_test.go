@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func repeatedOpen(c *wire.Command) *wire.Command {

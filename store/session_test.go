@@ -11,25 +11,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/store/storetest"
 )
-
-func TestAppliersComplete(t *testing.T) {
-	kinds := (&wire.Command{}).ProtoReflect().Descriptor().Oneofs().ByName("kind").Fields()
-	for i := range kinds.Len() {
-		c := &wire.Command{}
-		m := c.ProtoReflect()
-		m.Set(kinds.Get(i), protoreflect.ValueOfMessage(m.NewField(kinds.Get(i)).Message()))
-		if CanApply(c) != (wire.CheckLevel(c, wire.FeatureLevel) == nil) {
-			t.Errorf("no applier for %s", kinds.Get(i).Name())
-		}
-	}
-	if kinds.Len()-1 != len(appliers) { // LevelProbe has none
-		t.Errorf("%d appliers for %d kinds", len(appliers), kinds.Len())
-	}
-	if CanApply(&wire.Command{}) {
-		t.Error("a command without a kind is known")
-	}
-}
 
 // Every command must be harmless when all its fields are empty, before and after
 // the cluster has its identity: the log may hold anything that decodes.
@@ -44,7 +28,7 @@ func TestEmptyCommands(t *testing.T) {
 		}
 		fresh := &harness{t: t, s: newTestStore()}
 		res := fresh.do(c)
-		if needsInitCluster(c) && res.Code != wire.Code_NOT_INITIALISED {
+		if declarationOf(c).init == afterInit && res.Code != wire.Code_NOT_INITIALISED {
 			t.Errorf("%s before the cluster: %v", kinds.Get(i).Name(), res.Code)
 		}
 		for i := range 2 {
@@ -248,9 +232,9 @@ func edited(c *wire.Command, field protoreflect.Name, change func(protoreflect.M
 
 func TestClaimChangesNothing(t *testing.T) {
 	h := newHarness(t).attached()
-	before := h.s.sum
+	before := h.s.version()
 	res := h.ok(h.claimCmd("s"))
-	if res.Row == nil || res.Before != res.After || res.Epoch != res.Row.Epoch || h.s.sum != before {
+	if res.Row == nil || res.Before != res.After || res.Epoch != res.Row.Epoch || h.s.version() != before {
 		t.Fatalf("claim: %v", res)
 	}
 }
@@ -287,7 +271,7 @@ func TestDelayedOpenDoesNotRevive(t *testing.T) {
 		h.refuse(wire.Code_SESSION_CLOSED, open)
 	}
 	h.tick(1)
-	if h.s.closed.Len() != 0 {
+	if len(storetest.Dump(h.s.Reader).Closed) != 0 {
 		t.Fatal("it is remembered for longer than needed")
 	}
 	h.refuse(wire.Code_OPEN_TOO_LATE, open)
@@ -313,17 +297,17 @@ func TestGoneCodeKeepsIdsApart(t *testing.T) {
 // S6: one entry forgets a bounded number of records.
 func TestSweepIsBounded(t *testing.T) {
 	h := newHarness(t)
-	for i := range closedSweepMax + 10 {
-		h.s.addClosed(&closed{session: "s", nonce: string(rune('a' + i)), untilUS: 1})
-	}
-	h.time = 2
-	h.index++
-	h.s.Apply(h.index, &wire.Entry{TimeUs: 2})
-	if got := h.s.closed.Len(); got != 10 {
+	h.edit(func(tx *state.Tx) {
+		for i := range 2*wire.EntryCommandsMax + 10 {
+			state.Closed.Put(tx, &wire.Closed{Session: "s", Nonce: fmt.Append(nil, i), UntilUs: 1, Why: wire.Code_SESSION_CLOSED})
+		}
+	})
+	h.tick(2)
+	if got := len(storetest.Dump(h.s.Reader).Closed); got != 10 {
 		t.Fatalf("%d records left, want 10", got)
 	}
 	h.tick(0)
-	if got := h.s.closed.Len(); got != 0 {
+	if got := len(storetest.Dump(h.s.Reader).Closed); got != 0 {
 		t.Fatalf("%d records left", got)
 	}
 }

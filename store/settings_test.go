@@ -3,6 +3,7 @@ package store
 import (
 	"fmt"
 	"math"
+	"slices"
 	"testing"
 	"time"
 
@@ -24,7 +25,7 @@ func newSettingsCells(t *testing.T) (first, other *settingsCell) {
 	first = &settingsCell{t: t, s: newTestStore(), timeUS: 1000 * second, born: 1 << 50}
 	first.apply(wire.Code_OK, &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel}}},
 		rotateCmd(1, "1", 0), &wire.Command{Kind: &wire.Command_AddCell{AddCell: &wire.AddCell{Name: "b", LogId: []byte("b")}}})
-	other = &settingsCell{t: t, s: newTestStore(), born: first.born + int64(first.TimeUS())}
+	other = &settingsCell{t: t, s: newTestStore(), born: first.born + int64(first.timeUS)}
 	other.apply(wire.Code_OK, &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
 		ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel, Cell: &wire.NewCell{Id: 1, Name: "b", LogId: []byte("b")},
 	}}}, first.record())
@@ -35,21 +36,21 @@ func newSettingsCells(t *testing.T) (first, other *settingsCell) {
 func (c *settingsCell) apply(want wire.Code, cmds ...*wire.Command) {
 	c.t.Helper()
 	c.index++
-	results, _ := c.s.Apply(c.index, &wire.Entry{TimeUs: c.TimeUS(), WallUs: c.born + int64(c.TimeUS()), Commands: cmds})
+	results, _ := c.s.Apply(c.index, &wire.Entry{TimeUs: c.timeUS, WallUs: c.born + int64(c.timeUS), Commands: cmds})
 	for i, res := range results {
 		if res.Code != want {
 			c.t.Fatalf("%v: got %v, want %v", cmds[i], res.Code, want)
 		}
 	}
-	loaded, err := Load(source(records(c.t, c.s.Snapshot())))
-	if err != nil || loaded.identityRevocations.buckets != c.s.identityRevocations.buckets {
-		c.t.Fatalf("the snapshot differs: %v", err)
+	loaded := load(c.t, records(c.t, c.s.Snapshot()))
+	if !slices.Equal(loaded.Cells().RevocationSums(), c.s.Cells().RevocationSums()) {
+		c.t.Fatal("the snapshot has other sums of revocations")
 	}
 	c.s = loaded
 }
 
 func (c *settingsCell) wait(us uint64) {
-	c.TimeUS() += us
+	c.timeUS += us
 	c.apply(wire.Code_OK)
 }
 
@@ -102,7 +103,7 @@ func TestSettingsChangeOnlyInTheFirstCell(t *testing.T) {
 		other.apply(wire.Code_OTHER_CELL, cmd)
 		first.apply(wire.Code_OK, cmd)
 		other.copyFrom(first)
-		got, want := other.s.Settings(), first.s.Settings()
+		got, want := proto.CloneOf(other.s.Settings()), proto.CloneOf(first.s.Settings())
 		for _, g := range append(got.Keys, want.Keys...) { // they are in each cell's own log time
 			g.MadeUs, g.ReplacedUs = 0, min(g.ReplacedUs, 1)
 		}
@@ -164,7 +165,7 @@ func TestRevocationsAreCopiedInRanges(t *testing.T) {
 	other.apply(wire.Code_OK, first.record())
 	expect := &wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: &wire.Handoff{Generation: 1, Target: 1, Count: 1}}}}
 	other.apply(wire.Code_RETRY, expect)
-	if other.s.Cells().RevocationsDifferingFrom(make([]uint64, revocationBuckets), 0) != nil {
+	if other.s.Cells().RevocationsDifferingFrom(make([]uint64, len(other.s.Cells().RevocationSums())), 0) != nil {
 		t.Error("an outdated cell offers its revocations")
 	}
 	if n := other.copyFrom(first); n < 2 || other.s.RevocationCount() != 100 {

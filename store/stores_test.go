@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -110,6 +111,6 @@ func (s *testStore) compareEngines() {
 		s.second = mustOpen(s.secondEngine)
 	}
 	if s.Hash() != s.second.Hash() {
-		panic(fmt.Sprintf("the hashes of the two engines differ after entry %d", s.Index()))
+		panic(fmt.Sprintf("the hashes of the two engines differ after entry %d:\n%s", s.Index(), cmp.Diff(storetest.Entries(s.engine), storetest.Entries(s.secondEngine))))
 	}
 }

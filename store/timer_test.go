@@ -13,7 +13,7 @@ func (h *harness) ranCmd(session, name string, changes ...*wire.Change) *wire.Co
 	h.t.Helper()
 	r := h.row(session)
 	id := &wire.TimerID{Name: name}
-	ran := &wire.Timer{Id: id, Set: h.s.row(session).timer(id).GetSet()}
+	ran := &wire.Timer{Id: id, Set: h.s.Timer(h.s.Header(session), id).GetSet()}
 	w := &wire.Write{Session: session, Epoch: r.Epoch, Owner: r.Owner, Changes: changes, Origin: fromTimer(ran)}
 	return &wire.Command{Kind: &wire.Command_Write{Write: w}}
 }

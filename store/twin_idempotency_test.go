@@ -1,9 +1,8 @@
 package store
 
 import (
-	"slices"
-
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func twinRecordBytes(r *wire.Reply) uint64 { return uint64(len(r.Message) + len(r.Payload) + 128) }

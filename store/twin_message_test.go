@@ -3,6 +3,8 @@ package store
 import (
 	"slices"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

@@ -37,7 +37,9 @@ func (w *twin) dropPushes() {
 		outbox := w.sessionOf(p.firstEpoch).GetOutbox()
 		return w.held[p.firstEpoch] && len(outbox) > 0 && p.Seq >= outbox[0].Seq
 	})
-	slices.SortStableFunc(history, func(a, b twinPush) int { return cmp.Or(cmp.Compare(a.untilUS, b.untilUS), cmp.Compare(a.firstEpoch, b.firstEpoch)) })
+	slices.SortStableFunc(history, func(a, b twinPush) int {
+		return cmp.Or(cmp.Compare(a.untilUS, b.untilUS), cmp.Compare(a.firstEpoch, b.firstEpoch))
+	})
 	size := uint64(0)
 	for _, p := range slices.Backward(history) {
 		if size += uint64(len(p.Payload) + 128); size <= w.cluster.ByteBudget/16 && p.untilUS >= w.entryTime() {

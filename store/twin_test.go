@@ -13,6 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/store/storetest"
 )
 
 // twin is a naive model of the store: plain maps of plain rows, with no indexes,
@@ -28,17 +30,17 @@ type twin struct {
 	jobs        map[uint64]*wire.Job
 	revocations map[string]*wire.Revocation // by session NUL identity
 	messages    []*wire.Message             // by id
-	records []*state.Record
-	pushes  []twinPush // oldest first
-	held    map[uint64]bool // the first epochs of the sessions that have had a client
+	records     []*state.Record
+	pushes      []twinPush      // oldest first
+	held        map[uint64]bool // the first epochs of the sessions that have had a client
 }
 
 // twinCluster holds the values that belong to no session.
 type twinCluster struct {
 	*wire.ClusterRow
 	Position, TimeUs, Epochs, BytesUsed uint64
-	JoinTokens []*wire.JoinToken
-	ApiTokens []*wire.APIToken
+	JoinTokens                          []*wire.JoinToken
+	ApiTokens                           []*wire.APIToken
 }
 
 func newTwin() *twin {

@@ -15,10 +15,17 @@ var JoinTokens = table.Declare(&table.Table[wire.JoinToken]{
 	ID: 74, Name: "join tokens", Code: table.Message[wire.JoinToken], Cached: true,
 	Key: func(k table.Key, t *wire.JoinToken) table.Key { return k.Tail(string(t.GetId())) },
 	Valid: func(t *wire.JoinToken) bool {
-		return len(t.GetUses()) <= int(t.GetNodes()) && !(IsUsedUp(t) && t.GetRevoked())
+		isIncomplete := func(u *wire.JoinTokenUse) bool { return u.GetName() == "" || len(u.GetKeyHash()) != wire.HashBytes }
+		return len(t.GetId()) == wire.IDBytes && len(t.GetSecretHash()) == wire.HashBytes && AreValidJoinNodes(t.GetNodes(), t.GetName()) &&
+			len(t.GetUses()) <= int(t.GetNodes()) && !slices.ContainsFunc(t.GetUses(), isIncomplete) && !(IsUsedUp(t) && t.GetRevoked())
 	},
 	Expiry: &table.Expiry[wire.JoinToken]{At: func(t *wire.JoinToken) *uint64 { return &t.ExpiresUs }, GraceUS: wire.JoinTokenMemoryUS},
 })
+
+// AreValidJoinNodes reports whether a token for the given node name, which may be empty, can admit that many nodes.
+func AreValidJoinNodes(nodes uint32, name string) bool {
+	return nodes == 1 || nodes > 1 && nodes <= wire.JoinTokenNodesMax && name == ""
+}
 
 // IsUsedUp reports whether a join token has no use left.
 func IsUsedUp(t *wire.JoinToken) bool { return len(t.GetUses()) >= int(t.GetNodes()) }

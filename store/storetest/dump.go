@@ -65,5 +65,7 @@ func (t *Tables) Sort() {
 	slices.SortFunc(t.Messages, func(a, b *wire.Message) int {
 		return cmp.Or(cmp.Compare(state.InboxOf(a), state.InboxOf(b)), cmp.Compare(a.Id, b.Id))
 	})
-	slices.SortFunc(t.Records, func(a, b *state.Record) int { return slices.Compare(state.Records.Key(nil, a), state.Records.Key(nil, b)) })
+	slices.SortFunc(t.Records, func(a, b *state.Record) int {
+		return slices.Compare(state.Records.Key(nil, a), state.Records.Key(nil, b))
+	})
 }
