@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/net/peer"
@@ -120,11 +122,12 @@ func (k *Keyring) Reload() error {
 	var id []byte
 	var keys []*wire.KeyGeneration
 	k.cfg.View(func(st *store.Reader) {
-		id, keys = st.Cluster().GetClusterId(), st.Keyring()
-		for _, g := range keys {
-			if g.ReplacedUs != 0 { // the ring compares it with the expiries of open tokens
+		id = st.Cluster().GetClusterId()
+		for _, g := range st.Keyring() {
+			if g = proto.CloneOf(g); g.ReplacedUs != 0 { // the ring compares it with the expiries of open tokens
 				g.ReplacedUs += st.Cells().OpenClockOffsetUS()
 			}
+			keys = append(keys, g)
 		}
 	})
 	ring, err := k.cfg.Identity.OpenRing(id, keys)
