@@ -7,11 +7,11 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// loaded makes a store of n sessions, each with one attached client and 16
-// values of 64 bytes.
-func loaded(b *testing.B, n int) *Store {
+func loaded(b *testing.B, n int) *Store { return fill(b, New(), n) }
+
+// fill gives an empty store n sessions, each with one attached client and 16 values of 64 bytes.
+func fill(b testing.TB, s *Store, n int) *Store {
 	b.Helper()
-	s := New()
 	index := uint64(0)
 	apply := func(cmds ...*wire.Command) {
 		index++

@@ -52,12 +52,14 @@ const (
 type world struct {
 	*testing.T
 	t        *Table
+	mirror   mapMirror
 	now      uint64
 	seq, pos uint64
 }
 
 func newWorld(t *testing.T) *world {
-	w := &world{T: t, t: New(), now: second}
+	w := &world{T: t, mirror: mapMirror{}, now: second}
+	w.t, _ = Open(w.mirror)
 	if _, code := w.t.Apply(&wire.KeyWrite{Writer: 1}, 1, w.now, room); code != wire.Code_OK {
 		t.Fatal(code)
 	}
@@ -454,12 +456,24 @@ func TestTableEqualsMap(t *testing.T) {
 	}
 }
 
-// reload replaces the table by one that was loaded from its records.
-func (w *world) reload() {
+type mapMirror map[string][]byte
+
+func (m mapMirror) Set(key, value []byte) { m[string(key)] = value }
+func (m mapMirror) Delete(key []byte)     { delete(m, string(key)) }
+func (m mapMirror) Scan(yield func(key, value []byte) bool) {
+	for _, key := range slices.Sorted(maps.Keys(m)) {
+		if !yield([]byte(key), m[key]) {
+			return
+		}
+	}
+}
+
+// checkLoad checks that the table can be loaded from its records.
+func (w *world) checkLoad() {
 	w.Helper()
 	c := w.t.Snapshot()
 	fresh := New()
-	quotas, used := w.t.Quotas()
+	quotas, _ := w.t.Quotas()
 	for _, q := range quotas {
 		fresh.SetQuota(q)
 	}
@@ -477,6 +491,25 @@ func (w *world) reload() {
 		}
 		return true
 	})
+	w.checkEqual(fresh)
+}
+
+// reload replaces the table by one that is opened from its mirror.
+func (w *world) reload() {
+	w.Helper()
+	w.checkLoad()
+	w.t.WriteChanges(w.mirror)
+	opened, err := Open(w.mirror)
+	if err != nil {
+		w.Fatal(err)
+	}
+	w.checkEqual(opened)
+	w.t = opened
+}
+
+func (w *world) checkEqual(fresh *Table) {
+	w.Helper()
+	_, used := w.t.Quotas()
 	if fresh.Hash() != w.t.Hash() || fresh.UsedBytes() != w.t.UsedBytes() || fresh.expiry.tree.Len() != w.t.expiry.tree.Len() {
 		w.Fatalf("sum %x, %d bytes, %d deadlines; loaded %x, %d and %d",
 			w.t.Hash(), w.t.UsedBytes(), w.t.expiry.tree.Len(), fresh.Hash(), fresh.UsedBytes(), fresh.expiry.tree.Len())
@@ -487,7 +520,6 @@ func (w *world) reload() {
 	if _, counted := fresh.Quotas(); !slices.Equal(counted, used) {
 		w.Fatalf("the quotas count %v bytes; loaded %v", used, counted)
 	}
-	w.t = fresh
 }
 
 func TestHashes(t *testing.T) {
@@ -680,7 +712,7 @@ func TestAWritePacksItsChangesOnce(t *testing.T) {
 		if whole.Hash() != parts.Hash() || whole.UsedBytes() != parts.UsedBytes() || a.room != b.room {
 			t.Fatalf("%v: the state differs", ops)
 		}
-		(&world{T: t, t: whole}).reload()
+		(&world{T: t, t: whole}).checkLoad()
 	}
 }
 

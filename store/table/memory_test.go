@@ -1,0 +1,80 @@
+package table
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+	"testing"
+
+	"pgregory.net/rapid"
+)
+
+func checkSource(t *rapid.T, src Source, model map[string][]byte, from string) {
+	want := slices.DeleteFunc(slices.Sorted(maps.Keys(model)), func(key string) bool { return key < from })
+	var got []string
+	src.Scan([]byte(from), func(key, value []byte) bool {
+		if got = append(got, string(key)); !bytes.Equal(value, model[string(key)]) {
+			t.Fatalf("the scan has a wrong value for %q", key)
+		}
+		return true
+	})
+	if !slices.Equal(got, want) {
+		t.Fatalf("the scan from %q has the keys %q, want %q", from, got, want)
+	}
+	stored, has := model[from]
+	if value, ok := src.Get([]byte(from)); ok != has || !bytes.Equal(value, stored) {
+		t.Fatalf("Get(%q) returns %d bytes and %v, want %d and %v", from, len(value), ok, len(stored), has)
+	}
+}
+
+func TestMemoryEqualsMap(t *testing.T) {
+	// Keys share long prefixes, and values are on both sides of the size of a block.
+	keys := rapid.Custom(func(t *rapid.T) string {
+		prefix := rapid.SampledFrom([]string{"", "a", "12345678"}).Draw(t, "prefix")
+		return prefix + string(rapid.SliceOfN(rapid.SampledFrom([]byte{0, 1, 'a', 0xff}), 1, 3).Draw(t, "rest"))
+	})
+	sizes := rapid.SampledFrom([]int{0, 1, 60, 127, 128, 300, blockBytesMax, 5 * blockBytesMax})
+	rapid.Check(t, func(t *rapid.T) {
+		m, model, serial := NewMemory(), map[string][]byte{}, byte(0)
+		view, viewModel := m.View(), map[string][]byte{}
+		checkOld := func(key string, old []byte, existed bool) {
+			if want, had := model[key]; existed != had || !bytes.Equal(old, want) {
+				t.Fatalf("the former value of %q is wrong", key)
+			}
+		}
+		set := func(t *rapid.T) {
+			for _, key := range rapid.SliceOfN(keys, 1, 10).Draw(t, "keys") {
+				serial++
+				value := bytes.Repeat([]byte{serial}, sizes.Draw(t, "size"))
+				old, existed := m.Set([]byte(key), value)
+				checkOld(key, old, existed)
+				model[key] = slices.Clone(value)
+				clear(value) // the engine has a copy
+			}
+		}
+		t.Repeat(map[string]func(*rapid.T){
+			"set": set,
+			"delete": func(t *rapid.T) {
+				for _, key := range rapid.SliceOfN(keys, 1, 20).Draw(t, "keys") {
+					old, existed := m.Delete([]byte(key))
+					checkOld(key, old, existed)
+					delete(model, key)
+				}
+			},
+			"view": func(*rapid.T) { view, viewModel = m.View(), maps.Clone(model) },
+			"release": func(t *rapid.T) {
+				key := keys.Draw(t, "key")
+				view.Release([]byte(key))
+				if _, kept := view.Get([]byte(key)); !kept {
+					delete(viewModel, key)
+				}
+			},
+			"": func(t *rapid.T) {
+				from := keys.Draw(t, "from")
+				checkSource(t, m, model, "")
+				checkSource(t, m, model, from)
+				checkSource(t, view, viewModel, from)
+			},
+		})
+	})
+}
