@@ -47,8 +47,8 @@ func nearlyFull(t *testing.T) *FSM {
 
 func TestLargeStateIsDroppedBeforeTheNextIsLoaded(t *testing.T) {
 	f, source := nearlyFull(t), populated(t, 3000, 500)
-	var old weak.Pointer[store.Store]
-	f.View(func(s *store.Reader) { old = weak.Make(s) })
+	var old weak.Pointer[byte]
+	f.View(func(s *store.Reader) { old = weak.Make(&s.Row("s000000").GetState()[0].GetValue()[0]) })
 	loaded := false
 	err := f.Restore(newReopenable(snapshotFile(t, source), func() {
 		if loaded = true; old.Value() != nil {

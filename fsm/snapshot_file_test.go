@@ -44,7 +44,7 @@ func TestFileRoundTrip(t *testing.T) {
 // testdata/snapshot-vN was written by the first release that had format N. It
 // must be readable, with the hash that it had then, as long as that format is.
 func TestFileGolden(t *testing.T) {
-	for version := 4; version <= fileVersion; version++ {
+	for version := 5; version <= fileVersion; version++ {
 		name := fmt.Sprintf("testdata/snapshot-v%d", version)
 		if os.Getenv("WRITE_GOLDEN") != "" && version == fileVersion {
 			if err := os.WriteFile(name, snapshotFile(t, populated(t, 20, 50)), 0o644); err != nil {
@@ -52,7 +52,7 @@ func TestFileGolden(t *testing.T) {
 			}
 		}
 		file, err := os.ReadFile(name)
-		if os.IsNotExist(err) && version == 4 {
+		if os.IsNotExist(err) && version == 5 {
 			t.Skip("formats may change until the first release")
 		} else if err != nil {
 			t.Fatal(err)
@@ -102,7 +102,7 @@ func TestNewerFiles(t *testing.T) {
 	for name, file := range map[string][]byte{
 		"feature level":   snapshotFile(t, later),
 		"format":          format,
-		"field":           fileOf([]byte{1<<3 | 2, 3, 0xFA, 0x3F, 0}), // the cluster's row, with field 1023
+		"field":           fileOf([]byte{1<<3 | 2, 3, 0xFA, 0x3F, 0}), // the first record, with field 1023
 		"kind of records": fileOf([]byte{0xFA, 0x3F, 0}),
 	} {
 		if _, err := ReadSnapshot(bytes.NewReader(file)); wire.CodeOf(err) != wire.Code_WRONG_VERSION {
@@ -209,10 +209,10 @@ func TestLyingBlockAllocatesLittle(t *testing.T) {
 
 // A block of empty records needs no more memory than the largest valid block.
 func TestCrumbsAllocateLittle(t *testing.T) {
-	// The second is records of one part each: a session's row without anything in it.
+	// The second is records of one part each: an empty row.
 	for name, raw := range map[string][]byte{
 		"empty":    make([]byte, RecordBytesMax),
-		"one part": bytes.Repeat([]byte{2, 3<<3 | 2, 0}, RecordBytesMax/3),
+		"one part": bytes.Repeat([]byte{2, 2<<3 | 2, 0}, RecordBytesMax/3),
 	} {
 		body := s2.Encode(nil, raw)
 		file := append([]byte(fileMagic), 0, 0, 0, fileVersion)

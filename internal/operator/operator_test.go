@@ -42,7 +42,7 @@ type testLog struct {
 func (l *testLog) View(fn func(*store.Reader)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	fn(l.store)
+	fn(l.store.Reader)
 }
 
 func (l *testLog) HashAt(uint64) (hash, at uint64, ok bool) { return 0, 0, true }

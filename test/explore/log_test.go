@@ -5,11 +5,10 @@ import (
 	"strings"
 	"sync"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/store/storetest"
 )
 
 // The log, as package store applies it. A state of the search names a state of
@@ -319,48 +318,38 @@ func (b *book) enter(s *store.Store, t tables) uint32 {
 // Positions, history and texts for people are left out.
 func content(s *store.Store) string {
 	var k strings.Builder
-	err := s.Snapshot().WriteRecords(func(b []byte) error {
-		rec := &wire.SnapshotRecord{}
-		if err := proto.Unmarshal(b, rec); err != nil {
-			return err
+	t := storetest.Dump(s.Reader)
+	fmt.Fprint(&k, "t", t.TimeUS, " e", t.Epochs, " v", t.Cluster.GetVoterConfig())
+	for _, w := range t.Workers {
+		fmt.Fprint(&k, " w", w.GetIncarnation(), w.GetState(), w.GetNonce())
+	}
+	for _, r := range t.Sessions {
+		fmt.Fprint(&k, " s", r.GetOwner().GetWorker(), r.GetOwner().GetIncarnation(), " ", r.GetEpoch(), " ", r.GetAttachHigh(),
+			" ", r.GetExpiresUs(), " ", r.GetPushNext(), " ", r.GetChange(), " ", r.GetMigration())
+		for _, a := range r.GetAttachments() {
+			fmt.Fprint(&k, " a", a.GetNumber(), a.GetClient())
 		}
-		switch rec := rec.GetKind().(type) {
-		case *wire.SnapshotRecord_Cluster:
-			fmt.Fprint(&k, "t", rec.Cluster.GetTimeUs(), " e", rec.Cluster.GetEpochs(), " v", rec.Cluster.GetVoterConfig())
-		case *wire.SnapshotRecord_Worker:
-			fmt.Fprint(&k, " w", rec.Worker.GetIncarnation(), rec.Worker.GetState(), rec.Worker.GetNonce())
-		case *wire.SnapshotRecord_Session:
-			r := rec.Session
-			fmt.Fprint(&k, " s", r.GetOwner().GetWorker(), r.GetOwner().GetIncarnation(), " ", r.GetEpoch(), " ", r.GetAttachHigh(),
-				" ", r.GetExpiresUs(), " ", r.GetPushNext(), " ", r.GetChange(), " ", r.GetMigration())
-			for _, a := range r.GetAttachments() {
-				fmt.Fprint(&k, " a", a.GetNumber(), a.GetClient())
-			}
-			for _, c := range r.GetState() {
-				fmt.Fprint(&k, " k", c.GetValue())
-			}
-			for _, c := range r.GetClients() {
-				fmt.Fprint(&k, " c", c.GetLast(), " ", c.GetAck(), " ", c.GetPushAck(), " ", c.GetAttached())
-				for _, p := range c.GetReplies() {
-					fmt.Fprint(&k, " r", p.GetReply().GetSeq(), p.GetReply().GetPayload(), p.GetReply().GetCode())
-				}
-			}
-			for _, p := range r.GetOutbox() {
-				fmt.Fprint(&k, " p", p.GetSeq(), p.GetPayload())
-			}
-			for _, a := range r.GetTimers() {
-				fmt.Fprint(&k, " l", a.GetSet())
-			}
-		case *wire.SnapshotRecord_Migration:
-			m := rec.Migration
-			fmt.Fprint(&k, " m", m.GetId(), m.GetPhase(), m.GetTargetEpoch(), m.GetDigest(), m.GetDeadlineUs())
-		case *wire.SnapshotRecord_Closed:
-			fmt.Fprint(&k, " x", rec.Closed.GetUntilUs(), rec.Closed.GetWhy())
+		for _, c := range r.GetState() {
+			fmt.Fprint(&k, " k", c.GetValue())
 		}
-		return nil
-	})
-	if err != nil {
-		panic(err)
+		for _, c := range r.GetClients() {
+			fmt.Fprint(&k, " c", c.GetLast(), " ", c.GetAck(), " ", c.GetPushAck(), " ", c.GetAttached())
+			for _, p := range c.GetReplies() {
+				fmt.Fprint(&k, " r", p.GetReply().GetSeq(), p.GetReply().GetPayload(), p.GetReply().GetCode())
+			}
+		}
+		for _, p := range r.GetOutbox() {
+			fmt.Fprint(&k, " p", p.GetSeq(), p.GetPayload())
+		}
+		for _, a := range r.GetTimers() {
+			fmt.Fprint(&k, " l", a.GetSet())
+		}
+	}
+	for _, m := range t.Migrations {
+		fmt.Fprint(&k, " m", m.GetId(), m.GetPhase(), m.GetTargetEpoch(), m.GetDigest(), m.GetDeadlineUs())
+	}
+	for _, c := range t.Closed {
+		fmt.Fprint(&k, " x", c.GetUntilUs(), c.GetWhy())
 	}
 	return k.String()
 }

@@ -32,9 +32,9 @@ var importTable = map[string]string{
 	"internal/node/supervise":             "",
 	"internal/wire/bytestream":            "internal/wire",
 	"internal/wire/kv":                    "internal/wire",
-	"internal/worker":                     "internal/env internal/observe/meter internal/env/gopool internal/wire/topic internal/observe/tracing internal/wire migrate store internal/worker/handler internal/worker/live internal/worker/locate internal/worker/streams",
-	"internal/worker/handler":             "internal/wire store",
-	"internal/worker/handler/handlertest": "internal/wire internal/worker/handler store",
+	"internal/worker":                     "internal/env internal/observe/meter internal/env/gopool internal/wire/topic internal/observe/tracing internal/wire migrate store store/state internal/worker/handler internal/worker/live internal/worker/locate internal/worker/streams",
+	"internal/worker/handler":             "internal/wire store store/state",
+	"internal/worker/handler/handlertest": "internal/wire internal/worker/handler store store/state",
 	"internal/worker/live":                "internal/env internal/wire internal/worker/handler store",
 	"internal/worker/locate":              "internal/env internal/wire migrate store",
 	"internal/worker/streams":             "internal/env internal/wire internal/wire/bytestream internal/worker/handler store",
@@ -53,7 +53,10 @@ var importTable = map[string]string{
 	"internal/net/httppace":               "",
 	"internal/net/httphost":               "",
 	"pki":                                 "internal/wire",
-	"store":                               "store/keyspace internal/wire",
+	"store":                               "store/keyspace store/state store/table internal/wire",
+	"store/state":                         "store/keyspace store/table internal/wire",
+	"store/table":                         "",
+	"store/storetest":                     "store/state store/table internal/wire",
 	"fsm":                                 "internal/wire store",
 	"membership":                          "internal/env internal/wire",
 	"internal/client":                     "internal/wire/bytestream internal/env internal/observe/tracing internal/wire rpcnet",
@@ -62,7 +65,7 @@ var importTable = map[string]string{
 	"internal/lab/memlog":                 "internal/wire store",
 	"internal/lab/pkitest":                "pki",
 	"migrate":                             "internal/wire/bytestream internal/wire",
-	"internal/leader/cells":               "internal/env internal/net/peer internal/wire migrate store",
+	"internal/leader/cells":               "internal/env internal/net/peer internal/wire migrate store store/state",
 	"internal/leader/director":            "internal/env internal/observe/meter internal/raft/lease internal/wire migrate store",
 	"internal/raft/raftlog":               "internal/observe/histogram internal/env internal/wire",
 	"internal/raft/transport":             "internal/env internal/wire",
@@ -109,6 +112,8 @@ var thirdParty = map[string]string{
 	"internal/raft/lease":      "net os sync math/rand math/rand/v2 crypto/rand log log/slog github.com/hashicorp/raft github.com/quic-go/quic-go",
 	"store/keyspace":           "net os sync math/rand math/rand/v2 crypto/rand log log/slog github.com/hashicorp/raft github.com/quic-go/quic-go",
 	"store":                    "net os math/rand math/rand/v2 crypto/rand sync log log/slog github.com/hashicorp/raft github.com/quic-go/quic-go",
+	"store/state":              "net os sync math/rand math/rand/v2 crypto/rand log log/slog github.com/hashicorp/raft github.com/quic-go/quic-go",
+	"store/table":              "net os sync math/rand math/rand/v2 crypto/rand log log/slog github.com/hashicorp/raft github.com/quic-go/quic-go",
 	"fsm":                      "net os math/rand math/rand/v2 crypto/rand github.com/quic-go/quic-go",
 	"internal/wire":            "net os github.com/hashicorp/raft github.com/quic-go/quic-go",
 	"internal/wire/bytestream": "net os sync context github.com/quic-go/quic-go",
@@ -117,8 +122,8 @@ var thirdParty = map[string]string{
 	"internal/leader/director": "net os github.com/hashicorp/raft github.com/quic-go/quic-go",
 }
 
-// excused are single files: store's look-ups borrow memory, and lock nothing.
-var excused = map[string]string{"store/lookup.go": "sync"}
+// excused are single files: readers of the engine may take views at the same time.
+var excused = map[string]string{"store/table/memory.go": "sync"}
 
 func TestImportTable(t *testing.T) {
 	t.Chdir(root)
@@ -184,7 +189,7 @@ func checkImports(t *testing.T, pkg, path string) {
 // from their caller.
 func TestNoClockOfItsOwn(t *testing.T) {
 	t.Chdir(root)
-	for _, pkg := range []string{"internal/wire/bytestream", "store", "store/keyspace", "internal/raft/lease", "migrate", "internal/leader/director", "internal/worker", "internal/observe/meter", "internal/observe/journal"} {
+	for _, pkg := range []string{"internal/wire/bytestream", "store", "store/keyspace", "store/state", "store/table", "internal/raft/lease", "migrate", "internal/leader/director", "internal/worker", "internal/observe/meter", "internal/observe/journal"} {
 		files, err := filepath.Glob(filepath.Join(pkg, "*.go"))
 		must(t, err)
 		for _, path := range files {

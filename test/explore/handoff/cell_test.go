@@ -2,14 +2,20 @@ package handoff
 
 import (
 	"bytes"
+	"fmt"
 	"io"
+	"slices"
 	"sync"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	tables "github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/store/storetest"
+	"github.com/baton-cluster/baton/store/table"
 )
 
 // cell is one state of a cell's store. Stores that differ only in log positions share one cell, because no rule
@@ -73,51 +79,88 @@ func (k *catalog) keepLoaded(c *cell, s *store.Store) {
 
 // cellOf returns the cell with the state of s. A new cell takes s over.
 func (k *catalog) cellOf(s *store.Store) *cell {
-	var records [][]byte
-	var key []byte
-	must(s.Snapshot().WriteRecords(func(b []byte) error {
-		records = append(records, bytes.Clone(b))
-		rec := &wire.SnapshotRecord{}
-		must(proto.Unmarshal(b, rec))
-		if m := rec.GetMigration(); m.GetPhase() == wire.Phase_PHASE_BEGUN {
-			key = appendKey(key, m.GetTarget())
-		} else if m == nil && rec.GetEnd() == nil {
-			key = appendKey(key, rec)
-		}
-		return nil
-	}))
-	c := k.cells[string(key)]
+	key := string(keyOf(s.Reader))
+	c := k.cells[key]
 	if c == nil {
-		c = &cell{facts: k.factsOf(s), records: records, results: map[*command]outcome{}}
-		k.cells[string(key)] = c
+		c = &cell{facts: k.factsOf(s), results: map[*command]outcome{}}
+		must(s.Snapshot().WriteRecords(func(b []byte) error {
+			c.records = append(c.records, bytes.Clone(b))
+			return nil
+		}))
+		k.cells[key] = c
 		k.keepLoaded(c, s)
 	}
 	return c
 }
 
+// keyOf encodes the tables that the scopes use, without log positions.
+func keyOf(r *store.Reader) []byte {
+	t, cells := storetest.Dump(r), r.Cells()
+	key := fmt.Append(nil, t.TimeUS, t.Epochs, cells.HasImported(moving))
+	key = appendKey(key, t.Cluster)
+	key = appendKey(key, t.Workers...)
+	key = appendKey(key, t.Sessions...)
+	key = appendKey(key, t.Closed...)
+	key = appendKey(key, t.Messages...)
+	key = appendKey(key, t.Outgoing...)
+	key = appendKey(key, cells.Row())
+	key = appendKey(key, cells.Others()...)
+	key = appendKey(key, slices.Collect(tables.Links.All(r))...)
+	if p := cells.Parcel(moving); p != nil {
+		key = appendKey(key, p)
+	}
+	for _, m := range t.Migrations {
+		if m.GetPhase() == wire.Phase_PHASE_BEGUN {
+			key = appendKey(key, m.GetTarget())
+		}
+	}
+	return key
+}
+
 // delayable returns the command that equals cmd, apart from log positions.
 func (k *catalog) delayable(cmd *command) *command {
-	key := string(appendKey([]byte{byte(cmd.kind), cmd.cell}, proto.Clone(cmd.proto)))
+	key := string(appendKey([]byte{byte(cmd.kind), cmd.cell}, cmd.proto))
 	if k.commands[key] == nil {
 		cmd.delayable, k.commands[key] = true, cmd
 	}
 	return k.commands[key]
 }
 
-// positionFields names the fields that hold log positions, or values that derive from them.
+// positionFields names the fields that hold log positions, or values that derive from them. The pages of a parcel are
+// among them: in these scopes they follow from its header.
 var positionFields = map[protoreflect.Name]bool{
 	"position": true, "change": true, "migration": true, "index": true, "attached": true, "set": true, "idle_batch": true, "unix_offset_us": true,
+	"pages": true,
 }
 
-// appendKey clears the positions in m, and appends its encoding.
-func appendKey(key []byte, m proto.Message) []byte {
-	clearPositions(m.ProtoReflect())
-	key, err := proto.MarshalOptions{Deterministic: true}.MarshalAppend(key, m)
-	must(err)
+// appendKey appends the encoding of a list of messages, without their positions.
+func appendKey[M proto.Message](key []byte, list ...M) []byte {
+	key = append(key, byte(len(list)))
+	for _, m := range list {
+		m := proto.Clone(m)
+		clearPositions(m.ProtoReflect())
+		b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+		must(err)
+		key = protowire.AppendBytes(key, b)
+	}
 	return key
 }
 
+// headerWithoutPositions describes the session in a parcel.
+func headerWithoutPositions(p *wire.Parcel) []byte {
+	s, err := tables.HeaderOf(p)
+	must(err)
+	s.Change, s.Migration, s.Rows = 0, 0, table.Space{}
+	for i := range s.Windows {
+		s.Windows[i].Attached = 0
+	}
+	return tables.Sessions.Encode(s)
+}
+
 func clearPositions(m protoreflect.Message) {
+	if p, ok := m.Interface().(*wire.Parcel); ok {
+		p.Header = headerWithoutPositions(p)
+	}
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		switch {
 		case positionFields[f.Name()]:

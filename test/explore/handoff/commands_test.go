@@ -2,12 +2,14 @@ package handoff
 
 import (
 	"fmt"
+	"math"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	tables "github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -168,12 +170,16 @@ func (p *proposer) proposeHandoff(own *wire.CellRecord) {
 	}
 	generation := uint8(h.GetGeneration())
 	page := func() *wire.ImportSessions {
-		return &wire.ImportSessions{Handoff: h, Roster: cells.Versions(), ClockUs: cells.OpenClockUS()}
+		cmd := &wire.ImportSessions{}
+		cells.Address(cmd, h)
+		return cmd
 	}
-	if parcel, _ := cells.Parcel(moving); parcel != nil {
-		byLeader, byTarget := page(), page()
+	if parcel := cells.Parcel(moving); parcel != nil {
+		byLeader := page()
 		byLeader.Parcels = []*wire.Parcel{parcel}
-		byTarget.Parcels, byTarget.Live, byTarget.Warm = byLeader.Parcels, true, [][]byte{client}
+		new(tables.ParcelReader).Read(cells, parcel, byLeader, math.MaxInt)
+		byTarget := proto.CloneOf(byLeader)
+		byTarget.Live, byTarget.Warm = true, [][]byte{client}
 		if p.send(importByLeader, p.other, generation, byLeader); !parcel.GetIdle() {
 			p.send(importByTarget, p.other, generation, byTarget)
 		}
@@ -185,7 +191,7 @@ func (p *proposer) proposeHandoff(own *wire.CellRecord) {
 		return
 	}
 	closed := page()
-	if closed.Closed, _ = cells.ScanClosed(h, ""); len(closed.Closed) > 0 {
+	if closed.Rows, _ = cells.ScanRecords(h, ""); len(closed.Rows) > 0 {
 		p.hasClosedIDs = true
 		p.send(importRecords, p.other, generation, closed)
 	}
