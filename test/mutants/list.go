@@ -8,10 +8,10 @@ var All = []Mutant{
 		// state machine twice.
 		Name: "dedup", Fault: "a seq that is settled is applied again", Package: "store", Nemesis: "sever,move-leader",
 		Edits: []Edit{
-			{"store/write.go", "if i, ok := w.findReply(seq); ok {", "if i, ok := w.findReply(seq); ok && seq == 0 {"},
-			{"store/write.go", "if seq < w.ack {", "if false {"},
-			{"store/write.go", "case seq <= w.last:", "case false:"},
-			{"store/write.go", "case prev != w.last:", "case false:"},
+			{"store/call.go", "case p != nil:", "case p != nil && seq == 0:"},
+			{"store/call.go", "case seq < w.Ack:", "case false:"},
+			{"store/call.go", "case seq <= w.Last:", "case false:"},
+			{"store/call.go", "case prev != w.Last:", "case false:"},
 		},
 	},
 	{
@@ -20,31 +20,34 @@ var All = []Mutant{
 		// them within milliseconds of waking up.
 		Name: "stale-owner", Fault: "epoch, incarnation and previous seq are not checked", Package: "store", Nemesis: "fence-late,pause",
 		Edits: []Edit{
-			{"store/session.go", "case r.epoch != epoch:", "case false:"},
-			{"store/session.go", "case r.owner != ownerOf(o) || !s.isValidOwner(r.owner):", "case false:"},
-			{"store/worker.go", "if !s.isValidOwner(ownerOf(c.GetOwner())) {", "if false {"},
-			{"store/write.go", "case prev != w.last:", "case false:"},
+			{"store/session.go", "case s.Epoch != c.GetEpoch():", "case false:"},
+			{"store/session.go", "case s.Owner != state.OwnerOf(c.GetOwner()) || !tx.IsValid(s.Owner):", "case false:"},
+			{"store/state/workers.go", "if !r.IsValidOwner(m.GetOwner()) {", "if false {"},
+			{"store/call.go", "case prev != w.Last:", "case false:"},
 		},
 	},
 	{
 		Name: "no-epoch-check", Fault: "an owner's commands of an earlier epoch are taken", Package: "store",
-		Edits: []Edit{{"store/session.go", "case r.epoch != epoch:", "case false:"}},
+		Edits: []Edit{{"store/session.go", "case s.Epoch != c.GetEpoch():", "case false:"}},
 	},
 	{
 		Name: "no-incarnation-check", Fault: "a fenced incarnation's commands are taken", Package: "store",
-		Edits: []Edit{{"store/session.go", "case r.owner != ownerOf(o) || !s.isValidOwner(r.owner):", "case false:"}},
+		Edits: []Edit{{"store/session.go", "case s.Owner != state.OwnerOf(c.GetOwner()) || !tx.IsValid(s.Owner):", "case false:"}},
 	},
 	{
 		Name: "no-previous-seq", Fault: "a write is applied though the one before it was not", Package: "store",
-		Edits: []Edit{{"store/write.go", "case prev != w.last:", "case false:"}},
+		Edits: []Edit{{"store/call.go", "case prev != w.Last:", "case false:"}},
 	},
 	{
 		Name: "read-marker", Fault: "a fenced incarnation's reads are confirmed", Package: "store",
-		Edits: []Edit{{"store/worker.go", "if !s.isValidOwner(ownerOf(c.GetOwner())) {", "if false {"}},
+		Edits: []Edit{{"store/state/workers.go", "if !r.IsValidOwner(m.GetOwner()) {", "if false {"}},
 	},
 	{
 		Name: "dedup-lost-in-snapshot", Fault: "cached replies do not survive a snapshot", Package: "store",
-		Edits: []Edit{{"store/proto.go", "for i := range w.replies {", "for i := range w.replies[:0] {"}},
+		Edits: []Edit{{
+			"store/state/snapshot.go", "\t\trow.Key, row.Value = r.Key, r.Value\n",
+			"\t\tif _, key := table.Key(r.Key[1:]).CutUint(); r.Key[0] == 3 && key[0] == replies.ID {\n\t\t\treturn nil\n\t\t}\n\t\trow.Key, row.Value = r.Key, r.Value\n",
+		}},
 	},
 	{
 		Name: "cache-keeps-answers", Fault: "a cached log entry keeps what was answered to it", Package: "internal/raft/raftlog", Tests: "TestLogCacheKeepsEntriesOnly",
@@ -56,15 +59,15 @@ var All = []Mutant{
 	},
 	{
 		Name: "packed-forgets", Fault: "a session at rest forgets its highest attachment, and a late Attach opens it again", Package: "store",
-		Edits: []Edit{{"store/pack.go", "r.epoch, r.attachHigh, r.expiresUS", "r.epoch, 0, r.expiresUS"}},
+		Edits: []Edit{{"store/state/tx.go", "\t\t\tSessions.Put(tx, s)\n", "\t\t\ts.AttachHigh *= uint64(one(s.HasAttachedClient()))\n\t\t\tSessions.Put(tx, s)\n"}},
 	},
 	{
-		Name: "packed-in-use", Fault: "what is changed in a session at rest is not packed again", Package: "store",
-		Edits: []Edit{{"store/index.go", "id, detached := r.id, !now.attached", "id, detached := r.id, false"}},
+		Name: "packed-in-use", Fault: "the rows of a session at rest are not packed", Package: "store",
+		Edits: []Edit{{"store/table/memory.go", "const blockBytesMax = 512", "const blockBytesMax = 1"}},
 	},
 	{
-		Name: "index-has-its-own", Fault: "the indexes keep a packed session's former row", Package: "store",
-		Edits: []Edit{{"store/index.go", "if detached || old.expires != now.expires {", "if old.expires != now.expires {"}},
+		Name: "index-has-its-own", Fault: "the indexes keep the entries of a session's former row", Package: "store",
+		Edits: []Edit{{"store/table/index.go", "\tif old != nil {\n\t\ttx.engine.Delete(old)", "\tif now == nil {\n\t\ttx.engine.Delete(old)"}},
 	},
 	{
 		Name: "crumbs", Fault: "a snapshot's block may hold any number of parts", Package: "fsm", Tests: "TestCrumbsAllocateLittle",
@@ -80,21 +83,21 @@ var All = []Mutant{
 	},
 	{
 		Name: "not-attested", Fault: "a pivot is taken without the source's freeze", Package: "store",
-		Edits: []Edit{{"store/migration.go", "case s.isValidOwner(m.source) && c.GetAttested() != m.id:", "case false:"}},
+		Edits: []Edit{{"store/migration.go", "case tx.IsValidOwner(m.Source) && c.GetAttested() != m.Id:", "case false:"}},
 	},
 	{
 		Name: "stale-snapshot", Fault: "a pivot is taken though the row changed behind the snapshot", Package: "store",
-		Edits: []Edit{{"store/migration.go", "code != wire.Code_TARGET_STALE && c.GetChange() != r.change", "false"}},
+		Edits: []Edit{{"store/migration.go", "code != wire.Code_TARGET_STALE && c.GetChange() != s.Change", "false"}},
 	},
 	{
 		Name: "pivot-late", Fault: "a pivot is taken past its deadline", Package: "store",
-		Edits: []Edit{{"store/migration.go", "case s.timeUS > m.deadlineUS:", "case false:"}},
+		Edits: []Edit{{"store/migration.go", "case tx.TimeUS() > m.DeadlineUs:", "case false:"}},
 	},
 	{
 		Name: "pivot-epoch", Fault: "a pivot is taken in another epoch, from another owner", Package: "store",
 		Edits: []Edit{
-			{"store/migration.go", "case r.epoch != m.sourceEpoch:", "case false:"},
-			{"store/migration.go", "case r.owner != m.source:", "case false:"},
+			{"store/migration.go", "case s.Epoch != m.SourceEpoch:", "case false:"},
+			{"store/migration.go", "case s.Owner != state.OwnerOf(m.Source):", "case false:"},
 		},
 	},
 	{
@@ -103,16 +106,11 @@ var All = []Mutant{
 	},
 	{
 		Name: "pivot-after-abort", Fault: "an aborted migration can pivot", Package: "store",
-		Edits: []Edit{{"store/migration.go", `	default:
-		res.Code = wire.Code_MIGRATION_ENDED
-		return
-	}
-	if res.Code = s.checkPivot`, `	}
-	if res.Code = s.checkPivot`}},
+		Edits: []Edit{{"store/migration.go", "case m.Phase == wire.Phase_PHASE_BEGUN:\n\t\tif res.Code = checkPivot", "case !hasPivoted(m):\n\t\tif res.Code = checkPivot"}},
 	},
 	{
 		Name: "two-migrations", Fault: "a session may be in two migrations at once", Package: "store",
-		Edits: []Edit{{"store/migration.go", "case r.migration != 0:", "case false:"}},
+		Edits: []Edit{{"store/migration.go", "case s.Migration != 0:", "case false:"}},
 	},
 	{
 		Name: "token-of-the-past", Fault: "a used, expired or revoked token is taken", Package: "migrate",
@@ -120,38 +118,35 @@ var All = []Mutant{
 	},
 	{
 		Name: "assign-over-owner", Fault: "a session that has a valid owner is given another", Package: "store",
-		Edits: []Edit{{"store/session.go", `	case s.isValidOwner(r.owner):
-		res.Code = wire.Code_OWNER_VALID
-		return
-`, ""}},
+		Edits: []Edit{{"store/session.go", "case tx.IsValid(s.Owner):", "case false:"}},
 	},
 	{
 		Name: "assign-leaves-migration", Fault: "a reassigned session's migration lives on", Package: "store",
-		Edits: []Edit{{"store/session.go", `s.beginRowEdit(s.abortMigrationOf(r, "session reassigned"))`, "s.beginRowEdit(r)"}},
+		Edits: []Edit{{"store/session.go", "\t\tabortMigrationOf(tx, s, \"session reassigned\")\n", ""}},
 	},
 	{
 		Name: "epoch-reset", Fault: "epochs start from the beginning when a session is opened again", Package: "store",
-		Edits: []Edit{{"store/session.go", "r.epoch = s.allocateEpoch()", "r.epoch++; s.allocateEpoch()"}},
+		Edits: []Edit{{"store/state/owner_history.go", "\ts.Owner, s.Epoch = to, c.Epoch\n", "\tc.Epoch = s.Epoch + 1\n\ts.Owner, s.Epoch = to, c.Epoch\n"}},
 	},
 	{
 		Name: "expiry-while-attached", Fault: "a session expires though a client is attached", Package: "store",
-		Edits: []Edit{{"store/session.go", "case r.isInUse() || r.expiresUS > s.timeUS:", "case r.expiresUS > s.timeUS:"}},
+		Edits: []Edit{{"store/close.go", "case s.IsInUse() || s.ExpiresUS > tx.TimeUS():", "case s.ExpiresUS > tx.TimeUS():"}},
 	},
 	{
 		Name: "delayed-attach", Fault: "a delayed Attach undoes a later Detach", Package: "store",
-		Edits: []Edit{{"store/attach.go", "if c.GetNumber() <= r.attachHigh {", "if false {"}},
+		Edits: []Edit{{"store/attach.go", "case c.GetNumber() > s.AttachHigh:", "case true:"}},
 	},
 	{
 		Name: "delayed-detach", Fault: "a delayed Detach closes a later attachment", Package: "store",
-		Edits: []Edit{{"store/attach.go", "return a.number == c.GetNumber()", "return a.number >= c.GetNumber()"}},
+		Edits: []Edit{{"store/attach.go", "return a.Number == c.GetNumber()", "return a.Number >= c.GetNumber()"}},
 	},
 	{
 		Name: "revived-session", Fault: "a delayed Open brings a closed session back", Package: "store",
-		Edits: []Edit{{"store/session.go", "string(c.GetNonce())}); ok {", "string(c.GetNonce())}); ok && old == nil {"}},
+		Edits: []Edit{{"store/open.go", "cmp.Or(tx.ClosedRecord(id, c.GetNonce()), ", "cmp.Or("}},
 	},
 	{
 		Name: "time-runs-back", Fault: "log time follows whoever leads", Package: "store",
-		Edits: []Edit{{"store/store.go", "s.timeUS = max(s.timeUS, saturatingAdd(e.GetTimeUs(), s.JumpedUS()))", "s.timeUS = e.GetTimeUs() + s.JumpedUS()"}},
+		Edits: []Edit{{"store/state/tx.go", "max(tx.progress.timeUS, SaturatingAdd(e.GetTimeUs(), tx.JumpedUS()))", "e.GetTimeUs() + tx.JumpedUS()"}},
 	},
 	{
 		Name: "wall-clock", Fault: "log time comes from the leader's wall clock", Package: "test/sim", Tests: "TestWallClockSteps",
@@ -272,49 +267,49 @@ var All = []Mutant{
 	},
 	{
 		Name: "epochs-of-a-former-cluster", Fault: "a restored cluster counts epochs on where its backup ended", Package: "store",
-		Edits: []Edit{{"store/recovery.go", "b.ClusterID, next+EpochLeap", "b.ClusterID, next"}},
+		Edits: []Edit{{"store/recovery.go", "tx.RaiseEpochs(next + state.EpochLeap)", "tx.RaiseEpochs(next)"}},
 	},
 	{
 		Name: "owners-of-a-former-cluster", Fault: "a restored cluster assigns while leases of the former one may run", Package: "store",
-		Edits: []Edit{{"store/recovery.go", "return s.timeUS < s.assignAfterUS", "return false"}},
+		Edits: []Edit{{"store/state/cluster.go", "return r.TimeUS() < r.AssignAfterUS() }", "return false }"}},
 	},
 	{
 		Name: "incarnations-of-a-former-cluster", Fault: "a restored cluster fences no worker", Package: "store",
-		Edits: []Edit{{"store/recovery.go", "\ts.fenceAllWorkers(why)\n", ""}},
+		Edits: []Edit{{"store/recovery.go", "range tx.Workers() {", "range tx.Workers()[:0] {"}},
 	},
 	// What follows are the rules whose want was a counterexample to a draft; see
 	// test/explore/ledger_test.go.
 	{
 		Name: "epoch-of-index", Fault: "an epoch is the index of its entry", Package: "test/explore",
-		Edits: []Edit{{"store/store.go", "	s.epochs++\n	return s.epochs", "	s.epochs = max(s.epochs, s.index)\n	return s.epochs"}},
+		Edits: []Edit{{"store/state/progress.go", "tx.progress.epochs++", "tx.progress.epochs = max(tx.progress.epochs, tx.Index())"}},
 	},
 	{
 		Name: "assign-any-epoch", Fault: "an Assign does not name the epoch that it replaces", Package: "test/explore",
-		Edits: []Edit{{"store/session.go", "case r.epoch != c.GetReplaces():", "case false:"}},
+		Edits: []Edit{{"store/session.go", "case s.Epoch != c.GetReplaces():", "case false:"}},
 	},
 	{
 		Name: "assign-keeps-attachments", Fault: "attachments outlive their epoch", Package: "test/explore",
-		Edits: []Edit{{"store/session.go", "\ts.detachAllClients(r, c.GetReturnUs())\n", ""}},
+		Edits: []Edit{{"store/session.go", "\t\tdetachAllClients(tx, s, c.GetReturnUs())\n", ""}},
 	},
 	{
 		Name: "pivot-keeps-attachments", Fault: "attachments outlive a pivot", Package: "test/explore",
-		Edits: []Edit{{"store/migration.go", "\ts.detachAllClients(r, 0)\n", ""}},
+		Edits: []Edit{{"store/migration.go", "\tdetachAllClients(tx, s, 0)\n", ""}},
 	},
 	{
 		Name: "one-window", Fault: "seqs are counted by session, not by client instance", Package: "test/explore",
-		Edits: []Edit{{"store/write.go", "\tw := r.window(client)\n\tif resolveDuplicate(w, from", "\tw := &r.windows[0]\n\tif resolveDuplicate(w, from"}},
+		Edits: []Edit{{"store/call.go", "\tw := findAttached(s, from.GetInstance(), res)\n", "\tw := findAttached(s, from.GetInstance(), res)\n\tif w != nil {\n\t\tw = &s.Windows[0]\n\t}\n"}},
 	},
 	{
 		Name: "any-place", Fault: "a worker is succeeded at once by a start on another machine", Package: "test/explore",
-		Edits: []Edit{{"store/worker.go", " && !at.provesEndOf(old.place) {", " && false {"}},
+		Edits: []Edit{{"store/worker.go", " && !provesEndOf(c.GetPlace(), old.Place):", " && false:"}},
 	},
 	{
 		Name: "attach-refused-for-space", Fault: "a full cluster refuses control commands", Package: "store",
-		Edits: []Edit{{"store/attach.go", "	case c.GetSecretVersion() != r.secretVersion:\n", "\tcase s.wouldExceedBudget(1):\n\t\treturn wire.Code_BUDGET_EXCEEDED\n\tcase c.GetSecretVersion() != r.secretVersion:\n"}},
+		Edits: []Edit{{"store/attach.go", "\tcase access != wire.Code_OK:\n", "\tcase tx.WouldExceedBudget(1):\n\t\treturn wire.Code_BUDGET_EXCEEDED\n\tcase access != wire.Code_OK:\n"}},
 	},
 	{
 		Name: "errors-not-kept", Fault: "the outcome of a handler that failed is not kept", Package: "test/explore",
-		Edits: []Edit{{"store/write.go", "	r.addReply(&s.h, w, p)\n", "	if p.code == wire.Code_OK {\n		r.addReply(&s.h, w, p)\n	}\n"}},
+		Edits: []Edit{{"store/call.go", "\ttx.AddReply(s, w, p)\n", "\tif w.Last = max(w.Last, p.Seq); p.Code == wire.Code_OK {\n\t\ttx.AddReply(s, w, p)\n\t}\n"}},
 	},
 	{
 		Name: "detach-once", Fault: "a Detach that the log had no room for is not repeated", Package: "internal/worker",
@@ -382,11 +377,11 @@ var All = []Mutant{
 	},
 	{
 		Name: "another-user-resumes", Fault: "a session's secret lets in any user", Package: "store",
-		Edits: []Edit{{"store/attach.go", "r.identity != identity:", "identity == \"\":"}},
+		Edits: []Edit{{"store/attach.go", "s.Identity != identity:", "identity == \"\":"}},
 	},
 	{
 		Name: "quota-of-one-more", Fault: "a user may have a session more than its quota", Package: "store",
-		Edits: []Edit{{"store/quota.go", "u.sessions+uint64(sessions) > q.sessions", "u.sessions > q.sessions"}},
+		Edits: []Edit{{"store/state/usage.go", "uint64(a.Sessions)+uint64(sessions) >", "uint64(a.Sessions) >"}},
 	},
 	{
 		Name: "open-token-twice", Fault: "an open token opens any number of sessions", Package: "server", Tests: "TestOpenTokenOpensOneSession",
@@ -438,19 +433,19 @@ var All = []Mutant{
 	},
 	{
 		Name: "join-token-twice", Fault: "a join token is good for any number of nodes", Package: "store",
-		Edits: []Edit{{"store/jointoken.go", "	case t.usedUp():\n		res.Code = wire.Code_TOKEN_USED\n	case s.timeUS >=", "	case s.timeUS >="}},
+		Edits: []Edit{{"store/jointoken.go", "\tcase state.IsUsedUp(t):\n\t\tres.Code = wire.Code_TOKEN_USED\n\tcase tx.TimeUS() >=", "\tcase tx.TimeUS() >="}},
 	},
 	{
 		Name: "join-token-forgets-uses", Fault: "a join token for two nodes records only its last use", Package: "store",
-		Edits: []Edit{{"store/jointoken.go", "append(slices.Clip(t.uses), use)", "[]joinTokenUse{use}"}},
+		Edits: []Edit{{"store/jointoken.go", "append(t.Uses, use)", "[]*wire.JoinTokenUse{use}"}},
 	},
 	{
 		Name: "join-token-forged", Fault: "a join token's id will do, without its secret", Package: "store",
-		Edits: []Edit{{"store/jointoken.go", "if !found || subtle.ConstantTimeCompare(s.joinTokens[at].secretHash, c.GetSecretHash()) != 1 {", "if !found || subtle.ConstantTimeCompare(nil, nil) != 1 {"}},
+		Edits: []Edit{{"store/jointoken.go", "subtle.ConstantTimeCompare(t.SecretHash, c.GetSecretHash())", "subtle.ConstantTimeCompare(nil, nil)"}},
 	},
 	{
 		Name: "join-token-for-ever", Fault: "a join token never ends", Package: "store",
-		Edits: []Edit{{"store/jointoken.go", "	case s.timeUS >= t.expiresUS:\n		res.Code = wire.Code_TOKEN_EXPIRED\n", ""}},
+		Edits: []Edit{{"store/jointoken.go", "case tx.TimeUS() >= t.ExpiresUs:", "case false:"}},
 	},
 	{
 		Name: "secret-to-strangers", Fault: "a joining node sends its token to any server", Package: "pki",
@@ -470,7 +465,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "barriers-wait", Fault: "a barrier at a follower is heard of there when raft next speaks to it", Package: "cluster", Tests: "TestAwaitedCommands",
-		Edits: []Edit{{"cluster/machine.go", "return forwarded //", "return false //"}},
+		Edits: []Edit{{"store/cluster.go", "{ return forwarded }", "{ return false }"}},
 	},
 	{
 		Name: "no-patience", Fault: "a server that is back after a while gets no entry for ten seconds", Package: "internal/raft/transport", Tests: "TestPatientTransport",

@@ -7,11 +7,14 @@ func init() { All = append(All, access...) }
 var access = []Mutant{
 	{
 		Name: "revocation-ends-with-epoch", Fault: "a revocation is forgotten when the session gets another owner", Package: "server", Tests: "TestRevocationLasts", Nemesis: "migrate,kill",
-		Edits: []Edit{{"store/session.go", "\tr.epoch = s.allocateEpoch()\n", "\tr.epoch = s.allocateEpoch()\n\tfor _, v := range s.Revocations(r.id, \"\", 1000) {\n\t\ts.liftRevocation(r.id, v.GetIdentity())\n\t}\n"}},
+		Edits: []Edit{{
+			"store/state/owner_history.go", "\ts.Owner, s.Epoch = to, c.Epoch\n",
+			"\ts.Owner, s.Epoch = to, c.Epoch\n\tfor _, v := range tx.SessionRevocations(s.ID) {\n\t\ttx.LiftRevocation(s.ID, v.GetIdentity())\n\t}\n",
+		}},
 	},
 	{
 		Name: "api-token-never-expires", Fault: "an API token is accepted after its expiry", Package: "store", Tests: "TestAPITokens",
-		Edits: []Edit{{"store/store.go", "\ts.sweepAPITokens()\n", ""}},
+		Edits: []Edit{{"store/state/tokens.go", "func(t *wire.APIToken) *uint64 { return &t.ExpiresUs }", "func(*wire.APIToken) *uint64 { return new(uint64) }"}},
 	},
 	{
 		Name: "api-token-ignores-prefix", Fault: "an API token reaches sessions outside its prefix", Package: "internal/gateway/httpapi", Tests: "TestAPI",
@@ -27,7 +30,7 @@ var access = []Mutant{
 	},
 	{
 		Name: "log-admits-revoked", Fault: "only nodes, which may lag, refuse revoked credentials", Package: "store", Tests: "TestRevocation",
-		Edits: []Edit{{"store/attach.go", "case s.Revoked(r.id, identity, c.GetIssuedUs()):", "case false:"}},
+		Edits: []Edit{{"store/attach.go", "case access != wire.Code_OK:", "case access != wire.Code_OK && access != wire.Code_REVOKED:"}},
 	},
 	{
 		Name: "revoked-stay-attached", Fault: "a revocation does not end the clients that are attached", Package: "server", Tests: "TestAnonymousClientsAreRevoked",
@@ -35,7 +38,7 @@ var access = []Mutant{
 	},
 	{
 		Name: "former-secret-returns", Fault: "a delayed replacement brings a former secret back", Package: "store", Tests: "TestReplaceSecret",
-		Edits: []Edit{{"store/revocation.go", "case r.secretVersion != c.GetVersion():", "case false:"}},
+		Edits: []Edit{{"store/revocation.go", "case s.SecretVersion != c.GetVersion():", "case false:"}},
 	},
 	{
 		Name: "return-unchecked", Fault: "a client that returns is not authorized again", Package: "server", Tests: "TestRefusedUserDoesNotReturn",
@@ -51,7 +54,7 @@ var access = []Mutant{
 	},
 	{
 		Name: "instance-gives-identity", Fault: "another user attaches under a member's instance id", Package: "store", Tests: "TestIdentityIsNotInherited",
-		Edits: []Edit{{"store/attach.go", "case w != nil && w.identity != identity, ", "case w != nil && false, "}},
+		Edits: []Edit{{"store/attach.go", "case w != nil && w.Identity != identity, ", "case w != nil && false, "}},
 	},
 	{
 		Name: "move-without-pass", Fault: "a member follows a move under another's instance id", Package: "internal/worker", Tests: "TestMoveNeedsAPass",
@@ -83,6 +86,9 @@ var access = []Mutant{
 	},
 	{
 		Name: "replies-shared", Fault: "the replies of one member take the room of the others", Package: "store", Tests: "TestMembersHaveOwnReplyShares",
-		Edits: []Edit{{"store/replies.go", "len(kept) < wire.RepliesMax &&", "r.replyCount-len(dropped) < wire.RepliesMax &&"}},
+		Edits: []Edit{{
+			"store/call.go", "\tif kept.Exceeds(wire.RepliesMax, ",
+			"\tothers := -from.window.Replies.Count\n\tfor _, w := range s.Windows {\n\t\tothers += w.Replies.Count\n\t}\n\tif kept.Exceeds(wire.RepliesMax-others, ",
+		}},
 	},
 }

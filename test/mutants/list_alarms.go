@@ -6,11 +6,14 @@ func init() { All = append(All, alarms...) }
 var alarms = []Mutant{
 	{
 		Name: "alarm-twice", Fault: "the outcome of an alarm's handler is applied again", Package: "store",
-		Edits: []Edit{{"store/timer.go", "t == nil || t.GetSet() != c.GetTimer().GetSet()", "t != nil && t.GetSet() != c.GetTimer().GetSet()"}},
+		Edits: []Edit{{"store/write.go", "t == nil || t.GetSet() != c.GetTimer().GetSet()", "t != nil && t.GetSet() != c.GetTimer().GetSet()"}},
 	},
 	{
 		Name: "alarm-of-old-owner", Fault: "an alarm's handler takes effect though its node has lost the session", Package: "store",
-		Edits: []Edit{{"store/write.go", "\tif r == nil {\n\t\treturn\n\t}\n\tswitch c.GetOrigin()", "\tif c.GetTimer() != nil {\n\t\tr, res.Code = s.row(c.GetSession()), wire.Code_OK\n\t}\n\tif r == nil {\n\t\treturn\n\t}\n\tswitch c.GetOrigin()"}},
+		Edits: []Edit{{
+			"store/write.go", "\ts := findOwnedSession(tx, c, res)\n",
+			"\ts := findOwnedSession(tx, c, res)\n\tif c.GetTimer() != nil && s == nil {\n\t\tres.Code = wire.Code_OK\n\t\ts = findSession(tx, c.GetSession(), res)\n\t}\n",
+		}},
 	},
 	{
 		Name: "alarm-lost-at-move", Fault: "the next owner does not know the alarms", Package: "internal/worker", Tests: "TestAlarms",
@@ -38,7 +41,7 @@ var alarms = []Mutant{
 	},
 	{
 		Name: "alarm-not-due", Fault: "the log takes the outcome of an alarm that is not due", Package: "store", Tests: "TestAlarmIsNotAppliedEarly",
-		Edits: []Edit{{"store/timer.go", "case !s.isDue(t):", "case false:"}},
+		Edits: []Edit{{"store/write.go", "case !tx.IsDue(t):", "case false:"}},
 	},
 	{
 		Name: "log-time-of-former-term", Fault: "a node keeps the higher log time of a former leader", Package: "cluster/group", Tests: "TestLogClock",
@@ -54,6 +57,6 @@ var alarms = []Mutant{
 	},
 	{
 		Name: "alarm-expires", Fault: "a session expires before its alarm", Package: "store",
-		Edits: []Edit{{"store/row.go", " || len(r.timers) > 0", ""}},
+		Edits: []Edit{{"store/state/sessions.go", " || s.DueUS() != 0", " || s.DueUS() == DueAlwaysUS"}},
 	},
 }

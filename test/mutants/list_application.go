@@ -6,11 +6,14 @@ func init() { All = append(All, application...) }
 var application = []Mutant{
 	{
 		Name: "message-twice", Fault: "a delivered message stays in the inbox", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "kill",
-		Edits: []Edit{{"store/message.go", "\ts.removeMessage(first[0])\n\tif d.", "\tif d."}, {"store/message.go", "case first[0].id < d.GetId():", "case false:"}},
+		Edits: []Edit{
+			{"store/message.go", "\t\tstate.Messages.Delete(tx, m)\n\t\tif d.", "\t\tif d."},
+			{"store/message.go", "case m.Id < d.GetId():", "case false:"},
+		},
 	},
 	{
 		Name: "message-out-of-order", Fault: "the log takes the outcome of a message that is not the first", Package: "store", Tests: "TestMessagesTakeEffectOnceAndInOrder",
-		Edits: []Edit{{"store/message.go", "case first[0].id < d.GetId():", "case false:"}},
+		Edits: []Edit{{"store/message.go", "case m.Id < d.GetId():", "case false:"}},
 	},
 	{
 		Name: "message-not-returned", Fault: "a message whose handler failed is dropped", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "migrate",
@@ -18,31 +21,31 @@ var application = []Mutant{
 	},
 	{
 		Name: "message-to-ended-session", Fault: "the messages of a session that ends are not returned", Package: "test/application", Tests: "TestWaitingMessageReturnsWhenItsReceiverEnds",
-		Edits: []Edit{{"store/message.go", "\t\ts.returnMessage(r.owner.worker, *m, why, \"the receiver ended before the delivery\")\n", ""}},
+		Edits: []Edit{{"store/close.go", "\t\treturnMessage(tx, s.Owner.Worker, m, why, \"the receiver ended before the delivery\")\n", ""}},
 	},
 	{
 		Name: "message-to-later-sender", Fault: "a message returns to a later session with its sender's id", Package: "test/application", Tests: "TestMessageDoesNotReturnToALaterSession",
-		Edits: []Edit{{"store/message.go", " && sender.firstEpoch == m.fromEpoch", ""}},
+		Edits: []Edit{{"store/message.go", " && sender.FirstEpoch == m.FromEpoch", ""}},
 	},
 	{
 		Name: "inbox-unbounded", Fault: "one sender can fill an inbox", Package: "test/application", Tests: "TestFullInboxFailsOnlyItsSender",
-		Edits: []Edit{{"store/message.go", ".exceeds(wire.SendsMax, wire.SendBytesMax) &&", ".exceeds(wire.InboxMax, wire.InboxBytesMax) &&"}},
+		Edits: []Edit{{"store/state/messages.go", ".Exceeds(wire.SendsMax, wire.SendBytesMax) &&", ".Exceeds(wire.InboxMax, wire.InboxBytesMax) &&"}},
 	},
 	{
 		Name: "refused-changes-seen", Fault: "a Write takes effect though its handler saw the changes of a refused Write", Package: "test/application", Tests: "TestRefusedCallLeavesNoTraceInASharedCommit",
-		Edits: []Edit{{"store/write.go", "return r.change == s.position-1", "return true"}},
+		Edits: []Edit{{"store/write.go", "return s.Change == tx.Position()-1", "return true"}},
 	},
 	{
 		Name: "delayed-refused-write", Fault: "a delayed copy of a refused Write overwrites later changes", Package: "store", Tests: "TestWriteOfEarlierStateIsRefused",
-		Edits: []Edit{{"store/write.go", "return r.change == c.GetSeen()", "return true"}},
+		Edits: []Edit{{"store/write.go", "return s.Change == c.GetSeen()", "return true"}},
 	},
 	{
 		Name: "report-of-former-attempt", Fault: "the log takes the output of a cancelled attempt", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "slow",
-		Edits: []Edit{{"store/task.go", " && attempt.GetToken() == ref.GetToken()", ""}},
+		Edits: []Edit{{"store/state/timers.go", " && attempt.GetToken() == ref.GetToken()", ""}},
 	},
 	{
 		Name: "task-of-lost-runner", Fault: "a task whose node was lost waits for its timeout", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "kill",
-		Edits: []Edit{{"store/task.go", " || t.GetAttempt() != nil && !s.isValidCaller(ownerOf(t.GetAttempt().GetRunner()))", ""}},
+		Edits: []Edit{{"store/state/timers.go", " || t.GetAttempt() != nil && !r.IsValidCaller(OwnerOf(t.GetAttempt().GetRunner()))", ""}},
 	},
 	{
 		Name: "output-not-discarded", Fault: "clients keep the output after the checkpoint of a lost attempt", Package: "test/application", Tests: "TestTaskResumesFromItsCheckpoint",

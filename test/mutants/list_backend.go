@@ -6,7 +6,7 @@ func init() { All = append(All, backend...) }
 var backend = []Mutant{
 	{
 		Name: "node-call-on-refused", Fault: "a node's call commits although it saw the changes of a refused call", Package: "internal/worker", Tests: "TestNodeCallAfterRefusedCall",
-		Edits: []Edit{{"store/write.go", "return r.change == s.position-1", "return r.change == s.position-1 || c.GetNode() != nil"}},
+		Edits: []Edit{{"store/write.go", "return s.Change == tx.Position()-1", "return s.Change == tx.Position()-1 || c.GetNode() != nil"}},
 	},
 	{
 		Name: "node-query-unconfirmed", Fault: "a fenced owner answers a node's query", Package: "internal/worker", Tests: "TestNodeQueryOfFencedOwner",

@@ -22,10 +22,10 @@ var causes = []Mutant{
 	},
 	{
 		Name: "key-of-new-message", Fault: "new messages have the same keys in two restores of one backup", Package: "test/application", Tests: "TestKeysDifferBetweenCauses",
-		Edits: []Edit{{"store/message.go", "slices.Concat(clusterID, logID)", "logID"}},
+		Edits: []Edit{{"store/message.go", "m.Cause = hashOfLog(tx)", "m.Cause = xxhash.Sum64(tx.Cells().Row().GetLogId())"}},
 	},
 	{
 		Name: "key-of-forwarded-message", Fault: "a message has another key in each queue", Package: "store", Tests: "TestMessageKeepsItsCause",
-		Edits: []Edit{{"store/message.go", "m.id = s.allocateEpoch(); m.cause == 0", "m.id = s.allocateEpoch(); true"}},
+		Edits: []Edit{{"store/message.go", "m.Id = tx.AllocateEpoch(); m.Cause == 0", "m.Id = tx.AllocateEpoch(); true"}},
 	},
 }

@@ -6,15 +6,18 @@ func init() { All = append(All, cellRecovery...) }
 var cellRecovery = []Mutant{
 	{
 		Name: "c10-keeps-given-slots", Fault: "a restored cell keeps slots that it gave away", Package: "store",
-		Edits: []Edit{{"store/cell_recovery.go", "!old.known || old.generation < generation {", "!old.known || old.generation < generation || cell == reports[len(reports)-1].GetRecord().GetId() {"}},
+		Edits: []Edit{{
+			"store/cell_recovery.go", "range withoutSlots(r.GetSlots(), r.GetOutgoing()) {\n",
+			"range withoutSlots(r.GetSlots(), r.GetOutgoing()) {\n\t\t\tif p == reports[len(reports)-1] {\n\t\t\t\tclear(claims[run.GetFirst():][:run.GetCount()])\n\t\t\t}\n",
+		}},
 	},
 	{
 		Name: "c10-keeps-given-sessions", Fault: "a restored cell keeps the sessions of slots that it gave away", Package: "store",
-		Edits: []Edit{{"store/cell_recovery.go", "if isForeign(id) {", "if false {"}},
+		Edits: []Edit{{"store/cell_recovery.go", "if isForeign(s.ID) {", "if false {"}},
 	},
 	{
 		Name: "c10-all-at-once", Fault: "two restored cells take the same unclaimed slots", Package: "store",
-		Edits: []Edit{{"store/cell_recovery.go", "p.GetUnreconciled() && m.GetId() < c.ID()", "false"}},
+		Edits: []Edit{{"store/state/cell_recovery.go", "p.GetUnreconciled() && m.GetId() < c.ID()", "false"}},
 	},
 	{
 		Name: "c10-old-batch-numbers", Fault: "a restored cell's messages are taken for repeats", Package: "store",
@@ -26,10 +29,10 @@ var cellRecovery = []Mutant{
 	},
 	{
 		Name: "c10-old-revocations", Fault: "a restored cell serves before it has the revocations since its backup", Package: "store", Tests: "TestRecoveryWaitsForRevocations",
-		Edits: []Edit{{"store/cell_recovery.go", ", !s.Cells().HasRevocationsOfRoster():", ":"}},
+		Edits: []Edit{{"store/cell_recovery.go", ", !cells.HasRevocationsOfRoster():", ":"}},
 	},
 	{
 		Name: "c12-receipts-stay", Fault: "a message between two healthy cells runs twice after a third is restored", Package: "test/sim", Tests: "TestCellIsRestored",
-		Edits: []Edit{{"store/parcel.go", "\ts.publishReceipts(r.id)\n", ""}},
+		Edits: []Edit{{"store/parcel.go", "\tpublishReceipts(tx, s.ID)\n", ""}},
 	},
 }

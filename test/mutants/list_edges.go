@@ -51,14 +51,11 @@ var edges = []Mutant{
 	},
 	{
 		Name: "forgets-the-slow", Fault: "a move that took long is forgotten with the command that ends it", Package: "store", Tests: "TestSlowMigrationIsRemembered",
-		Edits: []Edit{
-			{"store/index.go", "s.ended.Set(migrationTime{m.endedUS, m.id})", "s.ended.Set(migrationTime{0, m.id})"},
-			{"store/index.go", "s.ended.Delete(migrationTime{m.endedUS, m.id})", "s.ended.Delete(migrationTime{0, m.id})"},
-		},
+		Edits: []Edit{{"store/state/migrations.go", "k.Uint(m.GetEndedUs())", "k.Uint(0)"}},
 	},
 	{
 		Name: "fenced-drains-on", Fault: "a drain that was canceled while its node was fenced goes on", Package: "store", Tests: "TestUndrainOfAFencedWorker",
-		Edits: []Edit{{"store/job.go", "case w.state == wire.WorkerState_WORKER_STATE_FENCED && w.job == drain.id:", "case false && w.job == drain.id:"}},
+		Edits: []Edit{{"store/job.go", "case w.State == wire.WorkerState_WORKER_STATE_FENCED && w.Job == drain.Id:", "case false:"}},
 	},
 	{
 		Name: "trim-is-rollback", Fault: "a server promises before it has applied what its log held", Package: "internal/raft/raftlog", Tests: "TestTrimIsNoRollback",

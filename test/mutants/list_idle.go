@@ -13,6 +13,6 @@ var idleMoves = []Mutant{
 	},
 	{
 		Name: "idle-batch-twice", Fault: "a delayed copy of a batch moves a session that is served again", Package: "internal/worker", Tests: "TestDelayedMoveIdleIsADuplicate",
-		Edits: []Edit{{"store/move_idle.go", "case c.GetNumber() <= s.worker(source.worker).idleBatch:", "case false:"}},
+		Edits: []Edit{{"store/move_idle.go", "case c.GetNumber() <= tx.Worker(source.Worker).GetIdleBatch():", "case false:"}},
 	},
 }

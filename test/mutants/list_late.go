@@ -12,15 +12,18 @@ var late = []Mutant{
 	{
 		// Either rule alone prevents the lost write.
 		Name: "late-write-overwrites", Fault: "a late copy of a client's refused Write replaces an acknowledged write", Storm: "late-copies",
-		Edits: []Edit{noRounds, noConditionEdit},
+		Edits: []Edit{
+			{"cluster/group/forward.go", "if round < from.round {", "if false {"},
+			{"store/write.go", "return s.Change == c.GetSeen()", "return s.Change == c.GetSeen() || c.GetClient() != nil"},
+		},
 	},
 	{
 		Name: "client-write-unconditional", Fault: "a client's Write does not name the state that it saw", Package: "internal/worker", Tests: "TestLateCopyOfARefusedWrite",
-		Edits: []Edit{noConditionEdit},
+		Edits: []Edit{{"store/write.go", "return s.Change == c.GetSeen()", "return s.Change == c.GetSeen() || c.GetClient() != nil"}},
 	},
 	{
 		Name: "pipelined-write-unconditional", Fault: "a client's second Write in a batch has no condition", Package: "internal/worker", Tests: "TestLateCopyOfARefusedWrite",
-		Edits: []Edit{{"store/write.go", "return r.change == s.position-1", "return r.change == s.position-1 || c.GetClient() != nil"}},
+		Edits: []Edit{{"store/write.go", "return s.Change == tx.Position()-1", "return s.Change == tx.Position()-1 || c.GetClient() != nil"}},
 	},
 	{
 		Name: "late-batch-enters-log", Fault: "the leader accepts a batch that its sender has repeated since", Package: "cluster/group", Tests: "TestLateCopiesStayOutOfTheLog", Storm: "late-copies",
@@ -40,10 +43,10 @@ var late = []Mutant{
 	},
 	{
 		Name: "refused-open-forgotten", Fault: "a late copy of a refused Open opens the session", Package: "store", Tests: "TestRefusedOpenStaysRefused",
-		Edits: []Edit{{"store/refused_open.go", "	s.addClosed(refusal)\n", ""}},
+		Edits: []Edit{{"store/open.go", "state.Closed.Put(tx, &wire.Closed{", "_ = (&wire.Closed{"}},
 	},
 	{
 		Name: "late-lift", Fault: "a late copy of a LiftRevocation lifts a later revocation", Package: "store", Tests: "TestLateLiftLeavesALaterRevocation",
-		Edits: []Edit{{"store/revocation.go", "ok && v.issuedUS != c.GetIssuedUs() {", "ok && false {"}},
+		Edits: []Edit{{"store/revocation.go", "case v != nil && v.IssuedUs != c.GetIssuedUs():", "case false:"}},
 	},
 }

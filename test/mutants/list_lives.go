@@ -15,7 +15,7 @@ var lives = []Mutant{
 	},
 	{
 		Name: "ticket-repeats-in-next-life", Fault: "a page's repeated call runs again in the next session of its id", Package: "internal/gateway/httpapi", Tests: "TestAPI/lives",
-		Edits: []Edit{{"store/idempotency.go", "v == nil && k.GetSecret() != 0 &&", "false &&"}},
+		Edits: []Edit{{"store/state/records.go", "case v == nil && r.ranInEarlierSession(k):", "case false:"}},
 	},
 	{
 		Name: "node-call-repeats-in-next-life", Fault: "a node's retry runs again in the next session of its id", Package: "test/sim", Tests: "TestRetriedNodeCallSkipsLaterSession",
@@ -23,7 +23,7 @@ var lives = []Mutant{
 	},
 	{
 		Name: "recovery-keeps-life", Fault: "a restored session uses the numbers of its pushes again unnoticed", Package: "store", Tests: "TestLifeChangesOnlyByRecoveries",
-		Edits: []Edit{{"store/life.go", "\tr.recovery = s.currentRecovery()\n", ""}},
+		Edits: []Edit{{"store/recovery.go", "\ts.Recovery = currentRecovery(tx)\n", ""}},
 	},
 	{
 		Name: "listener-outlives-recovery", Fault: "a listener takes the pushes after a restore for repeats", Package: "test/sim", Tests: "TestCellIsRestored",
@@ -31,11 +31,11 @@ var lives = []Mutant{
 	},
 	{
 		Name: "c11-any-receiver", Fault: "a message from another cell reaches a later session of its receiver's id", Package: "store", Tests: "TestRandomCells",
-		Edits: []Edit{{"store/outgoing.go", "case m.sent.isBefore(r.opened):", "case false:"}},
+		Edits: []Edit{{"store/outgoing.go", "case sent.IsBefore(s.Opened):", "case false:"}},
 	},
 	{
 		Name: "c11-forgotten-end", Fault: "a message reaches a session that was opened long after its receiver ended", Package: "store", Tests: "TestMessageSkipsLaterSession",
-		Edits: []Edit{{"store/closed.go", "\t\ts.raiseVersionBeforeForgetting(c)\n", ""}},
+		Edits: []Edit{{"store/state/closed.go", "w.(*Tx).raiseVersionBeforeForgetting(c)", ""}},
 	},
 	{
 		Name: "c11-unannounced-open", Fault: "a message to a session that was just opened returns", Package: "test/sim", Tests: "TestMessagesAndReusedIDs",

@@ -6,7 +6,7 @@ func init() { All = append(All, records...) }
 var records = []Mutant{
 	{
 		Name: "key-ends-with-session", Fault: "a back end's repeat runs again after its session was opened anew", Package: "store", Tests: "TestKeyTakesEffectOnce",
-		Edits: []Edit{{"store/idempotency.go", "k.firstEpoch = 0", "_ = k"}},
+		Edits: []Edit{{"store/state/records.go", "if wire.IsShareOfBackend(share) {", "if false {"}},
 	},
 	{
 		Name: "key-not-recorded", Fault: "a call's idempotency key gets no record", Package: "internal/worker", Tests: "TestRepeatedKeyDoesNotRunAgain", Nemesis: "app-kill,kill,drain",
@@ -14,15 +14,15 @@ var records = []Mutant{
 	},
 	{
 		Name: "key-not-checked-by-log", Fault: "the log applies a Write whose key has a record", Package: "store", Tests: "TestKeyTakesEffectOnce",
-		Edits: []Edit{{"store/node_calls.go", "\tcase s.records.resolveKey(r.firstEpoch, from.GetRecord(), s.quotas[0], res):\n", ""}},
+		Edits: []Edit{{"store/call.go", "\tcase resolveKey(tx, s, from.GetRecord(), res):\n", ""}},
 	},
 	{
 		Name: "digest-not-compared", Fault: "a key that is used with another input gets the first reply", Package: "store", Tests: "TestKeyTakesEffectOnce",
-		Edits: []Edit{{"store/idempotency.go", "case v.digest != k.GetDigest():", "case false:"}},
+		Edits: []Edit{{"store/state/records.go", "case v.Digest != k.GetDigest():", "case false:"}},
 	},
 	{
 		Name: "record-forgotten-early", Fault: "a jump of log time shortens the life of idempotency records", Package: "store", Tests: "TestRecordIsKeptForItsLife",
-		Edits: []Edit{{"store/idempotency.go", "v.untilUS >= s.EntryTimeUS()", "v.untilUS >= s.timeUS"}},
+		Edits: []Edit{{"store/state/records.go", "Clock: table.EntryTime", "Clock: table.LogTime"}},
 	},
 	{
 		Name: "one-share-for-all", Fault: "all credentials use one share of a session's records", Package: "store", Tests: "TestFullShareRefusesOnlyItsCredential",
@@ -38,7 +38,10 @@ var records = []Mutant{
 	},
 	{
 		Name: "history-hole", Fault: "the push history keeps only one push of each Write", Package: "store", Tests: "TestPushHistoryIsBoundedAndHasNoHoles",
-		Edits: []Edit{{"store/push_history.go", "\t\tt.pushed = append(t.pushed, r.id)\n\t}", "\t\tt.pushed = append(t.pushed, r.id)\n\t} else {\n\t\treturn\n\t}"}},
+		Edits: []Edit{{
+			"store/state/pushes.go", "\tpushes.In(&l.rows).Put(tx, &push{l.Last, untilUS - l.shiftUS, payload})\n",
+			"\tif len(tx.pushed) == 0 {\n\t\tpushes.In(&l.rows).Put(tx, &push{l.Last, untilUS - l.shiftUS, payload})\n\t}\n",
+		}},
 	},
 	{
 		Name: "listener-skips-lagging-history", Fault: "a listener loses the pushes that the owner's state machine has not applied yet", Package: "internal/worker", Tests: "TestListenerResumesFromHistory",

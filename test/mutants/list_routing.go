@@ -12,6 +12,9 @@ var routingRules = []Mutant{
 	},
 	{
 		Name: "route-alarm-changes-key", Fault: "an alarm gets another idempotency key in another cell", Package: "store", Tests: "TestImportConvertsTheTimeInAnAlarmsState",
-		Edits: []Edit{{"store/parcel.go", "t.State.ScheduledUs = shift.apply(t.State.ScheduledUs)", "t.State.ScheduledUs, t.State.Cause = shift.apply(t.State.ScheduledUs), 0"}},
+		Edits: []Edit{{
+			"store/state/timers.go", "t.State.ScheduledUs = shift.Apply(table.LogTime, t.State.ScheduledUs)",
+			"t.State.ScheduledUs, t.State.Cause = shift.Apply(table.LogTime, t.State.ScheduledUs), 0",
+		}},
 	},
 }

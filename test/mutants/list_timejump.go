@@ -14,10 +14,10 @@ var timeJumps = []Mutant{
 	},
 	{
 		Name: "jump-forgets-closed", Fault: "a jump drops the records of closed sessions", Package: "store", Tests: "TestJumpForgetsNoClosedSession",
-		Edits: []Edit{{"store/closed.go", "c.untilUS >= s.EntryTimeUS()", "c.untilUS >= s.timeUS"}},
+		Edits: []Edit{{"store/state/closed.go", "Clock: table.EntryTime", "Clock: table.LogTime"}},
 	},
 	{
 		Name: "jump-ends-lease-wait", Fault: "a jump ends a restored cluster's wait for former leases", Package: "store", Tests: "TestJumpKeepsTheWaitForFormerLeases",
-		Edits: []Edit{{"store/timejump.go", "s.assignAfterUS += jumpUS", "_ = jumpUS"}},
+		Edits: []Edit{{"store/timejump.go", "row.AssignAfterUs += jumpUS", ""}},
 	},
 }

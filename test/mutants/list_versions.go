@@ -6,7 +6,7 @@ func init() { All = append(All, stateVersions...) }
 var stateVersions = []Mutant{
 	{
 		Name: "older-worker-owns", Fault: "a session goes to a worker that cannot read it", Package: "store", Tests: "TestUpgradedSessionGoesToNoOlderWorker",
-		Edits: []Edit{{"store/stateversion.go", "s.worker(o.worker).stateVersion >= r.stateVersion", "true"}},
+		Edits: []Edit{{"store/state/workers.go", "r.Worker(o.Worker).GetStateVersion() >= s.StateVersion", "true"}},
 	},
 	{
 		Name: "query-before-upgrade", Fault: "a query reads state that is not upgraded yet", Package: "test/sim", Tests: "TestCanaryIsRolledBack",
