@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"math"
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -158,6 +159,16 @@ func TestSessionsDoNotGrowWithTheirVisitors(t *testing.T) {
 }
 
 // The first owner change ends all attachments, so the new owner numbers from 1.
+func TestDroppedWindowLeavesNoReply(t *testing.T) {
+	h := newHarness(t).attached()
+	before := h.row("s").Bytes
+	h.ok(h.writeCmd("s", "c", math.MaxUint64, 0))
+	h.ok(h.attachCmd("s", "d", 2))
+	if after := h.row("s").Bytes; after != before {
+		t.Errorf("the session has %d bytes, and had %d", after, before)
+	}
+}
+
 func TestNumbersStartAnewWithTheEpoch(t *testing.T) {
 	h := newHarness(t).attached()
 	h.ok(h.attachCmd("s", "c", 9))

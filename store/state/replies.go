@@ -2,7 +2,6 @@ package state
 
 import (
 	"iter"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -80,7 +79,7 @@ func (s *Session) AddWindow(client, identity string) {
 // DropWindow removes a client's window with its replies. The client's next request then fails with CLIENT_GONE.
 func (tx *Tx) DropWindow(s *Session, client string) {
 	if i, ok := s.findWindow(client); ok {
-		tx.DropReplies(s, &s.Windows[i], tx.RepliesBelow(s, &s.Windows[i], math.MaxUint64))
+		tx.DropReplies(s, &s.Windows[i], slices.Collect(repliesOf(tx, s, client)))
 		s.Windows = slices.Delete(s.Windows, i, i+1)
 	}
 }
@@ -180,7 +179,7 @@ func (r *Reader) RepliesBelow(s *Session, w *Window, ack uint64) (list []*Reply)
 	return list
 }
 
-// DropReplies removes replies that RepliesBelow has returned for w.
+// DropReplies removes replies of the window w.
 func (tx *Tx) DropReplies(s *Session, w *Window, list []*Reply) {
 	for _, p := range list {
 		replies.In(&s.Rows).Delete(tx, p)
