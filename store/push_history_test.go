@@ -61,6 +61,22 @@ func TestPushHistoryIsBoundedAndHasNoHoles(t *testing.T) {
 	}
 }
 
+func TestLargePushMakesRoomAtOnce(t *testing.T) {
+	h := newHarness(t)
+	for _, id := range []string{"a", "b"} {
+		h.open(id, "w1")
+		for range wire.PastPushesMax / wire.OutboxMax {
+			h.push(id, wire.OutboxMax, 0)
+		}
+	}
+	limit := h.s.PushHistoryBytes()
+	h.ok(limitsCmd(wire.PushHistoryDivisor * limit))
+	h.open("large", "w1")
+	if h.push("large", 1, wire.ValueBytesMax); h.s.PushHistoryBytes() > limit {
+		t.Errorf("the history has %d bytes, above its limit of %d", h.s.PushHistoryBytes(), limit)
+	}
+}
+
 func TestPushHistoryOfEndedSession(t *testing.T) {
 	h := newHarness(t)
 	first := h.open("s", "w1").FirstEpoch

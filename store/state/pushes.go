@@ -12,7 +12,7 @@ import (
 const (
 	// PushLifeUS is how long a push that no client needs is kept, in the time of entries.
 	PushLifeUS = uint64(wire.PastPushLife / time.Microsecond)
-	// pushSweepMax bounds the pushes that one entry removes, beyond the number that it has added or released (S6).
+	// pushSweepMax bounds the pushes that one entry removes, beyond those that make room for its own (S6).
 	pushSweepMax = 4096
 	noLimit      = math.MaxInt
 )
@@ -143,7 +143,7 @@ func (r *Reader) TrimmedOutbox(s *Session, drop func(seq uint64, outbox Size) bo
 
 // TrimOutbox reduces a session's outbox to a size that TrimmedOutbox has returned.
 func (tx *Tx) TrimOutbox(s *Session, to Size) {
-	tx.pushesChanged += s.Pushes.Outbox.Count - to.Count
+	tx.pushedBytes += s.Pushes.Outbox.Minus(to).size(wire.PastPushOverheadBytes)
 	s.Pushes.Outbox = to
 }
 
@@ -159,7 +159,8 @@ func (tx *Tx) Push(s *Session, payload []byte) {
 	for l.all.Exceeds(wire.PastPushesMax, wire.PastPushBytesMax) && l.history().Count > 0 {
 		l.removeOldest(tx)
 	}
-	if tx.pushesChanged++; len(tx.pushed) == 0 || tx.pushed[len(tx.pushed)-1] != s.ID {
+	tx.pushedBytes += PushSize(payload).size(wire.PastPushOverheadBytes)
+	if len(tx.pushed) == 0 || tx.pushed[len(tx.pushed)-1] != s.ID {
 		tx.pushed = append(tx.pushed, s.ID)
 	}
 }
@@ -217,7 +218,7 @@ func (tx *Tx) keepLastPushes(s *Session) {
 // overall limit.
 func (tx *Tx) sweepPushes() {
 	limit := tx.cluster.GetByteBudget() / wire.PushHistoryDivisor
-	for room := pushSweepMax + tx.pushesChanged; room > 0; {
+	for room := pushSweepMax + tx.pushedBytes/wire.PastPushOverheadBytes; room > 0; {
 		bytes := tx.PushHistoryBytes()
 		if bytes == 0 {
 			return

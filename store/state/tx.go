@@ -19,7 +19,7 @@ type Tx struct {
 	wallUS             int64
 	events             []Event
 	pushed             []string // see Machine.PushedSessions
-	pushesChanged      int      // the number of pushes that were added, or left an outbox
+	pushedBytes        int      // the size of the pushes that were added, or left an outbox
 	revocationsChanged bool     // a revocation of an identity has changed
 
 	hasVoidRows bool // rows of ended handoffs may remain
@@ -143,7 +143,7 @@ func (m *Machine) Commit() []Event {
 	progressTable.Put(tx, &tx.progress)
 	m.commitEngine()
 	events := tx.events
-	tx.events, tx.pushesChanged, tx.revocationsChanged = nil, 0, false
+	tx.events, tx.pushedBytes, tx.revocationsChanged = nil, 0, false
 	return events
 }
 
