@@ -375,6 +375,25 @@ func TestFormerLogCannotAct(t *testing.T) {
 	}
 }
 
+// The former log of the target may have served the session, so its clients cannot continue.
+func TestRestoredTargetDetachesTheClientsOfAParcel(t *testing.T) {
+	c, h := newTrio(t), &wire.Handoff{Generation: 1, Target: 1, Count: wire.Slots}
+	r := c.must(0, c.openCmd(0, "s")).Row
+	r = c.must(0, &wire.Attach{Session: "s", Epoch: r.Epoch, Owner: r.Owner, Client: []byte("c"), Number: 1, Fresh: true}).Row
+	for _, step := range c.handoffSteps(h, nil)[:2] {
+		step()
+	}
+	m := c.must(0, &wire.BeginMigration{Nonce: []byte("n"), Session: "s", SourceEpoch: r.Epoch, Source: r.Owner, Target: c.worker(1), DeadlineUs: second}).Migration
+	c.must(0, &wire.CommitPivot{Migration: m.Id, Change: r.Change, Attested: m.Id})
+	c.recover(1)
+	c.reconcile(nil)
+	c.resumeHandoff(0, []string{"s"})
+	c.load(1, c.save()[1])
+	if r = c.cells[1].Row("s"); r == nil || len(r.Attachments)+len(r.Clients) > 0 {
+		t.Errorf("imported %v", r)
+	}
+}
+
 // The source has seen the target own the slots, but the target has lost that.
 func TestSourceKeepsParcelsForARecoveringTarget(t *testing.T) {
 	c, h := newTrio(t), &wire.Handoff{Generation: 1, Target: 1, Count: wire.Slots}

@@ -96,15 +96,10 @@ func endMigrationsAndJobs(tx *state.Tx, why string) {
 	tx.Flush()
 }
 
-// recoverSessions marks all sessions as recovered, and ends all attachments. The TTL of an attached session begins when
-// its clients have had time to reconnect.
+// recoverSessions marks all sessions as recovered.
 func recoverSessions(tx *state.Tx) {
 	for batch := nextSessions(tx, "", purgeMax); len(batch) > 0; batch = nextSessions(tx, batch[len(batch)-1].ID, purgeMax) {
 		for _, s := range batch {
-			if s.HasAttachedClient() {
-				detachAllClients(tx, s, leaseWaitUS+state.ReconnectGraceUS)
-				s.Change = tx.Position()
-			}
 			markRecovered(tx, s)
 			state.Sessions.Put(tx, s)
 		}
@@ -114,9 +109,14 @@ func recoverSessions(tx *state.Tx) {
 // currentRecovery returns wire.Life.Recovery for the sessions that this log opens or recovers. It is never 0.
 func currentRecovery(tx *state.Tx) uint32 { return max(uint32(hashOfLog(tx)), 1) }
 
-// markRecovered records that a session is older than a state that clients may have seen. In a cell, which stays in its
-// cluster, it also drops the windows: a client that is ahead of its window would wait for ever for its lost writes.
+// markRecovered records that a session is older than a state that clients may have seen. It ends the attachments, and
+// the TTL then begins when the clients have had time to reconnect. In a cell, which stays in its cluster, it also drops
+// the windows: a client that is ahead of its window would wait for ever for its lost writes.
 func markRecovered(tx *state.Tx, s *state.Session) {
+	if s.HasAttachedClient() {
+		detachAllClients(tx, s, leaseWaitUS+state.ReconnectGraceUS)
+		s.Change = tx.Position()
+	}
 	s.Recovery = currentRecovery(tx)
 	for tx.Cells().Enabled() && len(s.Windows) > 0 {
 		tx.DropWindow(s, s.Windows[len(s.Windows)-1].Client)
