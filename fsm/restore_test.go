@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"runtime"
+	"slices"
 	"testing"
 	"weak"
 
@@ -91,16 +92,21 @@ func TestSnapshotReleasesWrittenSessions(t *testing.T) {
 		t.Fatal(err)
 	}
 	apply(t, f, 1000, writeCommand(0, 2, []byte("new")))
-	records := 0
-	err = snap.(*snapshot).snap.WriteRecords(func([]byte) error {
-		if records++; records == 1 || records == 150 {
+	records, header := 0, 0 // the session's rows follow its header
+	var kept []bool
+	err = snap.(*snapshot).snap.WriteRecords(func(record []byte) error {
+		if records++; header == 0 && bytes.Contains(record, []byte("s000000")) {
+			header = records
+		}
+		if header != 0 && (records == header || records == header+10) {
 			runtime.GC()
-			if kept := replaced.Value() != nil; kept != (records == 1) {
-				t.Errorf("after %d records the old value is in memory: %v", records, kept)
-			}
+			kept = append(kept, replaced.Value() != nil)
 		}
 		return nil
 	})
+	if !slices.Equal(kept, []bool{true, false}) {
+		t.Errorf("the old value is in memory before and after it is written: %v", kept)
+	}
 	if err != nil || WriteSnapshot(io.Discard, snap.(*snapshot).snap) == nil {
 		t.Errorf("the first write returned %v, or the second succeeded", err)
 	}

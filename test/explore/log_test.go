@@ -7,7 +7,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
-	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/store/storetest"
 )
 
@@ -30,7 +29,7 @@ func (b *book) position(p pos) uint64 {
 	if p == 0 {
 		return 0
 	}
-	return state.CommandPosition(uint64(p>>1), int(p&1))
+	return uint64(p>>1)<<store.PositionBits | uint64(p&1)
 }
 
 type kind uint8
