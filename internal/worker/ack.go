@@ -87,33 +87,47 @@ func (s *session) handleAck(q *queue, f *wire.PushAck) {
 	}
 	q.acking = true
 	epoch := s.act.epoch
-	var ack wire.Ack
-	s.enqueueOp(op{
+	s.enqueueOp(ackOp(func(s *session) []*wire.Command {
+		q.acking = false
+		if s.act == nil || s.act.epoch != epoch || s.act.numbers[q.att.name] == 0 || !s.hasAckToCommit(q) {
+			return nil
+		}
+		q.ackWanted = false
+		return []*wire.Command{s.newAck(q, q.acked)}
+	}))
+}
+
+// newAck returns the command that acknowledges the pushes that a client has received, and its replies below ack.
+func (s *session) newAck(q *queue, ack uint64) *wire.Command {
+	return &wire.Command{Kind: &wire.Command_Ack{Ack: &wire.Ack{
+		Session: s.id, Epoch: s.act.epoch, Owner: s.act.owner, Client: q.att.client, PushAck: q.received, Ack: ack,
+	}}}
+}
+
+// ackOp returns the operation that commits the Acks that build returns.
+func ackOp(build func(*session) []*wire.Command) op {
+	var cmds []*wire.Command
+	return op{
 		park: true,
 		build: func(s *session) []*wire.Command {
-			q.acking = false
-			if s.act == nil || s.act.epoch != epoch || s.act.numbers[q.att.name] == 0 || !s.hasAckToCommit(q) {
-				return nil
-			}
-			q.ackWanted = false
-			ack = wire.Ack{Session: s.id, Epoch: epoch, Owner: s.act.owner, Client: q.att.client, PushAck: q.received, Ack: q.acked}
-			return []*wire.Command{{Kind: &wire.Command_Ack{Ack: &ack}}}
+			cmds = build(s)
+			return cmds
 		},
 		done: func(s *session, res []*wire.Result, err error) {
 			if err != nil || s.act == nil {
 				return
 			}
-			if res[0].GetCode() != wire.Code_OK || res[0].GetBefore() != s.act.change {
-				s.stale = true
-				return
+			for i, r := range res {
+				if r.GetCode() != wire.Code_OK || r.GetBefore() != s.act.change {
+					s.stale = true
+					return
+				}
+				if !r.GetDuplicate() {
+					s.act.applyCommand(cmds[i], r)
+				}
 			}
-			s.act.ackPushes(ack.GetClient(), ack.GetPushAck())
-			if win := s.act.windows[q.att.name]; win != nil {
-				s.act.ackReplies(win, ack.GetAck())
-			}
-			s.act.change, s.act.last = res[0].GetAfter(), res[0].GetPosition()
 		},
-	})
+	}
 }
 
 // handlePushAck records that the client has received the pushes up to seq, and
@@ -121,9 +135,9 @@ func (s *session) handleAck(q *queue, f *wire.PushAck) {
 func (s *session) handlePushAck(q *queue, seq uint64) {
 	q.received = max(q.received, seq)
 	if q.att.listens { // duplicates from the history would fill the window, and never be acknowledged
-		q.att.sent, q.att.awaitsAck = max(q.att.sent, min(seq, s.act.next-1)), false
+		q.att.sent, q.att.awaitsAck = max(q.att.sent, min(seq, s.act.outbox.next-1)), false
 	}
-	if q.att.pushAcked = max(q.att.pushAcked, seq); q.att.sent+1 < s.act.next && !s.stale && s.freeze == nil {
+	if q.att.pushAcked = max(q.att.pushAcked, seq); q.att.sent+1 < s.act.outbox.next && !s.stale && s.freeze == nil {
 		s.sendPushes(q.att)
 	}
 }
@@ -135,7 +149,7 @@ func (s *session) hasAckToCommit(q *queue) bool {
 	if win == nil {
 		return false
 	}
-	return q.received > win.pushAck && len(s.act.outbox) > 0 || q.ackWanted && q.acked > win.ack
+	return q.received > win.pushAck && s.act.outbox.size > 0 || q.ackWanted && q.acked > win.ack
 }
 
 const (
@@ -151,48 +165,28 @@ const (
 // that frees jointAckPushesMin pushes. A member that receives nothing does no
 // harm: a full outbox drops its oldest pushes. s.mu is held.
 func (s *session) proposeJointAck() {
-	if s.jointAckQueued || len(s.act.outbox) < jointAckPushesMin || s.lastPushReceivedByAll() < s.act.outbox[jointAckPushesMin-1].GetSeq() {
+	if s.jointAckQueued || s.lastPushReceivedByAll() < s.act.outbox.firstSeq()+jointAckPushesMin-1 {
 		return
 	}
 	s.jointAckQueued = true
-	var cmds []*wire.Command
-	s.enqueueOp(op{
-		park: true,
-		build: func(s *session) []*wire.Command {
-			s.jointAckQueued = false
-			if s.act == nil {
-				return nil
+	s.enqueueOp(ackOp(func(s *session) (cmds []*wire.Command) {
+		if s.jointAckQueued = false; s.act == nil {
+			return nil
+		}
+		upTo := s.lastPushReceivedByAll()
+		for name, q := range s.members() {
+			if win := s.act.windows[name]; win != nil && s.act.numbers[name] != 0 && win.pushAck < upTo {
+				cmds = append(cmds, s.newAck(q, 0))
 			}
-			upTo := s.lastPushReceivedByAll()
-			for name, q := range s.members() {
-				if win := s.act.windows[name]; win != nil && s.act.numbers[name] != 0 && win.pushAck < upTo {
-					cmds = append(cmds, &wire.Command{Kind: &wire.Command_Ack{Ack: &wire.Ack{
-						Session: s.id, Epoch: s.act.epoch, Owner: s.act.owner, Client: q.att.client, PushAck: q.received,
-					}}})
-				}
-			}
-			return cmds
-		},
-		done: func(s *session, res []*wire.Result, err error) {
-			if err != nil || s.act == nil {
-				return
-			}
-			for i, r := range res {
-				if r.GetCode() != wire.Code_OK || r.GetBefore() != s.act.change {
-					s.stale = true
-					return
-				}
-				s.act.ackPushes(cmds[i].GetAck().GetClient(), cmds[i].GetAck().GetPushAck())
-				s.act.change, s.act.last = r.GetAfter(), r.GetPosition()
-			}
-		},
-	})
+		}
+		return cmds
+	}))
 }
 
 // lastPushReceivedByAll returns the highest push that all attached clients have
 // acknowledged.
 func (s *session) lastPushReceivedByAll() uint64 {
-	low := s.act.next - 1
+	low := s.act.outbox.next - 1
 	for name := range s.act.numbers {
 		if q := s.queues[name]; q != nil {
 			low = min(low, q.received)

@@ -2,29 +2,28 @@ package worker
 
 import (
 	"github.com/cespare/xxhash/v2"
-	"github.com/tidwall/btree"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// activation is the in-memory copy of the row of a session that this worker
-// serves. It is built from the result of a committed command, and advanced only
-// by results that follow it without a gap.
+// activation is the owner's copy of a session that it serves. It is built from the result of a committed command, and
+// advanced only by results that follow it without a gap. Keys and pushes that a partial row leaves out stay in the local
+// replica; see replica.go.
 type activation struct {
 	epoch uint64
 	owner *wire.Owner // this worker, with the incarnation that serves the session
 
-	// Invariant: state, windows and outbox are the row at change position
-	// change; nothing uncommitted is ever in them.
+	// Invariant: keys, timers, members, windows and outbox are those at change position change; nothing uncommitted is
+	// ever in them.
 	change uint64
 	committed
-	queried       *btree.Map[string, []byte] // a copy of state for queries; nil until the first query after a change
+	allKeys       *allKeys    // nil if the activation was built from a partial row
+	recentKeys    *recentKeys // nil unless it was
 	windows       map[string]*window
-	outbox        []*wire.Push
-	next          uint64            // seq of the next push
-	offered       uint64            // the value of next when pushes were last sent to all listeners
+	outbox        outbox
+	offered       uint64            // the value of outbox.next when pushes were last sent to all listeners
 	sent          *wire.ServerFrame // the frame of the last push, shared by all its recipients
 	closing       bool              // a handler has closed the session; see close.go
 	presence      presence
@@ -32,7 +31,7 @@ type activation struct {
 	history       historyWait
 	ttlUS         uint64 // the session's TTL in microseconds; 0 for a shared session
 	life          wire.Life
-	secretVersion uint64 // copied from the row when the activation was built
+	secretVersion uint64 // as of the last row
 	opening       uint64 // differs between sessions of the same id, also where their first epochs are equal
 	opener        string // identity of the client that opened the session
 
@@ -72,62 +71,72 @@ type window struct {
 	identity string
 }
 
+// newActivation returns the activation of a row that was committed at position. A partial row must have been completed.
 func newActivation(row *wire.SessionRow, position uint64) *activation {
 	a := &activation{
-		epoch:  row.GetEpoch(),
+		epoch: row.GetEpoch(), owner: row.GetOwner(), life: row.Life(), first: position,
 		opener: row.GetIdentity(), opening: xxhash.Sum64(row.GetOpenNonce()) + row.GetFirstEpoch(),
-
-		stateVersion: row.GetStateVersion(), label: handler.NewLabel(),
-
-		life: row.Life(), secretVersion: row.GetSecretVersion(),
-		owner:     row.GetOwner(),
-		change:    row.GetChange(),
-		committed: committed{state: new(btree.Map[string, []byte]), timers: row.GetTimers(), members: row.GetMembers()},
-		windows:   make(map[string]*window, len(row.GetClients())),
-		outbox:    row.GetOutbox(),
-		next:      row.GetPushNext(),
-		numbers:   make(map[string]uint64, len(row.GetAttachments())),
-		first:     position,
-		last:      position,
+		stateVersion: row.GetStateVersion(), label: handler.NewLabel(), closing: row.GetClosing(),
+		committed: committed{bytes: int(row.GetStateBytes()), timers: row.GetTimers(), members: row.GetMembers()},
+		outbox:    outbox{next: row.GetPushNext(), last: row.GetOutbox()},
 	}
 	if !row.GetShared() {
 		a.ttlUS = row.GetTtlUs()
 	}
-	for _, c := range row.GetState() {
-		a.state.Load(c.GetKey(), c.GetValue())
-		a.bytes += len(c.GetKey()) + len(c.GetValue()) + wire.EntryOverheadBytes
+	if row.GetPartial() {
+		a.recentKeys = &recentKeys{}
+	} else {
+		a.allKeys = newAllKeys(row.GetState())
 	}
-	for _, al := range row.GetTimers() {
-		a.bytes += state.TimerBytes(al)
-	}
-	a.closing, a.presence.changed = row.GetClosing(), true
-	for _, c := range row.GetClients() {
-		win := &window{
-			last: c.GetLast(), ack: c.GetAck(), pushAck: c.GetPushAck(), replies: make(map[uint64]*wire.Reply, len(c.GetReplies())),
-			identity: c.GetIdentity(),
-		}
-		for _, r := range c.GetReplies() {
-			win.replies[r.GetReply().GetSeq()] = r.GetReply()
-		}
-		a.windows[string(c.GetClient())] = win
-	}
-	for _, at := range row.GetAttachments() {
-		a.numbers[string(at.GetClient())] = at.GetNumber()
-	}
+	a.adoptHeader(row, position)
 	return a
 }
 
-// applyCommand applies a committed Write or Cancel of this worker, whose result followed the
-// activation without a gap.
-func (a *activation) applyCommand(cmd *wire.Command, res *wire.Result) {
-	a.change, a.last = res.GetAfter(), res.GetPosition()
-	if c := cmd.GetCancel(); c != nil {
-		a.cacheReply(c.GetClient(), c.GetSeq(), c.GetAck(), res.GetReply())
-		return
+// adoptHeader takes from a row all that an Attach may change. The row is the activation's, or follows it directly.
+func (a *activation) adoptHeader(row *wire.SessionRow, position uint64) {
+	a.change, a.last, a.secretVersion = row.GetChange(), max(a.last, position), row.GetSecretVersion()
+	a.outbox.resize(row.GetOutboxPushes())
+	former := a.windows
+	a.windows = make(map[string]*window, len(row.GetClients()))
+	for _, c := range row.GetClients() {
+		win := &window{last: c.GetLast(), ack: c.GetAck(), pushAck: c.GetPushAck(), identity: c.GetIdentity()}
+		if old := former[string(c.GetClient())]; old != nil && old.last == win.last { // otherwise the log has evicted old
+			win.replies = old.replies
+		} else {
+			win.replies = make(map[uint64]*wire.Reply, len(c.GetReplies()))
+			for _, r := range c.GetReplies() {
+				win.replies[r.GetReply().GetSeq()] = r.GetReply()
+			}
+		}
+		a.windows[string(c.GetClient())] = win
 	}
-	w := cmd.GetWrite()
-	for _, c := range w.GetChanges() {
-		a.applyChange(c)
+	a.numbers = make(map[string]uint64, len(row.GetAttachments()))
+	for _, at := range row.GetAttachments() {
+		a.numbers[string(at.GetClient())] = at.GetNumber()
+	}
+	a.presence.invalidate()
+}
+
+// applyCommand applies a Write, a Cancel or an Ack of this worker, which has taken effect directly after the activation's
+// last change.
+func (a *activation) applyCommand(cmd *wire.Command, res *wire.Result) {
+	switch k := cmd.GetKind().(type) {
+	case *wire.Command_Write:
+		a.applyWrite(k.Write, res)
+	case *wire.Command_Cancel:
+		a.cacheReply(k.Cancel.GetClient(), k.Cancel.GetSeq(), k.Cancel.GetAck(), res.GetReply())
+	case *wire.Command_Ack:
+		a.acknowledge(k.Ack.GetClient(), k.Ack.GetAck(), k.Ack.GetPushAck())
+	}
+	a.change, a.last, a.bytes = res.GetAfter(), res.GetPosition(), int(res.GetStateBytes())
+	a.outbox.resize(res.GetOutboxPushes())
+}
+
+func (a *activation) applyWrite(w *wire.Write, res *wire.Result) {
+	if a.allKeys != nil {
+		a.allKeys.apply(w.GetChanges())
+	} else {
+		a.recentKeys.add(w.GetChanges(), res.GetPosition())
 	}
 	if w.GetTimer() != nil || len(w.GetTimers()) > 0 {
 		a.applyTimerChanges(w, res)
@@ -144,25 +153,9 @@ func (a *activation) applyCommand(cmd *wire.Command, res *wire.Result) {
 	}
 	if from := w.GetClient(); from != nil {
 		a.cacheReply(from.GetInstance(), from.GetSeq(), from.GetAck(), w.GetReply())
-		a.ackPushes(from.GetInstance(), from.GetPushAck())
+		a.acknowledge(from.GetInstance(), from.GetAck(), from.GetPushAck())
 	}
-	for _, p := range w.GetPushes() {
-		a.outbox = append(a.outbox, &wire.Push{Seq: a.next, Payload: p})
-		a.next++
-	}
-	a.trimOutbox()
-}
-
-// trimOutbox drops the oldest pushes beyond the outbox's limits, as the store
-// does.
-func (a *activation) trimOutbox() {
-	kept, bytes := len(a.outbox), 0
-	for ; kept > 0 && len(a.outbox)-kept < wire.OutboxMax; kept-- {
-		if bytes += len(a.outbox[kept-1].GetPayload()); bytes > wire.OutboxBytesMax {
-			break
-		}
-	}
-	a.outbox = a.outbox[kept:]
+	a.outbox.add(w.GetPushes())
 }
 
 // clientIdentity returns a client's identity, from the application's authorization.
@@ -171,42 +164,6 @@ func (a *activation) clientIdentity(client string) string {
 		return win.identity
 	}
 	return ""
-}
-
-// stateSnapshot returns an immutable copy of the current state. All queries between
-// two writes share it. The session's mutex is held.
-func (a *activation) stateSnapshot() *btree.Map[string, []byte] {
-	if a.queried == nil {
-		a.queried = a.state.Copy()
-	}
-	return a.queried
-}
-
-func (a *activation) applyChange(c *wire.Change) {
-	a.queried = nil
-	if c.GetDelete() {
-		if old, ok := a.state.Delete(c.GetKey()); ok {
-			a.bytes -= len(c.GetKey()) + len(old) + wire.EntryOverheadBytes
-		}
-		return
-	}
-	old, had := a.state.Set(c.GetKey(), c.GetValue())
-	if had {
-		a.bytes += len(c.GetValue()) - len(old)
-	} else {
-		a.bytes += len(c.GetKey()) + len(c.GetValue()) + wire.EntryOverheadBytes
-	}
-}
-
-// nextPushAfter returns the seq of the next push for a client that has been sent
-// all pushes up to sent.
-func (a *activation) nextPushAfter(sent uint64) uint64 {
-	for _, p := range a.outbox {
-		if p.GetSeq() > sent {
-			return p.GetSeq()
-		}
-	}
-	return a.next
 }
 
 // cacheReply stores the reply to seq in the client's window, and drops the replies
@@ -218,10 +175,10 @@ func (a *activation) cacheReply(client []byte, seq, ack uint64, reply *wire.Repl
 	}
 	win.last = max(win.last, seq)
 	win.replies[seq] = reply
-	a.ackReplies(win, ack)
+	win.ackReplies(ack)
 }
 
-func (a *activation) ackReplies(win *window, ack uint64) {
+func (win *window) ackReplies(ack uint64) {
 	if ack <= win.ack {
 		return
 	}
@@ -233,24 +190,10 @@ func (a *activation) ackReplies(win *window, ack uint64) {
 	}
 }
 
-// ackPushes records a client's acknowledgement of pushes, and drops the pushes
-// that every attached client has received.
-func (a *activation) ackPushes(client []byte, pushAck uint64) {
-	win := a.windows[string(client)]
-	pushAck = min(pushAck, a.next-1) // a push that was not sent cannot be acknowledged
-	if win == nil || pushAck <= win.pushAck {
-		return
+// acknowledge records that a client has received the replies below ack, and the pushes up to pushAck.
+func (a *activation) acknowledge(client []byte, ack, pushAck uint64) {
+	if win := a.windows[string(client)]; win != nil {
+		win.ackReplies(ack)
+		win.pushAck = max(win.pushAck, min(pushAck, a.outbox.next-1)) // a push that was not sent cannot be acknowledged
 	}
-	win.pushAck = pushAck
-	low := pushAck
-	for id := range a.numbers {
-		if other := a.windows[id]; other != nil {
-			low = min(low, other.pushAck)
-		}
-	}
-	keep := 0
-	for keep < len(a.outbox) && a.outbox[keep].GetSeq() <= low {
-		keep++
-	}
-	a.outbox = a.outbox[keep:]
 }

@@ -5,29 +5,21 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/tidwall/btree"
-
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// committed is the part of a session's row that handlers read. With AttachedMembers it implements handler.State.
+// committed is the part of a session that handlers read, besides its keys and its attached members.
 type committed struct {
-	state   *btree.Map[string, []byte]
-	bytes   int            // total size of state and timers
+	bytes   int            // total size of keys and timers
 	timers  []*wire.Timer  // in no order; copied on change, because queries share it
 	members []*wire.Member // sorted by id; likewise
 }
 
-func (c *committed) Get(key string) ([]byte, bool)           { return c.state.Get(key) }
 func (c *committed) Bytes() int                              { return c.bytes }
 func (c *committed) Timers() iter.Seq[*wire.Timer]           { return slices.Values(c.timers) }
 func (c *committed) RecordedMembers() iter.Seq[*wire.Member] { return slices.Values(c.members) }
-
-func (c *committed) Keys(from string) iter.Seq2[string, []byte] {
-	return func(yield func(string, []byte) bool) { c.state.Ascend(from, yield) }
-}
 
 func (c *committed) Timer(id *wire.TimerID) *wire.Timer {
 	if i := c.indexOfTimer(id); i >= 0 {
@@ -50,7 +42,6 @@ func (c *committed) applyTimerChanges(w *wire.Write, res *wire.Result) {
 	for _, change := range w.GetTimers() {
 		c.dropTimer(change.GetId())
 		if t := state.TimerAfter(change, before.Timer(change.GetId()), res.GetTimeUs(), res.GetPosition()); t != nil {
-			c.bytes += state.TimerBytes(t)
 			c.timers = append(c.timers, t)
 		}
 	}
@@ -58,7 +49,6 @@ func (c *committed) applyTimerChanges(w *wire.Write, res *wire.Result) {
 
 func (c *committed) dropTimer(id *wire.TimerID) {
 	if i := c.indexOfTimer(id); i >= 0 {
-		c.bytes -= state.TimerBytes(c.timers[i])
 		c.timers = slices.Delete(c.timers, i, i+1)
 	}
 }
@@ -86,14 +76,20 @@ func (c *committed) applyMemberChanges(changes []*wire.MemberChange, position ui
 // version is an immutable copy of an activation's state, on which a query runs. It implements handler.State.
 type version struct {
 	committed
+	keyReader
 	attached []handler.Member
 }
 
 func (v *version) AttachedMembers() []handler.Member { return v.attached }
 
-// currentVersion returns the activation's present state. The session's mutex is held.
-func (a *activation) currentVersion() version {
-	v := version{a.committed, a.cachedMembers()}
-	v.state = a.stateSnapshot()
-	return v
+// versionWith returns the activation's present state, given its keys. The session's mutex is held.
+func (a *activation) versionWith(keys keyReader) version {
+	return version{a.committed, keys, a.cachedMembers()}
+}
+
+// batchState is the state on which a batch runs. It implements handler.State, and needs no copy, because nothing changes
+// the activation while handlers run.
+type batchState struct {
+	*activation
+	keyReader
 }

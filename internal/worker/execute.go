@@ -29,6 +29,7 @@ type batch struct {
 	refusal *wire.Error
 
 	// The following fields are set while the handlers run.
+	state batchState
 	over  *handler.Overlay
 	cmds  []*wire.Command // of the first requests
 	err   error           // if set, why the request after those has no command
@@ -92,10 +93,26 @@ func (b *batch) add(r *request) bool {
 	return true
 }
 
+// bindState gives the batch the state on which it runs. If the replica is ahead or far behind, it settles the batch
+// instead, and reports false. s.mu is held.
+func (b *batch) bindState() bool {
+	switch keys, ok := b.s.readKeys(false); {
+	case !ok:
+		b.s.stale = true
+		b.settle(nil, nil)
+	case b.act.recentKeys != nil && b.act.recentKeys.isFull():
+		b.settle(nil, errReplicaLags)
+	default:
+		b.state = batchState{b.act, keys}
+		return true
+	}
+	return false
+}
+
 // runHandlers runs the requests in order and builds their commands, until the batch is full or a request has no
 // command. The session's mutex is not held.
 func (b *batch) runHandlers() {
-	b.over = handler.NewOverlay(b.s.w.app, b.act, b.act.label)
+	b.over = handler.NewOverlay(b.s.w.app, &b.state, b.act.label)
 	for _, r := range b.reqs {
 		if b.bytes >= batchBytesMax || b.listBytes > listReplyBytes {
 			return

@@ -103,13 +103,13 @@ func (w *world) enableWaitApplied() {
 }
 
 // rebuild makes the worker "a" load the session's row again.
-func (x *externalWorld) rebuild() {
-	x.idle("a", "s")
-	x.workers["a"].withSession("s", func(s *session) {
+func (w *world) rebuild() {
+	w.idle("a", "s")
+	w.workers["a"].withSession("s", func(s *session) {
 		s.stale = true
 		s.wakeActor()
 	})
-	x.idle("a", "s")
+	w.idle("a", "s")
 }
 
 func TestRepeatedKeyDoesNotRunAgain(t *testing.T) {
@@ -159,6 +159,7 @@ func TestRepeatedKeyWhileStateMachineLags(t *testing.T) {
 // If the owner cannot find the record, the log decides, also in the middle of a list.
 func TestLogDecidesRepeatedKey(t *testing.T) {
 	x := newExternalWorld(t)
+	x.partial.Store(false) // a partial row would wait for the state machine
 	x.lagBehindLog(false)
 	x.want(x.send("b", x.keyed("k", "")), "1")
 	x.rebuild()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"maps"
@@ -25,7 +26,23 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(bothSizes{m}) }
+
+// bothSizes runs all tests a second time with partial rows, unless the command line chooses, or runs benchmarks.
+type bothSizes struct{ *testing.M }
+
+func (m bothSizes) Run() int {
+	code, again := m.M.Run(), true
+	flag.Visit(func(f *flag.Flag) { again = again && f.Name != "partial" && f.Name != "test.bench" })
+	if code != 0 || !again {
+		return code
+	}
+	*partialRows = true
+	if code = m.M.Run(); code != 0 {
+		fmt.Println("these tests fail only with -partial")
+	}
+	return code
+}
 
 // fakeLink is a client's stream.
 type fakeLink struct {
@@ -139,6 +156,10 @@ type world struct {
 	dead   string // the worker that seems dead
 	// catchesUp: a paused replica resumes when its worker waits for it; see lagBehindLog.
 	catchesUp atomic.Bool
+	// partial makes the row of each result partial, as if all sessions were large.
+	partial atomic.Bool
+	// logBytes counts the bytes of the workers' commands, and of their results.
+	logBytes atomic.Int64
 }
 
 // leases answers for the lease of each worker; one that is not in it holds none.
@@ -209,7 +230,12 @@ func newWorld(t testing.TB, names ...string) *world {
 
 // newWorldWith is newWorld with more handlers.
 func newWorldWith(t testing.TB, register func(*testApp), names ...string) *world {
-	w := &world{t: t, log: newTestLog(), replicas: map[string]*memlog.Replica{}, clock: newFakeClock(), workers: map[string]*Worker{}, procs: map[string]*process{}, block: make(chan struct{}), running: make(chan struct{}, 64)}
+	return newWorldOn(t, newTestLogOn(nil), register, names...)
+}
+
+func newWorldOn(t testing.TB, log *testLog, register func(*testApp), names ...string) *world {
+	w := &world{t: t, log: log, replicas: map[string]*memlog.Replica{}, clock: newFakeClock(), workers: map[string]*Worker{}, procs: map[string]*process{}, block: make(chan struct{}), running: make(chan struct{}, 64)}
+	w.partial.Store(*partialRows)
 	w.mux = testMux(w)
 	register(w.mux)
 	w.must(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster-of-tests")}}})
@@ -220,8 +246,9 @@ func newWorldWith(t testing.TB, register func(*testApp), names ...string) *world
 		replica.Sync()
 		w.procs[name], w.replicas[name] = p, replica
 		wk := New(Config{
-			ID: name, Self: func() *wire.NodeInfo { return &wire.NodeInfo{Id: name, Name: name} }, ClusterID: func() []byte { return []byte("cluster-of-tests") }, Log: processLog{w.log, p}, View: replica.View,
+			ID: name, Self: func() *wire.NodeInfo { return &wire.NodeInfo{Id: name, Name: name} }, ClusterID: func() []byte { return []byte("cluster-of-tests") }, Log: processLog{resultLog{w.log, w}, p}, View: replica.View,
 			Peers: peers{w}, App: w.mux, Clock: w.clock, Rand: rand.Reader, Seals: w.sealsOf(name), Lease: w.leases.of(name),
+			WaitApplied: replica.WaitApplied, CatchUp: replica.CatchUp,
 			Alive: func(id string) (alive, known bool) { return id != w.dead, true },
 		})
 		wk.SetIncarnation(res.GetEpoch())

@@ -2,9 +2,7 @@ package worker
 
 import (
 	"cmp"
-	"context"
 	"slices"
-	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -12,15 +10,11 @@ import (
 
 // The log decides whether a call with an idempotency key takes effect (I1). The owner looks the key up
 // first, so that the handler of a repeat does not run. The local state machine may lag, so the owner
-// also searches the running batch, and the records that it has committed recently.
+// also searches the running batch, and the records that it has committed recently. If the state machine
+// stays further behind for catchUpTime, the handler of a repeat may run, and the log drops its changes.
 
-const (
-	// recentRecordsMax bounds an activation's recent records.
-	recentRecordsMax = 256
-	// catchUpTime bounds the wait for the local state machine. After it, the handler of a repeat
-	// may run, and the log drops its changes.
-	catchUpTime = time.Second
-)
+// recentRecordsMax bounds an activation's recent records.
+const recentRecordsMax = 256
 
 // recentRecords holds the records of a session that the local state machine may lack. Only the
 // session's one batch at a time uses it.
@@ -34,12 +28,6 @@ type recentRecord struct {
 	index uint64
 	call  *wire.KeyedCall
 	reply *wire.Reply
-}
-
-// startAfter sets base for an activation that was built from res. The command itself added no record,
-// so the local state machine only needs the row's previous change, which it has usually applied.
-func (t *recentRecords) startAfter(res *wire.Result) {
-	t.base = cmp.Or(res.GetBefore(), res.GetRow().GetChange()) >> store.PositionBits
 }
 
 // add notes the record of a Write that was committed at position, if it has one.
@@ -96,19 +84,6 @@ func replyIfSameCall(repeat, first *wire.KeyedCall, reply *wire.Reply) (*wire.Re
 		return nil, wire.Code_IDEMPOTENCY_KEY_REUSED
 	}
 	return reply, wire.Code_OK
-}
-
-// awaitApplied reports whether the local state machine has applied a log index within catchUpTime.
-func (w *Worker) awaitApplied(index uint64) bool {
-	return w.cfg.WaitApplied != nil && w.awaitBriefly(func(ctx context.Context) error { return w.cfg.WaitApplied(ctx, index) })
-}
-
-// awaitBriefly reports whether wait succeeds within catchUpTime.
-func (w *Worker) awaitBriefly(wait func(context.Context) error) bool {
-	ctx, cancel := context.WithCancel(w.ctx)
-	defer cancel()
-	defer w.cfg.Clock.AfterFunc(catchUpTime, cancel).Stop()
-	return wait(ctx) == nil
 }
 
 // countKeyOutcome counts a call that was answered from a record, or was refused because of its key.

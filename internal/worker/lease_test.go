@@ -108,7 +108,9 @@ func TestLeaseReadShowsNothingUncommitted(t *testing.T) {
 	other.underLease(other.query("get", "k"), "none")
 	p.Apply()
 	w.log.Flush()
-	other.underLease(other.query("get", "k"), "none") // committed, but not known here
+	if !w.partial.Load() { // otherwise the query waits; see TestReplicaIsAhead
+		other.underLease(other.query("get", "k"), "none") // committed, but not known here
+	}
 	c.silent()
 	p.Answer()
 	c.ok(seq, "k")

@@ -39,7 +39,7 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 		}
 		lost := f.GetEpoch() != 0 && f.GetEpoch() < s.act.epoch && s.w.live.IsLostInEpoch(s.id, s.act.epoch)
 		if att.sent == 0 && f.GetFresh() { // a new listener gets the outbox, but not the history
-			att.sent = s.act.nextPushAfter(0) - 1
+			att.sent = s.act.outbox.firstSeq() - 1
 			att.pushAcked = att.sent
 		}
 		s.sendAttached(att, false, lost)

@@ -8,9 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/table"
 )
 
 // patience bounds what a test waits for before it fails; nothing is concluded
@@ -20,16 +23,40 @@ const patience = 20 * time.Second
 // replicaLag is real time, or a bubble's, and not that of the fakeClock.
 var replicaLag = flag.Duration("lag", 0, "how long after its commit a worker's local replica applies an entry")
 
+var partialRows = flag.Bool("partial", false, "treat every session as a large one, of which results carry only the header")
+
+// resultLog is a worker's log. It implements world.partial and world.logBytes.
+type resultLog struct {
+	Log
+	w *world
+}
+
+func (l resultLog) Propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
+	l.Log.Propose(cmds, func(res []*wire.Result, err error) {
+		for i, r := range res {
+			if row := r.GetRow(); row != nil && l.w.partial.Load() {
+				row.State, row.Outbox, row.Timers, row.Members, row.Partial = nil, nil, nil, nil, true
+				for _, c := range row.GetClients() {
+					c.Replies = nil
+				}
+			}
+			l.w.logBytes.Add(int64(proto.Size(cmds[i]) + proto.Size(r)))
+		}
+		done(res, err)
+	})
+}
+
 // testLog is a log whose time moves by a microsecond with each entry, and when the test says so.
 type testLog struct {
 	*memlog.Log
 	timeUS atomic.Uint64
 }
 
-func newTestLog() *testLog {
+// newTestLogOn returns a log whose replicas use the engines that newEngine returns, if it is set.
+func newTestLogOn(newEngine func() table.Engine) *testLog {
 	l := &testLog{}
 	l.timeUS.Store(1)
-	l.Log = memlog.New(memlog.Config{Stamp: func() (uint64, int64) { return l.timeUS.Add(1), 0 }})
+	l.Log = memlog.New(memlog.Config{NewEngine: newEngine, Stamp: func() (uint64, int64) { return l.timeUS.Add(1), 0 }})
 	return l
 }
 

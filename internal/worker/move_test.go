@@ -56,9 +56,15 @@ func (mv *move) invite(c *client) *client {
 
 func (mv *move) warm(c *client, token []byte) *client {
 	mv.t.Helper()
+	return mv.warmAfter(c, token, 0)
+}
+
+// warmAfter is warm for a client that has the pushes up to pushAck.
+func (mv *move) warmAfter(c *client, token []byte, pushAck uint64) *client {
+	mv.t.Helper()
 	warm := *c
 	warm.serve(mv.to.cfg.ID, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
-		Session: c.session, Instance: c.instance, Token: token, Migration: mv.m.GetId(),
+		Session: c.session, Instance: c.instance, Token: token, Migration: mv.m.GetId(), PushAck: pushAck,
 	}}})
 	warm.until("Warm", func(f *wire.ServerFrame) bool { return f.GetWarm() != nil })
 	resp, err := mv.to.Target().AwaitWarm(context.Background(), &wire.WarmReq{Migration: mv.m.GetId(), Clients: [][]byte{c.instance}})

@@ -12,7 +12,7 @@ import (
 
 // nodeQuery is a query from the application on a node. On an active session it runs like a
 // client's query (see read.go). Activating a session costs a log entry, so a query of an
-// inactive session runs on the row in the local state machine.
+// inactive session runs on a view of the local replica.
 type nodeQuery struct {
 	w      *Worker
 	sum    store.Summary
@@ -22,13 +22,13 @@ type nodeQuery struct {
 
 func (q nodeQuery) serve(ctx context.Context) (*wire.CallResp, error) {
 	defer context.AfterFunc(ctx, func() { q.req.caller.abandon(errGaveUp) })()
-	if !q.isActive() && !q.w.app.Hooks().KeepsLiveState() && q.w.cfg.WaitApplied != nil {
-		act, err := q.loadInactiveRow(ctx)
+	if !q.isActive() && !q.w.app.Hooks().KeepsLiveState() {
+		rd, err := q.bindToReplica(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if act != nil {
-			return q.run(q.bind(act)), nil
+		if rd != nil {
+			return q.run(rd), nil
 		}
 	}
 	rd, err := q.bindToActivation(ctx)
@@ -47,31 +47,32 @@ func (q nodeQuery) isActive() bool {
 	return s != nil && s.isActive()
 }
 
-// loadInactiveRow returns a private copy of the session's latest row. It returns nil if the
-// session has become active: the row may then be ahead of the activation, on which the next
-// query runs. It also returns nil if the row needs an upgrade, which only an activation runs.
-func (q nodeQuery) loadInactiveRow(ctx context.Context) (*activation, error) {
+// bindToReplica binds the query to the session's latest state in the local replica. It returns nil if the
+// session has become active: the replica may then be ahead of the activation, on which the next
+// query runs. It also returns nil if the session needs an upgrade, which only an activation runs.
+func (q nodeQuery) bindToReplica(ctx context.Context) (*read, error) {
 	position, ok := q.proposeMarker(ctx, q.sum.Owner)
 	if !ok || q.w.cfg.WaitApplied(ctx, position>>store.PositionBits) != nil {
 		return nil, errNotOwner
 	}
-	var row *wire.SessionRow
-	q.w.cfg.View(func(st *store.Reader) { row = st.Row(q.sum.ID) })
+	view := q.w.viewSession(q.sum.ID)
 	switch {
-	case !q.w.isOwner(row.GetOwner()):
+	case view == nil || !q.w.isOwner(view.Owner.Proto()):
 		return nil, errNotOwner
-	case q.isActive(), row.GetStateVersion() < q.w.stateVersion:
+	case q.isActive(), view.StateVersion < q.w.stateVersion:
 		return nil, nil
 	}
+	row := view.Describe()
+	view.AddWork(row)
 	act := newActivation(row, row.GetChange())
 	act.label, act.guard, act.since = labelOfRow(row), q.w.newCrashGuard(row), q.w.cfg.LogTime()
-	return act, nil
+	return q.bind(act, view), nil
 }
 
 // bind binds the query to the current version of an activation's state.
-func (q nodeQuery) bind(act *activation) *read {
-	rd := &read{act: act, req: q.req, lastPush: wire.PushCursor{Life: act.life, Seq: act.next - 1}}
-	rd.bind(q.w, handler.Fence{Session: q.sum.ID, Epoch: act.epoch, Client: q.client, Seq: q.req.seq, Identity: act.opener})
+func (q nodeQuery) bind(act *activation, keys keyReader) *read {
+	rd := &read{act: act, req: q.req, lastPush: wire.PushCursor{Life: act.life, Seq: act.outbox.next - 1}}
+	rd.bind(q.w, keys, handler.Fence{Session: q.sum.ID, Epoch: act.epoch, Client: q.client, Seq: q.req.seq, Identity: act.opener})
 	return rd
 }
 
@@ -80,17 +81,28 @@ func (q nodeQuery) bind(act *activation) *read {
 func (q nodeQuery) bindToActivation(ctx context.Context) (*read, error) {
 	var rd *read
 	done := make(chan struct{})
-	bind := func(s *session) {
+	// tryBind reports false, and does nothing, if the replica is ahead of the activation.
+	tryBind := func(s *session) bool {
 		if s.service() == serviceServing && !s.upgrade.isPending(s) {
-			rd = q.bind(s.act)
+			keys, ok := s.readKeys(true)
+			if !ok {
+				return false
+			}
+			rd = q.bind(s.act, keys)
 			rd.refusal = s.upgrade.refusal(s)
 		}
 		close(done)
+		return true
+	}
+	bind := func(s *session) { // no command is in flight
+		if !tryBind(s) {
+			s.stale = true
+			close(done)
+		}
 	}
 	wake := activateOp(q.sum)
 	q.w.withSession(q.sum.ID, func(s *session) {
-		if s.act != nil {
-			bind(s)
+		if s.act != nil && tryBind(s) {
 			return
 		}
 		s.enqueueOp(op{

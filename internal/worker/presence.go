@@ -36,7 +36,7 @@ type missingMembers struct {
 	until   time.Duration // by the worker's clock
 }
 
-// invalidate notes that a client has detached.
+// invalidate notes that a client has attached or detached.
 func (p *presence) invalidate() { p.changed, p.attached = true, nil }
 
 // cachedMembers is AttachedMembers with a cache. The result is immutable. The session's mutex is held.

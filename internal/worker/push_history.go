@@ -5,10 +5,10 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The outbox keeps pushes only until the members have received them. A listener gets earlier pushes from
-// the push history of the local state machine, which may lag behind the activation.
+// An activation has at most the pushes of its outbox in memory. Clients get earlier pushes from the session's log of pushes
+// in the local replica. Only a listener can have to wait for it: the replica has all pushes that a partial row left out.
 
-// pastPushBatchBytes limits one read of the history to as many pushes as a listener may have in flight.
+// pastPushBatchBytes limits one read of the history to as many pushes as a client may have in flight.
 const pastPushBatchBytes = wire.OutboxMax * wire.PastPushOverheadBytes
 
 // historyWait is an activation's wait for the local state machine, on behalf of all its listeners.
@@ -18,13 +18,22 @@ type historyWait struct {
 	settled uint64
 }
 
-// pastPushes serves a session's listeners from the push history. Its methods need the session's mutex.
+// pastPushes serves a session's clients from the replica's log of pushes. Its methods need the session's mutex.
 type pastPushes struct{ s *session }
 
 // isBehindOutbox reports whether a listener's next push is no longer in the outbox.
 func (h pastPushes) isBehindOutbox(att *attachment) bool {
-	act := h.s.act
-	return att.listens && att.sent+1 < act.next-uint64(len(act.outbox))
+	return att.listens && att.sent < h.s.act.outbox.firstSeq()-1
+}
+
+// resumeAfter returns the seq after which a client continues, and whether that lies before the pushes in memory. Only a
+// listener gets pushes that have left the outbox.
+func (h pastPushes) resumeAfter(att *attachment) (seq uint64, isPast bool) {
+	out := &h.s.act.outbox
+	if seq = min(att.sent, out.next-1); !att.listens {
+		seq = max(seq, out.firstSeq()-1)
+	}
+	return seq, seq+1 < out.firstSeqInMemory()
 }
 
 // read returns the next pushes after seq that the local history holds. If there are none,
@@ -44,39 +53,39 @@ func (h pastPushes) read(seq uint64, maxBytes int) (pushes []*wire.Push, lags bo
 
 // firstSeqFor returns the seq of the next push that a client will get.
 func (h pastPushes) firstSeqFor(att *attachment) uint64 {
-	s := h.s
-	first := s.act.nextPushAfter(att.sent)
-	if !h.isBehindOutbox(att) {
-		return first
+	seq, isPast := h.resumeAfter(att)
+	if !isPast {
+		return seq + 1
 	}
-	switch pushes, lags := h.read(att.sent, 1); {
+	inMemory := h.s.act.outbox.firstSeqInMemory()
+	switch pushes, lags := h.read(seq, 1); {
 	case lags:
-		return att.sent + 1
+		return seq + 1
 	case len(pushes) > 0:
-		return min(first, pushes[0].GetSeq())
+		return min(inMemory, pushes[0].GetSeq())
 	}
-	return first
+	return inMemory
 }
 
-// send sends a listener the pushes that precede the outbox. It reports false if the
-// outbox's pushes must wait, for an acknowledgement or for the local state machine.
+// send sends a client the pushes that precede those in memory. It reports false if the latter must wait, for an
+// acknowledgement or for the replica.
 func (h pastPushes) send(att *attachment) bool {
 	s := h.s
-	for h.isBehindOutbox(att) {
+	for seq, isPast := h.resumeAfter(att); isPast; seq, isPast = h.resumeAfter(att) {
 		if att.awaitsAck || att.sent >= att.pushAcked+wire.OutboxMax {
 			return false
 		}
-		pushes, lags := h.read(att.sent, pastPushBatchBytes)
+		pushes, lags := h.read(seq, pastPushBatchBytes)
 		if lags {
 			h.sendAfterCatchUp()
 			return false
 		}
-		outboxFirst := s.act.nextPushAfter(att.sent)
-		if len(pushes) == 0 || pushes[0].GetSeq() >= outboxFirst {
+		inMemory := s.act.outbox.firstSeqInMemory()
+		if len(pushes) == 0 || pushes[0].GetSeq() >= inMemory {
 			break
 		}
 		for _, p := range pushes {
-			if p.GetSeq() < outboxFirst && !s.sendPush(att, p) {
+			if p.GetSeq() < inMemory && !s.sendPush(att, p) {
 				return false
 			}
 		}
@@ -93,7 +102,7 @@ func (h pastPushes) sendAfterCatchUp() {
 		return
 	}
 	act.history.running = true
-	index, next := act.change>>store.PositionBits, act.next
+	index, next := act.change>>store.PositionBits, act.outbox.next
 	s.w.spawn(func() {
 		s.w.awaitApplied(index)
 		s.mu.Lock()

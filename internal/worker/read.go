@@ -45,8 +45,8 @@ type read struct {
 }
 
 // admitQuery returns the query if it can run now. It queues a query that must
-// wait for its client's earlier writes, a stale activation or an upgrade. s.mu is
-// held.
+// wait for its client's earlier writes, a stale activation, an upgrade or a result.
+// s.mu is held.
 func (s *session) admitQuery(q *queue, r *request) *read {
 	if s.freeze != nil {
 		return nil // the client resends the query: to the target, or here if the move aborts
@@ -60,7 +60,11 @@ func (s *session) admitQuery(q *queue, r *request) *read {
 		q.reads = append(q.reads, r)
 		return nil
 	}
-	return s.newRead(q.att, r)
+	rd := s.newRead(q, r)
+	if rd == nil {
+		q.reads = append(q.reads, r)
+	}
+	return rd
 }
 
 // isBehindWrite reports whether query r must wait for an earlier write of its
@@ -74,10 +78,17 @@ func (s *session) isBehindWrite(q *queue, r *request) bool {
 	return false
 }
 
-// newRead binds a query to the current version of the state. s.mu is held.
-func (s *session) newRead(att *attachment, r *request) *read {
+// newRead binds a query to the current version of the state. It returns nil if the replica is ahead; the caller then keeps
+// the query in q.reads. s.mu is held.
+func (s *session) newRead(q *queue, r *request) *read {
+	keys, ok := s.readKeys(true)
+	if !ok {
+		s.startQueriesAfterResult(q)
+		return nil
+	}
+	att := q.att
 	rd := &read{s: s, act: s.act, att: att, req: r, refusal: s.upgrade.refusal(s)}
-	rd.bind(s.w, handler.Fence{Session: s.id, Epoch: s.act.epoch, Client: att.name[:len(att.client)], Seq: r.seq, Identity: att.grant.GetIdentity()})
+	rd.bind(s.w, keys, handler.Fence{Session: s.id, Epoch: s.act.epoch, Client: att.name[:len(att.client)], Seq: r.seq, Identity: att.grant.GetIdentity()})
 	rd.resp.Seq, rd.resp.Attempt, rd.resp.Epoch = r.seq, r.attempt, s.act.epoch
 	rd.resp.Change, rd.resp.Settled = s.act.change, true
 	if !s.w.app.Method(r.method).Quick {
@@ -89,9 +100,24 @@ func (s *session) newRead(att *attachment, r *request) *read {
 	return rd
 }
 
+// startQueriesAfterResult starts a client's queries once no command is in flight. s.mu is held.
+func (s *session) startQueriesAfterResult(q *queue) {
+	if q.awaitsResult {
+		return
+	}
+	q.awaitsResult = true
+	s.enqueueOp(op{park: true, build: func(s *session) []*wire.Command {
+		q.awaitsResult = false
+		if s.markStaleIfReplicaIsAhead(); s.queues[q.att.name] == q {
+			s.startReadyQueries(q)
+		}
+		return nil
+	}})
+}
+
 // bind takes the version of the activation on which the query runs.
-func (rd *read) bind(w *Worker, fence handler.Fence) {
-	rd.run, rd.state, rd.label = handlerRun{w: w, req: rd.req, fence: fence}, rd.act.currentVersion(), rd.act.label
+func (rd *read) bind(w *Worker, keys keyReader, fence handler.Fence) {
+	rd.run, rd.state, rd.label = handlerRun{w: w, req: rd.req, fence: fence}, rd.act.versionWith(keys), rd.act.label
 }
 
 // removeFromPending removes the query from its attachment's pending queries. s.mu is
@@ -112,9 +138,11 @@ func (s *session) startReadyQueries(q *queue) {
 	for _, r := range q.reads {
 		if s.isBehindWrite(q, r) {
 			kept = append(kept, r)
-			continue
+		} else if rd := s.newRead(q, r); rd == nil {
+			kept = append(kept, r)
+		} else {
+			s.w.spawn(rd.runAndRespond)
 		}
-		s.w.spawn(s.newRead(q.att, r).runAndRespond)
 	}
 	clear(q.reads[len(kept):])
 	q.reads = kept

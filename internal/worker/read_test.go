@@ -107,10 +107,8 @@ func TestQueryIsNotAnsweredOnceDisplaced(t *testing.T) {
 	c.silent()
 }
 
-// TestOvertakenQueryIsRefusedUnderTheEpoch: another client of a shared session
-// attaches while a query waits for its marker. The refusal names the epoch: the
-// client passes over answers of lower ones, and would wait for ever.
-func TestOvertakenQueryIsRefusedUnderTheEpoch(t *testing.T) {
+// An attach keeps the activation, and so the queries that run on it.
+func TestAttachDisturbsNoQuery(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", true)
 	g := w.log.Hold(isMarker)
@@ -118,7 +116,22 @@ func TestOvertakenQueryIsRefusedUnderTheEpoch(t *testing.T) {
 	p := g.Next(t)
 	other := w.newClient("s", c.secret)
 	other.attach("a", true)
-	epoch := other.attached().GetEpoch()
+	other.attached()
+	p.Apply().Answer()
+	c.ok(q, "none")
+}
+
+// TestOvertakenQueryIsRefusedUnderTheEpoch: the activation is built again
+// while a query waits for its marker. The refusal names the epoch: the
+// client passes over answers of lower ones, and would wait for ever.
+func TestOvertakenQueryIsRefusedUnderTheEpoch(t *testing.T) {
+	w := newWorld(t, "a")
+	c := w.open("a", "s", true)
+	g := w.log.Hold(isMarker)
+	q := c.query("get", "k")
+	p := g.Next(t)
+	w.rebuild()
+	epoch := c.at.GetEpoch()
 	p.Apply().Answer()
 	if r := c.response(q); r.GetCode() != wire.Code_RETRY || r.GetEpoch() != epoch || epoch == 0 {
 		t.Fatalf("%v, want RETRY under epoch %d", r, epoch)

@@ -115,7 +115,9 @@ type queue struct {
 	acking   bool   // an Ack is queued in ops
 	// ackWanted is set while an acknowledgement was requested and is outstanding.
 	ackWanted bool
-	leaving   bool // the client's Close or Detach is queued in ops
+	// awaitsResult is set while an operation is queued that starts the client's queries.
+	awaitsResult bool
+	leaving      bool // the client's Close or Detach is queued in ops
 }
 
 // request is one run, or the next run, of a handler; or a client's CancelReq.
@@ -254,6 +256,9 @@ func (s *session) runNextBatch() {
 		s.removeIfIdle()
 		return
 	}
+	if !b.bindState() {
+		return
+	}
 	s.running = b
 	s.mu.Unlock()
 	b.runHandlers() // nothing changes the activation meanwhile, because this actor proposes nothing
@@ -278,16 +283,29 @@ func (s *session) commitCommands(cmds []*wire.Command, before func(*session, []*
 			if before != nil && err == nil {
 				before(s, res)
 			}
-			s.mu.Lock()
-			s.enter(actorWorking)
-			settled(res, err)
-			s.mu.Unlock()
+			s.handleResults(res, err, settled)
 			if before != nil {
 				s.w.deactivateIfEpochOver(s.id)
 			}
 			s.runActor()
 		})
 	})
+}
+
+// handleResults calls settled under the mutex. It first completes a partial row from which settled may build an
+// activation. Only a single command returns a row.
+func (s *session) handleResults(res []*wire.Result, err error, settled func([]*wire.Result, error)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil && s.needsReplica(res[0]) {
+		s.mu.Unlock()
+		var completed *wire.Result
+		completed, err = s.w.completeRow(res[0])
+		res = []*wire.Result{completed}
+		s.mu.Lock()
+	}
+	s.enter(actorWorking)
+	settled(res, err)
 }
 
 // isIdle reports whether runActor would find nothing to do. s.mu is held.
@@ -319,10 +337,7 @@ func (s *session) proposeUntilAccepted(cmds []*wire.Command, settled func([]*wir
 				s.proposeUntilAccepted(cmds, settled)
 				return
 			}
-			s.mu.Lock()
-			s.enter(actorWorking)
-			settled(res, err)
-			s.mu.Unlock()
+			s.handleResults(res, err, settled)
 			s.runActor()
 		})
 	})
@@ -389,9 +404,27 @@ func (s *session) detachClientsWithoutStream() {
 	}
 }
 
-// rebuildActivation replaces the activation with the row of a committed command, and ends
-// the streams of clients that are no longer attached.
+// isFollowedBy reports whether the activation is the session just before the command that returned the row in res.
+func (s *session) isFollowedBy(res *wire.Result) bool {
+	return s.act != nil && !s.stale && s.act.epoch == res.GetRow().GetEpoch() && s.act.change == res.GetBefore()
+}
+
+// rebuildActivation brings the activation to the row of a committed command, and ends the streams of clients that are
+// no longer attached. See needsReplica for a partial row.
 func (s *session) rebuildActivation(res *wire.Result) {
+	if s.isFollowedBy(res) {
+		s.act.adoptHeader(res.GetRow(), res.GetPosition())
+	} else {
+		s.replaceActivation(res)
+	}
+	for client, q := range s.queues {
+		if s.act.numbers[client] != q.att.number {
+			s.disconnectDisplacedClient(client, q)
+		}
+	}
+}
+
+func (s *session) replaceActivation(res *wire.Result) {
 	first, since := res.GetPosition(), res.GetRow().GetEpoch()
 	act := newActivation(res.GetRow(), res.GetPosition())
 	act.guard, act.since = s.guardFor(res.GetRow()), s.w.cfg.LogTime()
@@ -403,14 +436,9 @@ func (s *session) rebuildActivation(res *wire.Result) {
 		s.recordServedInterval()
 		s.w.streams.EndEarlierEpochs(s.id, act.epoch)
 	}
-	act.records.startAfter(res)
+	act.records.base = baseIndex(res)
 	act.first, act.streamsSince = first, since
 	s.act, s.stale = act, false
-	for client, q := range s.queues {
-		if s.act.numbers[client] != q.att.number {
-			s.disconnectDisplacedClient(client, q)
-		}
-	}
 }
 
 // disconnectDisplacedClient ends the streams of a client that another client has replaced.
@@ -491,27 +519,23 @@ func (s *session) disconnectAllClients(code wire.Code, message string) {
 // of the session, not only to the caller. s.mu is held.
 func (s *session) sendAllPushes() {
 	for q := range s.clients() {
-		if q.att.listens && s.act.offered == s.act.next {
+		if q.att.listens && s.act.offered == s.act.outbox.next {
 			return // no new push, so skip the loop over possibly thousands of clients
 		}
 		s.sendPushes(q.att)
 	}
-	s.act.offered = s.act.next
+	s.act.offered = s.act.outbox.next
 }
 
 // sendPushes sends an attachment's unsent pushes. A slow client gets no more
 // until it has acknowledged the pushes in flight. By then the outbox may have
 // dropped pushes, and the client notices the gap. s.mu is held.
 func (s *session) sendPushes(att *attachment) {
-	if att.listens && !(pastPushes{s}).send(att) {
+	if !(pastPushes{s}).send(att) {
 		return
 	}
-	out := s.act.outbox
-	if n := s.act.next - 1 - min(att.sent, s.act.next-1); n < uint64(len(out)) {
-		out = out[uint64(len(out))-n:] // only the last n pushes can be new to the client
-	}
-	for _, p := range out {
-		if p.GetSeq() > att.sent && !s.sendPush(att, p) {
+	for _, p := range s.act.outbox.inMemoryAfter(att.sent) {
+		if !s.sendPush(att, p) {
 			return
 		}
 	}

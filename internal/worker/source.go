@@ -388,7 +388,11 @@ func (s *session) unfreeze(m *wire.Migration, f *freeze, claim *wire.Result) boo
 		// flight. Its result belongs to the present activation, and this claim may
 		// be older even if its result arrives later: claim again afterwards.
 		s.stale = s.act != nil
-	case s.act != nil || len(claim.GetRow().GetAttachments()) > 0:
+	case s.act == nil && len(claim.GetRow().GetAttachments()) == 0:
+	case s.needsReplica(claim): // the actor claims again, because it can wait for the replica
+		s.stale = s.act != nil
+		s.ops = append(s.ops, activateOp(store.Summary{Epoch: m.GetSourceEpoch(), Owner: m.GetSource()}))
+	default:
 		s.rebuildActivation(claim)
 		s.detachClientsWithoutStream()
 		s.sendHeldReplies()

@@ -41,7 +41,7 @@ func hasMemberBehind(s *session, giveUp bool) (behind bool) {
 	}
 	for _, q := range s.members() {
 		att := q.att
-		switch backlog := s.act.next - 1 - min(att.pushAcked, s.act.next-1); {
+		switch backlog := s.act.outbox.next - 1 - min(att.pushAcked, s.act.outbox.next-1); {
 		case backlog <= backlogMax || att.sent == att.pushAcked:
 			att.lagging = false
 		case giveUp:

@@ -16,7 +16,11 @@ import (
 type todoSource struct{}
 
 func (todoSource) hasWork(s *session) bool {
-	_, has := s.act.Get("todo")
+	keys, ok := s.readKeys(false)
+	if !ok {
+		return true // the batch finds the activation stale
+	}
+	_, has := keys.Get("todo")
 	return has
 }
 

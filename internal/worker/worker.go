@@ -79,7 +79,7 @@ type Seals interface {
 }
 
 // Config of a Worker. All fields are required but Logger, StallAfter, Lease, CatchUp,
-// WaitApplied, Spread, LogTime, SignPass, Wall and Alive.
+// Spread, LogTime, SignPass, Wall and Alive.
 type Config struct {
 	ID string // the node's id
 	// Self returns this node's name and address for clients. It is not read from
@@ -123,8 +123,7 @@ type Config struct {
 	Spread func() Spread
 	// CatchUp, if set, returns when View shows all that was committed when it was called.
 	CatchUp func(context.Context) error
-	// WaitApplied, if set, returns when View shows the entry with the given index. nil: a
-	// node's query activates its session.
+	// WaitApplied returns when View shows the entry with the given index.
 	WaitApplied func(ctx context.Context, index uint64) error
 	// LogTime, if set, returns the cluster's log time in microseconds, as well as this
 	// node knows it: never ahead, and at most a moment behind. nil: that of the local

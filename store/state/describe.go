@@ -68,7 +68,7 @@ func (r *Reader) Location(id string) *wire.Location {
 }
 
 // SmallBytesMax is the size up to which a session travels whole in the results of commands.
-const SmallBytesMax = 16 << 20
+const SmallBytesMax = 16 << 10
 
 // Row describes a whole session, or returns nil if there is none. Its cost grows with the size of the session.
 func (r *Reader) Row(id string) *wire.SessionRow {

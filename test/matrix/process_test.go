@@ -61,7 +61,7 @@ func newProcess(w *world, id string) *process {
 		ID: id, Self: func() *wire.NodeInfo { return &wire.NodeInfo{Id: id, Name: id} },
 		ClusterID: func() []byte { return clusterID }, Log: p, View: p.view, Peers: peers{p},
 		App: counterApp{}, Clock: clock{p}, Rand: crand.Reader, Seals: seals{},
-		Lease: p.leaseLeft,
+		Lease: p.leaseLeft, WaitApplied: p.replica.WaitApplied,
 		SignPass: func(_ string, _ []byte, g *wire.Grant) []byte { // without a signature
 			pass, _ := proto.Marshal(g)
 			return pass

@@ -14,15 +14,18 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/table"
 )
 
-// Config configures a Log. Both functions are optional. They run while the log is locked, and must not
+// Config configures a Log. All functions are optional. They run while the log is locked, and must not
 // call it.
 type Config struct {
 	// Stamp returns the log time and the wall time of the next entry, in microseconds.
 	Stamp func() (timeUS uint64, wallUS int64)
 	// OnCommit is called after the leader has applied an entry.
 	OnCommit func(cmds []*wire.Command, results []*wire.Result, leader *store.Reader)
+	// NewEngine returns the empty engine of a replica, first for the leader.
+	NewEngine func() table.Engine
 }
 
 // Log is one replicated log. Its methods are safe for concurrent use.

@@ -21,7 +21,13 @@ type Replica struct {
 }
 
 func newReplica(l *Log) *Replica {
-	return &Replica{log: l, state: store.New(), changed: make(chan struct{})}
+	r := &Replica{log: l, changed: make(chan struct{})}
+	if l.cfg.NewEngine == nil {
+		r.state = store.New()
+	} else {
+		r.state, _ = store.Open(l.cfg.NewEngine()) // an empty engine cannot be invalid
+	}
+	return r
 }
 
 // NewReplica returns a replica that applies each entry lag after its commit. It gets the entries that

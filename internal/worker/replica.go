@@ -1,0 +1,111 @@
+package worker
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
+)
+
+// Results come from the leader, so the local replica may be behind an activation, or ahead of it. The owner reads from the
+// replica what results do not carry: the rows of a large session, earlier pushes, and idempotency records.
+//
+// An activation from a partial row begins only when the replica has reached that row, and keeps its own changes until the
+// replica has them. So it never waits for a replica that is behind. A replica that is ahead has applied a command whose
+// result is on its way, and readers wait for that result. If no result is on its way, the activation is stale.
+
+// catchUpTime bounds the waits for the replica that the worker can do without.
+const catchUpTime = time.Second
+
+// awaitReplica returns when the local replica has applied a log index, or ctx has ended.
+func (w *Worker) awaitReplica(ctx context.Context, index uint64) error {
+	var applied uint64
+	if w.cfg.View(func(st *store.Reader) { applied = st.Index() }); applied >= index {
+		return nil
+	}
+	if w.cfg.CatchUp != nil { // a follower otherwise learns of a commit only with the next entry, or after a timeout
+		w.spawn(func() { _ = w.router.CatchUp(ctx) })
+	}
+	return w.cfg.WaitApplied(ctx, index)
+}
+
+// awaitApplied reports whether the local replica has applied a log index within catchUpTime.
+func (w *Worker) awaitApplied(index uint64) bool {
+	return w.awaitBriefly(func(ctx context.Context) error { return w.awaitReplica(ctx, index) })
+}
+
+// awaitBriefly reports whether wait succeeds within catchUpTime.
+func (w *Worker) awaitBriefly(wait func(context.Context) error) bool {
+	ctx, cancel := context.WithCancel(w.ctx)
+	defer cancel()
+	defer w.cfg.Clock.AfterFunc(catchUpTime, cancel).Stop()
+	return wait(ctx) == nil
+}
+
+// viewSession returns a session of the local replica, or nil. Reading it holds no lock.
+func (w *Worker) viewSession(id string) *state.SessionView {
+	var view state.View
+	w.cfg.View(func(st *store.Reader) { view = st.View() })
+	return view.Session(id)
+}
+
+// baseIndex returns the log index from which the replica has all that the row in res leaves out. A command that returns
+// a row changes only its header, so the previous change is enough. The replica has usually applied that.
+func baseIndex(res *wire.Result) uint64 {
+	return cmp.Or(res.GetBefore(), res.GetRow().GetChange()) >> store.PositionBits
+}
+
+// needsReplica reports whether rebuildActivation needs more than the row in res. s.mu is held.
+func (s *session) needsReplica(res *wire.Result) bool {
+	return res.GetRow().GetPartial() && !s.isFollowedBy(res)
+}
+
+// completeRow waits for the replica, and returns a copy of res whose partial row has its replies, timers and members. It
+// returns a refusal if the row's epoch is over by then.
+func (w *Worker) completeRow(res *wire.Result) (*wire.Result, error) {
+	if w.awaitReplica(w.ctx, baseIndex(res)) != nil {
+		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, shutdownMessage)
+	}
+	res = proto.CloneOf(res)
+	switch view := w.viewSession(res.Row.GetId()); {
+	case view == nil || view.Epoch > res.Row.GetEpoch():
+		w.cfg.View(func(st *store.Reader) { res.Code = cmp.Or(st.Location(res.Row.GetId()).GetGone(), wire.Code_STALE_EPOCH) })
+		res.Row = nil
+	case view.Change > res.Row.GetChange():
+		res.Row = view.Describe()
+		fallthrough
+	default:
+		view.AddWork(res.Row)
+	}
+	return res, nil
+}
+
+// readKeys returns the keys of the activation's present state. Those of a batch are valid until its Writes are applied, and
+// those of a query are immutable. ok is false if the replica is ahead of the activation. s.mu is held.
+func (s *session) readKeys(forQuery bool) (keys keyReader, ok bool) {
+	switch act := s.act; {
+	case act.allKeys == nil:
+		view := s.w.viewSession(s.id)
+		if view == nil || view.Change > act.change {
+			return nil, false
+		}
+		return act.recentKeys.over(view), true
+	case forQuery:
+		return act.allKeys.snapshot(), true
+	default:
+		return act.allKeys, true
+	}
+}
+
+// markStaleIfReplicaIsAhead must be called only while no command is in flight. s.mu is held.
+func (s *session) markStaleIfReplicaIsAhead() {
+	if s.act != nil {
+		_, ok := s.readKeys(false)
+		s.stale = s.stale || !ok
+	}
+}
