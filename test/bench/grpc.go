@@ -46,7 +46,7 @@ func (g *grpcSide) start(ctx context.Context, dir string) error {
 	if err := g.spawn(bin, []string{echoArg, "-listen", g.addr}, filepath.Join(dir, "echo.log")); err != nil {
 		return err
 	}
-	return g.await(ctx, func(ctx context.Context) error {
+	return awaitReady(ctx, g.alive, func(ctx context.Context) error {
 		l, err := g.load(ctx, 1, 1, 0, []byte("hello"))
 		if err != nil {
 			return err

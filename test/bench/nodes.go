@@ -15,7 +15,7 @@ const (
 	host        = "127.0.0.1"
 )
 
-// nodes are the processes of etcd's side.
+// nodes are the processes of etcd's or grpc-go's side.
 type nodes struct {
 	spawner *proc.Spawner
 	procs   []*proc.Process
