@@ -18,7 +18,6 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 )
 
 // offsetClock is the operating system's clock with another zero.
@@ -308,9 +307,7 @@ func TestNewerSnapshot(t *testing.T) {
 	later.Apply(&raft.Log{Index: 1000, Data: data})
 	_, _, snaps, closer, err := raftlog.WALDisk{}.Open(n.dir)
 	must(t, err)
-	later.View(func(st *store.Reader) {
-		must(t, writeRecoverySnapshot(snaps, 1000, 9, raft.Server{ID: raft.ServerID(n.id.ID), Address: raft.ServerAddress(n.addr)}, st))
-	})
+	must(t, writeRecoverySnapshot(snaps, 1000, 9, raft.Server{ID: raft.ServerID(n.id.ID), Address: raft.ServerAddress(n.addr)}, later.TakeStore()))
 	must(t, closer.Close())
 	if err := n.open(1); wire.CodeOf(err) != wire.Code_WRONG_VERSION || strings.Contains(err.Error(), "remove this node's") {
 		t.Errorf("%v", err)

@@ -21,7 +21,7 @@ func TestNodesAnnounceTheirProxy(t *testing.T) {
 	st := store.New()
 	st.Apply(1, entry)
 	want := []app.Node{{Name: "n1", URL: "https://example.com/n1"}, {Name: "n2", URL: "http://n2:7400"}}
-	if got := listWebPorts(st, "http://"); !slices.Equal(got, want) {
+	if got := listWebPorts(st.Reader, "http://"); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	for _, url := range []string{"example.com", "wss://example.com", "https://", "https://a/?b", "https://ada@a", "https://" + strings.Repeat("a", 250)} {
