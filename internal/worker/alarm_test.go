@@ -79,6 +79,9 @@ func (a *alarmWorld) run(d time.Duration) {
 		a.log.pass(step)
 		a.log.Commit(&wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}})
 		a.clock.advance(step)
+		if *replicaLag > 0 {
+			time.Sleep(step)
+		}
 	}
 	synctest.Wait()
 }

@@ -39,7 +39,6 @@ func newExternalWorld(t *testing.T) *externalWorld {
 		app.Handle("internal", func(*handler.Tx, []byte) ([]byte, error) { return nil, nil })
 		app.methods["internal"] = handler.Method{Kind: handler.MethodWrite, Internal: true}
 	}, "a", "b", "c")
-	x.enableWaitApplied()
 	x.member = x.open("a", "s", false)
 	return x
 }
@@ -87,14 +86,10 @@ func (x *externalWorld) wantRuns(n int64) {
 // worker waits for it; otherwise that wait fails. The session's actor must be at rest.
 func (w *world) lagBehindLog(wait bool) {
 	w.idle("a", "s")
-	w.catchesUp.Store(wait)
+	w.log.SkipLag()
 	w.replicas["a"].Pause()
-}
-
-// enableWaitApplied lets the worker "a" wait for its local state machine.
-func (w *world) enableWaitApplied() {
 	w.workers["a"].cfg.WaitApplied = func(ctx context.Context, index uint64) error {
-		if !w.catchesUp.Load() {
+		if !wait {
 			return context.DeadlineExceeded
 		}
 		w.replicas["a"].Resume()

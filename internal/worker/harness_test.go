@@ -154,8 +154,6 @@ type world struct {
 	// leases are what the workers hold, if anything.
 	leases leases
 	dead   string // the worker that seems dead
-	// catchesUp: a paused replica resumes when its worker waits for it; see lagBehindLog.
-	catchesUp atomic.Bool
 	// partial makes the row of each result partial, as if all sessions were large.
 	partial atomic.Bool
 	// logBytes counts the bytes of the workers' commands, and of their results.
@@ -248,7 +246,7 @@ func newWorldOn(t testing.TB, log *testLog, register func(*testApp), names ...st
 		wk := New(Config{
 			ID: name, Self: func() *wire.NodeInfo { return &wire.NodeInfo{Id: name, Name: name} }, ClusterID: func() []byte { return []byte("cluster-of-tests") }, Log: processLog{resultLog{w.log, w}, p}, View: replica.View,
 			Peers: peers{w}, App: w.mux, Clock: w.clock, Rand: rand.Reader, Seals: w.sealsOf(name), Lease: w.leases.of(name),
-			WaitApplied: replica.WaitApplied, CatchUp: replica.CatchUp,
+			WaitApplied: replica.WaitApplied, CatchUp: replica.CatchUp, LogTime: w.log.committedTimeUS,
 			Alive: func(id string) (alive, known bool) { return id != w.dead, true },
 		})
 		wk.SetIncarnation(res.GetEpoch())
@@ -279,10 +277,24 @@ func (w *world) moved(name string, predecessor uint64, host string) *wire.Result
 	}}})
 }
 
+// commit commits an entry for the director or an operator. The replicas apply it at once, despite -lag: the tests check
+// what workers do when they learn of it.
+func (w *world) commit(cmds ...*wire.Command) []*wire.Result {
+	defer w.log.SkipLag()
+	return w.log.Commit(cmds...)
+}
+
+// learnOwner stands for the retries of a caller while the replica of a worker lacks the session's present owner.
+func (w *world) learnOwner(worker, session string) {
+	if w.workers[worker].router.LocalLocation(session).GetEpoch() != (peers{w}).location(session).GetEpoch() {
+		w.log.SkipLag()
+	}
+}
+
 // must commits a command that is not refused.
 func (w *world) must(c *wire.Command) *wire.Result {
 	w.t.Helper()
-	res := w.log.Commit(c)[0]
+	res := w.commit(c)[0]
 	if res.GetCode() != wire.Code_OK {
 		w.t.Fatalf("%v refused: %v", c, res.GetCode())
 	}
@@ -462,6 +474,7 @@ func (c *client) serve(worker string, first *wire.ClientFrame) {
 
 func (c *client) serveOn(link *fakeLink, worker string, first *wire.ClientFrame) {
 	c.link, c.once, c.kept, c.served = link, new(sync.Once), nil, make(chan struct{})
+	c.w.learnOwner(worker, c.session)
 	alias := *c
 	c.w.clients = append(c.w.clients, &alias)
 	c.w.serving.Add(1)

@@ -71,8 +71,8 @@ func (x *largeWorld) rest() {
 	synctest.Wait()
 }
 
-// commit commits a Write that no worker knows of.
-func (x *largeWorld) commit(w *wire.Write) {
+// write commits a Write that no worker knows of.
+func (x *largeWorld) write(w *wire.Write) {
 	x.t.Helper()
 	x.log.View(func(st *state.Reader) {
 		s := st.Header("s")
@@ -88,7 +88,7 @@ func (x *largeWorld) fill(n int) {
 		for i := part * n / 10; i < (part+1)*n/10; i++ {
 			w.Changes = append(w.Changes, &wire.Change{Key: fmt.Sprintf("key%06d", i), Value: []byte("old")})
 		}
-		x.commit(w)
+		x.write(w)
 	}
 	x.rest()
 }
@@ -181,7 +181,7 @@ func TestNoRequestCostsTheSizeOfItsSession(t *testing.T) {
 	withPushes := func(n int) func(*largeWorld) uint64 { // that a member has yet to acknowledge
 		return func(x *largeWorld) uint64 {
 			x.fill(10)
-			x.commit(&wire.Write{Pushes: slices.Repeat([][]byte{make([]byte, 4000)}, n)})
+			x.write(&wire.Write{Pushes: slices.Repeat([][]byte{make([]byte, 4000)}, n)})
 			return uint64(n)
 		}
 	}
@@ -273,7 +273,7 @@ func TestReplicaIsAheadOfAStaleActivation(t *testing.T) {
 		x.fill(1000)
 		c := x.join("a", 0)
 		setN := func(value string) {
-			x.commit(&wire.Write{Changes: []*wire.Change{{Key: "n", Value: []byte(value)}}})
+			x.write(&wire.Write{Changes: []*wire.Change{{Key: "n", Value: []byte(value)}}})
 			x.rest()
 		}
 		setN("10")
@@ -346,7 +346,7 @@ func TestMemberGetsTheOutboxOfALargeSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const pushes, received = 200, 20
 		x := newLargeWorld(t, nil)
-		x.commit(&wire.Write{Pushes: slices.Repeat([][]byte{make([]byte, 1000)}, pushes)})
+		x.write(&wire.Write{Pushes: slices.Repeat([][]byte{make([]byte, 1000)}, pushes)})
 		first := x.join("a", pushes)
 		x.replicas["a"].Pause()
 		first.ok(first.write("push", "last"), "")

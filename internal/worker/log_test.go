@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/table"
 )
 
@@ -58,6 +59,12 @@ func newTestLogOn(newEngine func() table.Engine) *testLog {
 	l.timeUS.Store(1)
 	l.Log = memlog.New(memlog.Config{NewEngine: newEngine, Stamp: func() (uint64, int64) { return l.timeUS.Add(1), 0 }})
 	return l
+}
+
+// committedTimeUS returns the log time of the last entry, which a node estimates although its replica lags.
+func (l *testLog) committedTimeUS() (us uint64) {
+	l.View(func(st *store.Reader) { us = st.TimeUS() })
+	return us
 }
 
 // pass lets log time pass; the next entry brings it.

@@ -295,6 +295,7 @@ func TestWarmRefusals(t *testing.T) {
 	}
 	warm.bye(wire.Code_OVERLOADED)
 	mv.failed(mv.sendSession(c), wire.Code_CLIENT_CANNOT_REACH)
+	w.log.SkipLag()
 	x := w.newClient("s", c.secret) // the token is not good any more
 	x.serve("b", &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
 		Session: "s", Instance: x.instance, Token: mv.token[:], Migration: mv.m.GetId(),

@@ -17,7 +17,7 @@ func TestCalledSessionsLeaveMemory(t *testing.T) {
 	wk := w.workers["w1"]
 	left := func() bool { return wk.Sessions() == 0 }
 	eventually(t, "the session leaves memory", left)
-	mustCallFromNode(t, wk, "s", &wire.NodeCall{Seq: 1, Method: "put", Payload: []byte("k=v")})
+	w.mustCallFromNode(wk.cfg.ID, "s", &wire.NodeCall{Seq: 1, Method: "put", Payload: []byte("k=v")})
 	if left() {
 		t.Error("the session is not kept for the next call")
 	}
@@ -29,8 +29,10 @@ func TestCalledSessionsLeaveMemory(t *testing.T) {
 
 // mustCallFromNode sends calls to a session in one request, from the worker's own node. All
 // must succeed.
-func mustCallFromNode(t *testing.T, wk *Worker, session string, calls ...*wire.NodeCall) {
+func (w *world) mustCallFromNode(worker, session string, calls ...*wire.NodeCall) {
+	t, wk := w.t, w.workers[worker]
 	t.Helper()
+	w.learnOwner(worker, session)
 	req := &wire.CallReq{Session: session, Incarnation: wk.Incarnation(), Calls: calls}
 	req.FirstEpoch, req.Recovery = wk.router.LocalLocation(session).GetFirstEpoch(), wk.router.LocalLocation(session).GetRecovery()
 	resp, err := wk.Backend().Serve(t.Context(), wk.cfg.ID, req)
@@ -47,6 +49,7 @@ func mustCallFromNode(t *testing.T, wk *Worker, session string, calls ...*wire.N
 // sendFromNode serves a request of the node from in the background.
 func (w *world) sendFromNode(from, owner string, req *wire.CallReq) <-chan *wire.CallResp {
 	done := make(chan *wire.CallResp, 1)
+	w.learnOwner(owner, "s")
 	req.Session, req.Incarnation = "s", w.workers[from].Incarnation()
 	if req.FirstEpoch == 0 {
 		req.FirstEpoch, req.Recovery = w.row("s").GetFirstEpoch(), w.row("s").GetRecovery()
@@ -131,7 +134,10 @@ func TestNodeQueryOfInactiveSession(t *testing.T) {
 	c.hangUp()
 	eventually(t, "the session leaves memory", func() bool { return wk.Sessions() == 0 })
 	var awaited uint64
-	wk.cfg.WaitApplied = func(_ context.Context, index uint64) error { awaited = index; return nil }
+	wk.cfg.WaitApplied = func(ctx context.Context, index uint64) error {
+		awaited = index
+		return w.replicas["a"].WaitApplied(ctx, index)
+	}
 	w.log.Hold(func(c *wire.Command) bool { return c.GetClaim() != nil })
 	wantOutcomes(t, <-w.sendFromNode("a", "a", queryOfN()), wire.Code_OK, "1")
 	if last := w.row("s").GetChange() >> store.PositionBits; awaited < last {

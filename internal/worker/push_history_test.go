@@ -20,13 +20,12 @@ func TestListenerResumesFromHistory(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, "a")
-			w.enableWaitApplied()
 			member := w.open("a", "s", true)
 			if c.lags {
 				w.lagBehindLog(c.catchesUp)
 			}
 			for seq := range uint64(pushes) {
-				mustCallFromNode(t, w.workers["a"], "s", &wire.NodeCall{Seq: seq + 1, Method: "push"})
+				w.mustCallFromNode("a", "s", &wire.NodeCall{Seq: seq + 1, Method: "push"})
 			}
 			l := w.newClient("s", member.secret)
 			l.serve("a", &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
@@ -58,7 +57,7 @@ func TestStandbyListenerResumesAfterItsAck(t *testing.T) {
 	}}})
 	eventually(t, "the standby waits", func() bool { return len(w.workers["b"].standbys.listMatching("s", "")) == 1 })
 	for seq := range uint64(pushes) {
-		mustCallFromNode(t, w.workers["a"], "s", &wire.NodeCall{Seq: seq + 1, Method: "push"})
+		w.mustCallFromNode("a", "s", &wire.NodeCall{Seq: seq + 1, Method: "push"})
 	}
 	w.must(&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "a", Incarnation: w.workers["a"].Incarnation()}}})
 	w.must(&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{

@@ -98,7 +98,7 @@ func TestSlowClient(t *testing.T) {
 	slow, wk := w.open("w1", "s", false), w.workers["w1"]
 	const messages = 3 * wire.OutboxMax
 	for n := uint64(1); n <= messages; n++ {
-		mustCallFromNode(t, wk, "s", &wire.NodeCall{Seq: n, Method: wire.PushMethod})
+		w.mustCallFromNode(wk.cfg.ID, "s", &wire.NodeCall{Seq: n, Method: wire.PushMethod})
 	}
 	for n := uint64(1); n <= wire.OutboxMax; n++ {
 		if f := slow.next(); f.GetPush().GetSeq() != n {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -180,7 +181,7 @@ func TestStandbyMissesAMove(t *testing.T) {
 	m := w.begun("s", "a", "b")
 	var epochs uint64
 	w.workers["a"].cfg.View(func(st *store.Reader) { epochs = st.Epochs() })
-	for i, res := range w.log.Commit(
+	for i, res := range w.commit(
 		&wire.Command{Kind: &wire.Command_Pivot{Pivot: &wire.CommitPivot{Migration: m.GetId(), Change: w.row("s").GetChange(), Digest: 1, Attested: m.GetId()}}},
 		&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "b", Incarnation: w.workers["b"].Incarnation(), Reason: "test"}}},
 		&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: "s", Replaces: epochs + 1, Owner: w.workers["c"].selfAsOwner(), Reason: "test"}}},
@@ -295,7 +296,9 @@ func TestClientsAreToldOfTheirSuccessor(t *testing.T) {
 
 // A mass of clients that stand by is attached when the worker gets their
 // sessions, and none is left over.
-func TestManyStandbys(t *testing.T) {
+func TestManyStandbys(t *testing.T) { synctest.Test(t, testManyStandbys) }
+
+func testManyStandbys(t *testing.T) {
 	w := newWorld(t, "a", "b")
 	const n = 300
 	var sbs []*client
@@ -310,7 +313,7 @@ func TestManyStandbys(t *testing.T) {
 			Session: id, Replaces: w.row(id).GetEpoch(), Owner: w.workers["b"].selfAsOwner(), Reason: "test",
 		}}})
 	}
-	w.log.Commit(cmds...)
+	w.commit(cmds...)
 	for _, sb := range sbs {
 		sb.attached()
 		sb.ok(sb.write("incr", "n"), "1")

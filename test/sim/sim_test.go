@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -74,7 +75,7 @@ func simulate(t *testing.T, g grade, seed uint64, d time.Duration) result {
 }
 
 // load opens the sessions and sets their clients going: of each session one
-// writes and all read.
+// writes and all read. Every other session is large.
 func (w *world) load() (ledgers map[string]*ledger, secrets map[string][]byte) {
 	ledgers, secrets = map[string]*ledger{}, map[string][]byte{}
 	for i := range clientsCount {
@@ -88,6 +89,10 @@ func (w *world) load() (ledgers map[string]*ledger, secrets map[string][]byte) {
 		writer := w.clients[i%len(w.clients)]
 		s, err := writer.c.Open(ctx, baton.OpenOptions{ID: id, Shared: true, TTL: time.Hour})
 		must(w.t, err)
+		if i%2 == 1 { // its owners read its keys from their replicas
+			_, err = s.Put(ctx, "large", make([]byte, state.SmallBytesMax))
+			must(w.t, err)
+		}
 		ledgers[id], secrets[id] = l, s.Secret()
 		writer.write(s, l)
 		writer.stream(s, l)

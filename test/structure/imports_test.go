@@ -62,7 +62,7 @@ var importTable = map[string]string{
 	"internal/client":                     "internal/wire/bytestream internal/env internal/observe/tracing internal/wire rpcnet",
 	"rpcnet":                              "internal/wire/bytestream internal/net/connlimit internal/env internal/wire",
 	"internal/net/peer":                   "internal/net/connlimit internal/env internal/env/gopool internal/wire rpcnet",
-	"internal/lab/memlog":                 "internal/wire store",
+	"internal/lab/memlog":                 "internal/wire store store/table",
 	"internal/lab/pkitest":                "pki",
 	"migrate":                             "internal/wire/bytestream internal/wire",
 	"internal/leader/cells":               "internal/env internal/net/peer internal/wire migrate store store/state",

@@ -97,6 +97,17 @@ func (l *Log) commitLocked(cmds []*wire.Command) []*wire.Result {
 	return results
 }
 
+// SkipLag makes each replica that is not paused apply all committed entries now.
+func (l *Log) SkipLag() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, r := range l.followers {
+		if !r.paused {
+			r.applyThroughLocked(l.leader.state.Index())
+		}
+	}
+}
+
 // Flush returns when all callbacks that are due have run.
 func (l *Log) Flush() {
 	done := make(chan struct{})

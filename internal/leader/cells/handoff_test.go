@@ -1,11 +1,16 @@
 package cells
 
 import (
+	"bytes"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+	_ "unsafe" // for go:linkname
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -54,6 +59,54 @@ func TestHandoff(t *testing.T) {
 			})
 		})
 	}
+}
+
+// stateBytesMax is the store's limit, which its API does not let anyone change.
+//
+//go:linkname stateBytesMax github.com/baton-cluster/baton/store.stateBytesMax
+var stateBytesMax int
+
+// A session that is larger than any proposal travels in pages.
+func TestHandoffOfALargeSession(t *testing.T) {
+	defer func(former int) { stateBytesMax = former }(stateBytesMax)
+	stateBytesMax = 16 << 20
+	synctest.Test(t, func(t *testing.T) {
+		const keys, keysInWrite = 100_000, 5000
+		first, second := newCells(t, 1)
+		ids := first.openSessions(8)
+		id := ids[slices.IndexFunc(ids, func(id string) bool { return wire.SlotOf(id) >= wire.Slots/2 })]
+		var want []*wire.Change
+		for i := range keys {
+			want = append(want, &wire.Change{Key: fmt.Sprintf("key%06d", i), Value: fmt.Appendf(nil, "%050d", i)})
+		}
+		for changes := range slices.Chunk(want, keysInWrite) {
+			w := &wire.Write{Session: id, Changes: changes, Origin: &wire.Write_Hook{Hook: &wire.HookOrigin{}}}
+			first.View(func(st *store.Reader) {
+				sum, _ := st.Session(id)
+				w.Epoch, w.Owner, w.Seen = sum.Epoch, sum.Owner, sum.Change
+			})
+			first.must(&wire.Command{Kind: &wire.Command_Write{Write: w}})
+		}
+		second.Inject(memlog.Any, func(p *memlog.Proposal) {
+			if size := proto.Size(&wire.Entry{Commands: p.Commands}); size > 4<<20 {
+				t.Errorf("a proposal has %d bytes", size)
+			}
+		})
+		second.lead()
+		first.lead()
+		first.must(&wire.Command{Kind: &wire.Command_SetCellState{SetCellState: &wire.SetCellState{Cell: second.id, State: wire.CellState_CELL_STATE_ACTIVE}}})
+		for !second.has(id) {
+			if time.Sleep(time.Second); time.Since(first.began) > 10*time.Minute {
+				t.Fatal("the session has not arrived")
+			}
+		}
+		second.View(func(st *store.Reader) {
+			isSame := func(a, b *wire.Change) bool { return a.Key == b.Key && bytes.Equal(a.Value, b.Value) }
+			if got := st.Row(id).GetState(); !slices.EqualFunc(got, want, isSame) {
+				t.Errorf("the session has arrived with %d keys, or with other values", len(got))
+			}
+		})
+	})
 }
 
 func everyNth(n int64, fault memlog.Fault) memlog.Fault {
