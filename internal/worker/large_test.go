@@ -362,6 +362,20 @@ func TestMemberGetsTheOutboxOfALargeSession(t *testing.T) {
 	})
 }
 
+// A Write may evict a window, which the activation learns only from the next header.
+func TestAttachAfterEviction(t *testing.T) {
+	header := func(window *wire.ClientWindow) *wire.SessionRow {
+		return &wire.SessionRow{PushNext: 1, Clients: []*wire.ClientWindow{window}}
+	}
+	a := newActivation(header(&wire.ClientWindow{Client: []byte("c"), Last: 1, Replies: []*wire.CachedReply{{Reply: &wire.Reply{Seq: 1}}}}), 1)
+	if a.adoptHeader(header(&wire.ClientWindow{Client: []byte("c"), Last: 1}), 2); len(a.windows["c"].replies) != 1 {
+		t.Error("the client's reply is gone")
+	}
+	if a.adoptHeader(header(&wire.ClientWindow{Client: []byte("c")}), 3); len(a.windows["c"].replies) != 0 {
+		t.Error("the client's new window has a reply")
+	}
+}
+
 // TestLayeredKeys compares recent changes over any state that a replica may have with all keys.
 func TestLayeredKeys(t *testing.T) {
 	key := rapid.StringMatching("[a-c]{0,2}")

@@ -30,11 +30,11 @@ var records = []Mutant{
 	},
 	{
 		Name: "repeat-runs-during-lag", Fault: "an owner whose state machine lags runs the handler of a repeated call", Package: "internal/worker", Tests: "TestRepeatedKeyWhileStateMachineLags",
-		Edits: []Edit{{"internal/worker/session.go", "\tact.records.startAfter(res)\n", ""}},
+		Edits: []Edit{{"internal/worker/session.go", "\tact.records.base = baseIndex(res)\n", ""}},
 	},
 	{
 		Name: "external-caller-unchecked", Fault: "the owner runs the waiting call of a revoked user", Package: "internal/worker", Tests: "TestExternalCallersAccess",
-		Edits: []Edit{{"internal/worker/external.go", "denial = denialError(st, session, st.Location(session), g)", "denial = nil"}},
+		Edits: []Edit{{"internal/worker/external.go", "denial = denialError(st, session, g)", "denial = nil"}},
 	},
 	{
 		Name: "history-hole", Fault: "the push history keeps only one push of each Write", Package: "store", Tests: "TestPushHistoryIsBoundedAndHasNoHoles",
