@@ -78,3 +78,15 @@ func TestMemoryEqualsMap(t *testing.T) {
 		})
 	})
 }
+
+// The rows of a million idle sessions must not be an object each.
+func TestSmallEntriesShareBlocks(t *testing.T) {
+	const entries = 1000
+	m := NewMemory()
+	for i := range uint64(entries) {
+		m.Set(NewKey().Uint(i), make([]byte, 20))
+	}
+	if n := m.tree.Len(); n > entries/8 {
+		t.Errorf("%d entries take %d blocks", entries, n)
+	}
+}
