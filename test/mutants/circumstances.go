@@ -7,6 +7,7 @@ var (
 	// LostAnswers: one in so many batches gets no answer from the log, though it is
 	// in it, and is proposed again.
 	LostAnswers = []Edit{
+		{"cluster/group/proposer.go", "import (\n", "import (\n\t\"sync/atomic\"\n"},
 		{"cluster/group/proposer.go", "func newProposer(", "var answers atomic.Uint64\n\nfunc newProposer("},
 		{
 			"cluster/group/proposer.go", "\tif err == nil && len(results) != b.commands {",

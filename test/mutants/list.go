@@ -62,7 +62,7 @@ var All = []Mutant{
 		Edits: []Edit{{"store/state/tx.go", "\t\t\tSessions.Put(tx, s)\n", "\t\t\ts.AttachHigh *= uint64(one(s.HasAttachedClient()))\n\t\t\tSessions.Put(tx, s)\n"}},
 	},
 	{
-		Name: "packed-in-use", Fault: "the rows of a session at rest are not packed", Package: "store",
+		Name: "packed-in-use", Fault: "the rows of a session at rest are not packed", Package: "store/table", Tests: "TestSmallEntriesShareBlocks",
 		Edits: []Edit{{"store/table/memory.go", "const blockBytesMax = 512", "const blockBytesMax = 1"}},
 	},
 	{
