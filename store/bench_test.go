@@ -101,3 +101,29 @@ func BenchmarkSnapshotRecords(b *testing.B) {
 		}
 	}
 }
+
+// BenchmarkApplyCall is a call with an idempotency key, as from the HTTP API, to one of 10,000 sessions of 1 KiB that
+// have no client. Log time advances so that 60,000 idempotency records exist at a time.
+func BenchmarkApplyCall(b *testing.B) {
+	const n = 10_000
+	s, owner := loaded(b, n), &wire.Owner{Worker: "w1", Incarnation: 1}
+	value, seen := make([]byte, 64), make([]uint64, n)
+	apply := func(i int, c *wire.Command) {
+		res, _ := s.Apply(s.Index()+1, &wire.Entry{TimeUs: uint64(max(i, 0)) * 10_000, Commands: []*wire.Command{c}})
+		if seen[(i+n)%n] = res[0].After; res[0].Code != wire.Code_OK {
+			b.Fatalf("%v", res[0])
+		}
+	}
+	for i := range n {
+		apply(i-n, &wire.Command{Kind: &wire.Command_Detach{Detach: &wire.Detach{Session: sessionID(i), Epoch: uint64(i) + 2, Owner: owner, Number: 1}}})
+	}
+	b.ReportAllocs()
+	b.ResetTimer()
+	for i := range b.N {
+		seq := uint64(i) + 1
+		c := writeTo(i%n, seq, seen[i%n], &wire.Change{Key: "key7", Value: value})
+		key := &wire.KeyedCall{KeyHigh: seq * 0x9e3779b97f4a7c15, KeyLow: seq, Share: 8, Digest: 1}
+		c.GetWrite().Origin = fromNode(&wire.NodeOrigin{Caller: owner, Seq: seq, Ack: seq, Record: key, Renew: true})
+		apply(i, c)
+	}
+}
