@@ -122,10 +122,7 @@ func applyCall(tx *state.Tx, s *state.Session, c *wire.Write, from call, res *wi
 		return
 	}
 	acked := tx.RepliesBelow(s, from.window, from.ack)
-	kept := from.window.Replies.Plus(reply.Size())
-	for _, old := range acked {
-		kept = kept.Minus(old.Size())
-	}
+	kept := from.window.Replies.Plus(reply.Size()).Minus(acked.Size)
 	if kept.Exceeds(wire.RepliesMax, replyBytesMax(s)) {
 		res.Code = wire.Code_REPLY_CACHE_FULL
 		return
@@ -166,7 +163,7 @@ func replyBytesMax(s *state.Session) int {
 }
 
 // recordReply adds a reply to its window, and drops the replies acked, which lie below ack.
-func recordReply(tx *state.Tx, s *state.Session, w *state.Window, ack uint64, acked []*state.Reply, p *state.Reply, res *wire.Result) {
+func recordReply(tx *state.Tx, s *state.Session, w *state.Window, ack uint64, acked state.Replies, p *state.Reply, res *wire.Result) {
 	w.Ack = max(w.Ack, ack)
 	tx.AddReply(s, w, p)
 	tx.DropReplies(s, w, acked)
@@ -233,7 +230,7 @@ func applyCancel(tx *state.Tx, c *wire.Cancel, res *wire.Result) {
 	switch acked := tx.RepliesBelow(s, w, c.GetAck()); {
 	case c.GetAck() > c.GetSeq():
 		res.Code = wire.Code_BAD_REQUEST
-	case w.Replies.Count >= cancelsMax && len(acked) == 0:
+	case w.Replies.Count >= cancelsMax && acked.Count == 0:
 		res.Code = wire.Code_REPLY_CACHE_FULL
 	default:
 		recordReply(tx, s, w, c.GetAck(), acked, &state.Reply{Client: w.Client, Seq: c.GetSeq(), Code: wire.Code_CANCELLED}, res)

@@ -124,6 +124,9 @@ func checkHeader(t fataler, s *testStore, r *wire.SessionRow) {
 		for _, p := range c.Replies {
 			size = size.Plus(state.Size{Count: 1, Bytes: len(p.Reply.Message) + len(p.Reply.Payload)})
 		}
+		if n := len(c.Replies); n > 0 && (c.Replies[0].Reply.Seq < c.Ack || c.Replies[n-1].Reply.Seq != c.Last) {
+			t.Fatalf("session %s: the replies of %q do not lie in their window", r.Id, c.Client)
+		}
 		if size != h.Windows[i].Replies || size.Exceeds(cancelsMax, wire.ReplyBytesMax) {
 			t.Fatalf("session %s: the replies of %q have the size %v, and its window says %v", r.Id, c.Client, size, h.Windows[i].Replies)
 		}

@@ -132,6 +132,9 @@ func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p w
 // A full outbox drops its oldest pushes, and clients that missed them are notified of a gap. The exception is a client's
 // Write to a session that is not shared: it fails instead, because only that client is behind.
 func (p *writePlan) planOutbox(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) wire.Code {
+	if len(c.GetPushes())+s.Pushes.Outbox.Count == 0 {
+		return wire.Code_OK
+	}
 	var added state.Size
 	for _, payload := range c.GetPushes() {
 		added = added.Plus(state.PushSize(payload))

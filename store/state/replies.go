@@ -2,6 +2,7 @@ package state
 
 import (
 	"iter"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,7 +35,8 @@ func (q *Size) code(c *table.Coder) {
 }
 
 // Window is the deduplication window of one client instance. Its replies are kept until the client acknowledges them, so
-// that a retried request is answered without being applied again. Invariant: their seqs are in [Ack, Last].
+// that a retried request is answered without being applied again. Invariant: their seqs are in [Ack, Last], and
+// include Last if there are any.
 type Window struct {
 	Client   string
 	Identity string
@@ -79,7 +81,7 @@ func (s *Session) AddWindow(client, identity string) {
 // DropWindow removes a client's window with its replies. The client's next request then fails with CLIENT_GONE.
 func (tx *Tx) DropWindow(s *Session, client string) {
 	if i, ok := s.findWindow(client); ok {
-		tx.DropReplies(s, &s.Windows[i], slices.Collect(repliesOf(tx, s, client)))
+		tx.DropReplies(s, &s.Windows[i], tx.repliesUpTo(s, &s.Windows[i], math.MaxUint64))
 		s.Windows = slices.Delete(s.Windows, i, i+1)
 	}
 }
@@ -163,28 +165,39 @@ func (r *Reader) Reply(s *Session, w *Window, seq uint64) *Reply {
 	return replies.In(&s.Rows).Get(r, table.NewKey().Text(w.Client).Uint(seq))
 }
 
+// Replies names some replies of a window.
+type Replies struct {
+	Size
+	seqs []uint64
+}
+
 // RepliesBelow returns the replies of a window that an acknowledgement of the seqs below ack would drop.
-func (r *Reader) RepliesBelow(s *Session, w *Window, ack uint64) (list []*Reply) {
-	if w.Replies.Count == 0 || ack <= w.Ack {
-		return nil
+func (r *Reader) RepliesBelow(s *Session, w *Window, ack uint64) Replies {
+	switch {
+	case w.Replies.Count == 0 || ack <= w.Ack:
+		return Replies{}
+	case w.Replies.Count == 1 && w.Last < ack: // the usual case of a caller that waits for each reply
+		return Replies{w.Replies, []uint64{w.Last}}
 	}
+	return r.repliesUpTo(s, w, ack-1)
+}
+
+func (r *Reader) repliesUpTo(s *Session, w *Window, last uint64) (found Replies) {
 	for p := range repliesOf(r, s, w.Client) {
-		if p.Seq >= ack {
+		if p.Seq > last {
 			break
 		}
-		if list = append(list, p); len(list) == w.Replies.Count {
-			break
-		}
+		found = Replies{found.Plus(p.Size()), append(found.seqs, p.Seq)}
 	}
-	return list
+	return found
 }
 
 // DropReplies removes replies of the window w.
-func (tx *Tx) DropReplies(s *Session, w *Window, list []*Reply) {
-	for _, p := range list {
-		replies.In(&s.Rows).Delete(tx, p)
-		w.Replies = w.Replies.Minus(p.Size())
+func (tx *Tx) DropReplies(s *Session, w *Window, dropped Replies) {
+	for _, seq := range dropped.seqs {
+		replies.In(&s.Rows).Delete(tx, &Reply{Client: w.Client, Seq: seq})
 	}
+	w.Replies = w.Replies.Minus(dropped.Size)
 }
 
 // AddReply adds a reply to its window.

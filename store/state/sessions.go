@@ -20,7 +20,7 @@ var Sessions = table.Declare(&table.Table[Session]{
 		}
 		s.code(c)
 	},
-	Valid: (*Session).isValid, Charge: (*Session).Bytes, Spaces: (*Session).Spaces,
+	Valid: (*Session).isValid, Charge: (*Session).Bytes, Spaces: (*Session).Spaces, Hot: (*Session).HasAttachedClient,
 	Indexes: []*table.Index[Session]{sessionsByOwner, awakeSessions, sessionsByDue, sessionsByExpiry, idleSessions, sessionsWithFailures, sessionsByOldestPush},
 	Sums:    []*table.Sum[Session]{sessionsOfOwner, sessionsInSlot, usageOfIdentity, usageOfAddress, historyOfSessions},
 })

@@ -33,7 +33,7 @@ func (tx *Tx) WallUS() int64 { return tx.wallUS }
 func (tx *Tx) Edit(id string) *Session {
 	s := tx.editing[id]
 	if s == nil {
-		if s = tx.Header(id); s != nil {
+		if s = Sessions.Edit(tx, SessionKey(table.NewKey(), id)); s != nil {
 			tx.track(s)
 		}
 	}
@@ -80,9 +80,9 @@ func Open(e table.Engine) (*Machine, error) {
 }
 
 func open(tables *table.Tx, keys *keyspace.Table) *Machine {
-	m := &Machine{reader: Reader{Readable: tables.Reader(), resident: &resident{tables: tables, keyspace: keys}}}
+	m := &Machine{reader: Reader{Readable: tables.SharedReader(), resident: &resident{tables: tables, keyspace: keys}}}
 	m.tx = Tx{Reader: m.reader, Writable: tables, hasVoidRows: true}
-	m.tx.editing = map[string]*Session{}
+	m.tx.Readable, m.tx.editing = tables.Reader(), map[string]*Session{}
 	m.readResident()
 	return m
 }

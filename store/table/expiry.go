@@ -40,7 +40,7 @@ type expiryRule struct {
 
 // end returns the time at which v is removed, or 0.
 func (e *Expiry[V]) end(v *V) uint64 {
-	if v == nil || *e.At(v) == 0 {
+	if *e.At(v) == 0 {
 		return 0
 	}
 	return saturatingAdd(*e.At(v), e.GraceUS)

@@ -37,9 +37,6 @@ func (x *Index[V]) In(s *Space) Range { return Range{Prefix: NewKey().Uint(s.id)
 
 // entryKey appends to k the key in the engine of the index entry for v. It returns nil if there is no entry.
 func (x *Index[V]) entryKey(k Key, in *Space, rowKey Key, v *V) Key {
-	if v == nil {
-		return nil
-	}
 	if k = append(k, x.ID); x.PerSpace {
 		k = k.Uint(in.id)
 	}
@@ -62,7 +59,8 @@ type Sum[V any] struct {
 
 // Get returns the sum for a key.
 func (s *Sum[V]) Get(r Readable, key Key) Counts {
-	value, _ := r.reader().src.Get(append(append(make(Key, 0, 1+len(key)), s.ID), key...))
+	from := r.reader()
+	value, _ := from.src.Get(append(append(from.keyBuffer(1+len(key)), s.ID), key...))
 	return decodeCounts(value)
 }
 
@@ -72,13 +70,6 @@ func (s *Sum[V]) Scan(r Readable, keys Range) iter.Seq2[Key, Counts] {
 	return func(yield func(Key, Counts) bool) {
 		keys.scan(r.reader().src, Key{s.ID}, func(rest Key, value []byte) bool { return yield(rest, decodeCounts(value)) })
 	}
-}
-
-func (s *Sum[V]) term(k Key, v *V) (Key, Counts) {
-	if v == nil {
-		return nil, Counts{}
-	}
-	return s.Term(append(k, s.ID), v)
 }
 
 func decodeCounts(value []byte) (c Counts) {
@@ -123,26 +114,100 @@ func (tx *Tx) moveEntry(old, now Key, in *Space) {
 	}
 }
 
-// updateDerived changes indexes and sums for a row that has changed from old to now. Either may be nil.
-func (p Rows[V]) updateDerived(tx *Tx, key Key, old, now *V) {
-	a, b := tx.derived[0][:0], tx.derived[1][:0]
+// derived lists what follows from one row: its key in each index, its key and numbers for each sum, and its key in the
+// expiry index. Each key comes after its length, which is 0 if there is none. The list of a missing row is empty.
+type derived []byte
+
+const (
+	lengthBytes = 4
+	countsBytes = 8 * len(Counts{})
+)
+
+// beginKey appends the room for a length.
+func (d derived) beginKey() Key { return append(Key(d), make([]byte, lengthBytes)...) }
+
+// endKey returns the list with the key that was appended to the result of beginKey. k is nil if there is no key.
+func (d derived) endKey(k Key) derived {
+	if k == nil {
+		return derived(d.beginKey())
+	}
+	binary.LittleEndian.PutUint32(k[len(d):], uint32(len(k)-len(d)-lengthBytes))
+	return derived(k)
+}
+
+func (d *derived) cutKey() (k Key) {
+	if len(*d) == 0 {
+		return nil
+	}
+	end := lengthBytes + binary.LittleEndian.Uint32(*d)
+	if end > lengthBytes {
+		k = Key((*d)[lengthBytes:end])
+	}
+	*d = (*d)[end:]
+	return k
+}
+
+func (d *derived) cutTerm() (k Key, c Counts) {
+	if k = d.cutKey(); k != nil {
+		for i := range c {
+			c[i] = int64(binary.LittleEndian.Uint64((*d)[8*i:]))
+		}
+		*d = (*d)[countsBytes:]
+	}
+	return k, c
+}
+
+// derive returns the list for a row, which may be nil, in the memory of d.
+func (p Rows[V]) derive(d derived, key Key, v *V) derived {
+	if d = d[:0]; v == nil {
+		return d
+	}
 	for _, x := range p.t.Indexes {
-		tx.moveEntry(x.entryKey(a, p.space, key, old), x.entryKey(b, p.space, key, now), p.space)
+		d = d.endKey(x.entryKey(d.beginKey(), p.space, key, v))
 	}
 	for _, s := range p.t.Sums {
-		oldKey, minus := s.term(a, old)
-		nowKey, plus := s.term(b, now)
+		k, counts := s.Term(append(d.beginKey(), s.ID), v)
+		if d = d.endKey(k); k != nil {
+			for _, n := range counts {
+				d = binary.LittleEndian.AppendUint64(d, uint64(n))
+			}
+		}
+	}
+	if p.t.Expiry != nil {
+		d = d.endKey(p.expiryKey(d.beginKey(), key, v))
+	}
+	return d
+}
+
+// updateDerived changes indexes and sums for a row whose list has changed from old to now.
+func (p Rows[V]) updateDerived(tx *Tx, old, now derived) {
+	if bytes.Equal(old, now) {
+		return
+	}
+	for range p.t.Indexes {
+		tx.moveEntry(old.cutKey(), now.cutKey(), p.space)
+	}
+	for range p.t.Sums {
+		oldKey, minus := old.cutTerm()
+		nowKey, plus := now.cutTerm()
 		if !bytes.Equal(oldKey, nowKey) {
 			tx.addToSum(oldKey, Counts{}, minus)
 			minus = Counts{}
 		}
 		tx.addToSum(nowKey, plus, minus)
 	}
-	if e := p.t.Expiry; e != nil {
-		tx.moveEntry(p.expiryKey(a, key, old), p.expiryKey(b, key, now), p.space)
-		if at := e.end(now); at != 0 {
-			tx.nextExpiry[p.t.ID] = min(tx.nextExpiry[p.t.ID], at)
-		}
+	expiry := now.cutKey()
+	if tx.moveEntry(old.cutKey(), expiry, p.space); expiry != nil {
+		at, _ := expiry[2:].CutUint()
+		tx.nextExpiry[p.t.ID] = min(tx.nextExpiry[p.t.ID], at)
+	}
+}
+
+// reindex changes indexes and sums for a row that has changed from old to now. Either may be nil.
+func (p Rows[V]) reindex(tx *Tx, key Key, old, now *V) {
+	if p.t.hasDerived() {
+		tx.derived = [2]derived{p.derive(tx.derived[0], key, old), p.derive(tx.derived[1], key, now)}
+		p.updateDerived(tx, tx.derived[0], tx.derived[1])
 	}
 }
 

@@ -1,156 +1,189 @@
 package table
 
 import (
-	"bytes"
-	"encoding/binary"
 	"sync"
+	"sync/atomic"
 
 	"github.com/tidwall/btree"
 )
 
-// blockBytesMax bounds a block that has more than one entry. Each change copies its block.
-const blockBytesMax = 512
+const (
+	// blockBytesMax bounds the entries of a block that has more than one.
+	blockBytesMax = 1024
+	// slackMax bounds the unused bytes of a block that is changed in place.
+	slackMax = 160
+)
 
-// Memory is an Engine in memory. It packs neighbouring entries into immutable blocks, because most
-// rows are smaller than the bookkeeping of a B-tree item, and the garbage collector visits each object.
+// Memory is an Engine in memory. It packs neighbouring entries into blocks, because most rows are smaller than the
+// bookkeeping of a B-tree item, and the garbage collector visits each object. A small block is changed in place, unless
+// a view shares it.
 type Memory struct {
 	blocks
-	hint   btree.PathHint // of the last change
-	viewMu sync.Mutex     // View marks the tree as shared, and may run concurrently with itself
+	// generation rises with each view. Only the blocks of the present generation may be changed in place.
+	generation atomic.Uint64
+	viewMu     sync.Mutex // View marks the tree as shared, and may run concurrently with itself
 }
 
 // NewMemory returns an empty engine.
 func NewMemory() *Memory {
-	return &Memory{blocks: blocks{btree.NewBTreeGOptions(lessBlock, btree.Options{NoLocks: true, Degree: 16})}}
-}
-
-// block holds the entries from its lower bound up to the bound of the next block.
-type block struct {
-	head uint64 // the first eight bytes of the bound, which decide most comparisons
-	// data is the bound, followed by the entries. An entry is a key and a value, each after its length.
-	data     []byte
-	boundLen int
-}
-
-// blockAt returns a block without entries.
-func blockAt(bound []byte) block {
-	var head [8]byte
-	copy(head[:], bound)
-	return block{binary.BigEndian.Uint64(head[:]), bound, len(bound)}
-}
-
-func (b block) bound() []byte   { return b.data[:b.boundLen] }
-func (b block) entries() []byte { return b.data[b.boundLen:] }
-
-func lessBlock(a, b block) bool {
-	if a.head != b.head {
-		return a.head < b.head
-	}
-	return bytes.Compare(a.bound(), b.bound()) < 0
-}
-
-// cutEntry splits the first entry from entries, which is not empty.
-func cutEntry(entries []byte) (key, value, rest []byte) {
-	key, rest = cutBytes(entries)
-	value, rest = cutBytes(rest)
-	return key, value, rest
-}
-
-func cutBytes(b []byte) (field, rest []byte) {
-	size, n := uint64(b[0]), 1
-	if size >= 0x80 {
-		size, n = binary.Uvarint(b)
-	}
-	end := n + int(size)
-	return b[n:end:end], b[end:]
-}
-
-func appendBytes(b, field []byte) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(field))), field...)
-}
-
-// find returns the range of data that the entry of key occupies. If there is no such entry, the range is
-// empty, and lies where the entry belongs.
-func (b block) find(key []byte) (from, to int, value []byte) {
-	for rest := b.entries(); len(rest) > 0; {
-		from = len(b.data) - len(rest)
-		var k []byte
-		k, value, rest = cutEntry(rest)
-		switch order := bytes.Compare(k, key); {
-		case order == 0:
-			return from, len(b.data) - len(rest), value
-		case order > 0:
-			return from, from, nil
-		}
-	}
-	return len(b.data), len(b.data), nil
+	m := &Memory{blocks: blocks{btree.NewBTreeGOptions(lessBlock, btree.Options{NoLocks: true, Degree: 16})}}
+	m.generation.Store(1)
+	return m
 }
 
 // blocks is the readable part of a Memory, and its View.
 type blocks struct{ tree *btree.BTreeG[block] }
 
 // blockOf returns the block in which key belongs. Below the first block that is an empty one.
-func (t blocks) blockOf(key []byte, hint *btree.PathHint) (found block) {
-	t.tree.DescendHint(blockAt(key), func(b block) bool {
+func (t blocks) blockOf(key []byte) (found block) {
+	t.tree.Descend(blockAt(key), func(b block) bool {
 		found = b
 		return false
-	}, hint)
+	})
 	return found
 }
 
 // Get implements Source.
 func (t blocks) Get(key []byte) ([]byte, bool) {
-	from, to, value := t.blockOf(key, nil).find(key)
+	from, to, value := find(t.blockOf(key).entries(), key)
 	return value, to > from
 }
 
 // Scan implements Source.
 func (t blocks) Scan(from []byte, yield func(key, value []byte) bool) {
-	visit := func(rest []byte) bool {
-		for len(rest) > 0 {
-			var key, value []byte
-			if key, value, rest = cutEntry(rest); !yield(key, value) {
+	t.scan(from, noGeneration, yield)
+}
+
+// scan yields copies of the entries in the blocks of a generation, and all other entries themselves.
+func (t blocks) scan(from []byte, changing uint64, yield func(key, value []byte) bool) {
+	visit := func(b block, entries []byte) bool {
+		for len(entries) > 0 {
+			key, value, rest := cutEntry(entries)
+			if b.generation == changing {
+				key, value, _ = cutEntry(clone(entries[:len(entries)-len(rest)]))
+			}
+			if entries = rest; !yield(key, value) {
 				return false
 			}
 		}
 		return true
 	}
-	first := t.blockOf(from, nil)
-	if start, _, _ := first.find(from); visit(first.data[start:]) {
-		t.tree.Ascend(first, func(b block) bool { return !lessBlock(first, b) || visit(b.entries()) })
+	first := t.blockOf(from)
+	if start, _, _ := find(first.entries(), from); visit(first, first.entries()[start:]) {
+		t.tree.Ascend(first, func(b block) bool { return !lessBlock(first, b) || visit(b, b.entries()) })
 	}
 }
 
 // Release implements View. It frees only values that have a block of their own.
 func (t blocks) Release(key []byte) {
-	b := t.blockOf(key, nil)
-	if from, to, _ := b.find(key); from == b.boundLen && to == len(b.data) && to > from {
+	b := t.blockOf(key)
+	if from, to, _ := find(b.entries(), key); to > from && to-from == len(b.entries()) {
 		t.tree.Delete(b)
 	}
 }
 
+// Get implements Source.
+func (m *Memory) Get(key []byte) ([]byte, bool) {
+	b := m.blockOf(key)
+	from, to, value := find(b.entries(), key)
+	return m.detach(b, value), to > from
+}
+
+// detach returns a part of a block, or a copy if the block may change.
+func (m *Memory) detach(b block, part []byte) []byte {
+	if b.generation == m.generation.Load() {
+		return clone(part)
+	}
+	return part
+}
+
+func clone(b []byte) []byte { return append(make([]byte, 0, len(b)), b...) }
+
+// Scan implements Source.
+func (m *Memory) Scan(from []byte, yield func(key, value []byte) bool) {
+	m.scan(from, m.generation.Load(), yield)
+}
+
 // Set implements Engine.
 func (m *Memory) Set(key, value []byte) (old []byte, existed bool) {
-	b := m.blockOf(key, &m.hint)
-	from, to, old := b.find(key)
-	existed = to > from
-	if from == len(b.data) && len(b.entries()) > blockBytesMax { // do not copy a large neighbour
-		last, _, _ := cutEntry(b.entries())
-		b = blockAt(boundBetween(last, key))
-		from, to = b.boundLen, b.boundLen
+	b := m.blockOf(key)
+	entries := b.entries()
+	from, to, old := find(entries, key)
+	old, existed = m.detach(b, old), to > from
+	if from == len(entries) && from > blockBytesMax { // do not copy a large neighbour
+		last, _, _ := cutEntry(entries)
+		b, from, to = blockAt(boundBetween(last, key)), 0, 0
 	}
-	data := make([]byte, 0, len(b.data)-(to-from)+len(key)+len(value)+uvarintLen(len(key))+uvarintLen(len(value)))
-	data = appendBytes(appendBytes(append(data, b.data[:from]...), key), value)
-	b.data = append(data, b.data[to:]...)
-	m.store(b)
+	b, gap, isNew := m.resize(b, from, to, entrySize(key, value))
+	if appendBytes(appendBytes(gap[:0], key), value); isNew {
+		m.store(b)
+	}
 	return old, existed
 }
 
-func uvarintLen(n int) (size int) {
-	for size = 1; n >= 0x80; n >>= 7 {
-		size++
+// Delete implements Engine.
+func (m *Memory) Delete(key []byte) (old []byte, existed bool) {
+	b := m.blockOf(key)
+	from, to, old := find(b.entries(), key)
+	switch old = m.detach(b, old); {
+	case from == to:
+	case to-from == len(b.entries()):
+		m.tree.Delete(b)
+	default:
+		if b, _, isNew := m.resize(b, from, to, 0); isNew {
+			m.store(b)
+		}
 	}
-	return size
+	return old, to > from
+}
+
+// resize replaces a range of a block's entries by a gap of n bytes, which the caller fills. If the block cannot be
+// changed in place it returns a new one, which the caller stores.
+func (m *Memory) resize(b block, from, to, n int) (_ block, gap []byte, isNew bool) {
+	old := b.entries()
+	size := len(old) - (to - from) + n
+	if slack := cap(old) - size; b.generation != m.generation.Load() || size > blockBytesMax || slack < 0 || slack > slackMax {
+		b, isNew = m.newBlock(b.bound(), size), true
+		copy(b.entries(), old[:from])
+	}
+	entries := b.setSize(size)
+	if isNew || n != to-from {
+		copy(entries[from+n:], old[to:])
+	}
+	return b, entries[from : from+n], isNew
+}
+
+// newBlock returns a block with room for entries of the given size. A large one is never changed in place, so that its
+// value can be read without a copy.
+func (m *Memory) newBlock(bound []byte, size int) block {
+	b := blockAt(bound)
+	b.data = append([]byte(nil), make([]byte, len(bound)+sizeBytes+size)...) // with the rest of its size class
+	b.data = b.data[:cap(b.data)]
+	copy(b.data, bound)
+	if b.setSize(size); size <= blockBytesMax {
+		b.generation = m.generation.Load()
+	}
+	return b
+}
+
+// store adds or replaces a block. It splits a block that is too large near its middle.
+func (m *Memory) store(b block) {
+	entries := b.entries()
+	last, _, rest := cutEntry(entries)
+	if len(entries) <= blockBytesMax || len(rest) == 0 {
+		m.tree.Set(b)
+		return
+	}
+	next, _, after := cutEntry(rest)
+	for len(after) >= len(entries)/2 {
+		last, rest = next, after
+		next, _, after = cutEntry(rest)
+	}
+	lower, upper := m.newBlock(b.bound(), len(entries)-len(rest)), m.newBlock(boundBetween(last, next), len(rest))
+	copy(lower.entries(), entries)
+	copy(upper.entries(), rest)
+	m.store(lower)
+	m.store(upper)
 }
 
 // boundBetween returns the shortest key that is above low and not above high.
@@ -162,48 +195,6 @@ func boundBetween(low, high []byte) []byte {
 	return high[:n+1]
 }
 
-// store adds or replaces a block. It splits a block that is too large near its middle.
-func (m *Memory) store(b block) {
-	entries := b.entries()
-	if len(entries) <= blockBytesMax {
-		m.tree.SetHint(b, &m.hint)
-		return
-	}
-	last, _, rest := cutEntry(entries)
-	if len(rest) == 0 {
-		m.tree.SetHint(b, &m.hint)
-		return
-	}
-	next, _, after := cutEntry(rest)
-	for len(after) >= len(entries)/2 {
-		last, rest = next, after
-		next, _, after = cutEntry(rest)
-	}
-	upper := blockAt(boundBetween(last, next))
-	upper.data = join(upper.data, rest)
-	b.data = join(b.data[:len(b.data)-len(rest)], nil)
-	m.store(b)
-	m.store(upper)
-}
-
-// join returns a and b in a new slice without spare capacity.
-func join(a, b []byte) []byte { return append(append(make([]byte, 0, len(a)+len(b)), a...), b...) }
-
-// Delete implements Engine.
-func (m *Memory) Delete(key []byte) (old []byte, existed bool) {
-	b := m.blockOf(key, &m.hint)
-	from, to, old := b.find(key)
-	switch {
-	case from == to:
-	case to-from == len(b.entries()):
-		m.tree.DeleteHint(b, &m.hint)
-	default:
-		b.data = join(b.data[:from], b.data[to:])
-		m.tree.SetHint(b, &m.hint)
-	}
-	return old, to > from
-}
-
 // Commit implements Engine.
 func (m *Memory) Commit() {}
 
@@ -211,5 +202,6 @@ func (m *Memory) Commit() {}
 func (m *Memory) View() View {
 	m.viewMu.Lock()
 	defer m.viewMu.Unlock()
+	m.generation.Add(1)
 	return blocks{m.tree.Copy()}
 }

@@ -37,7 +37,10 @@ func TestMemoryEqualsMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m, model, serial := NewMemory(), map[string][]byte{}, byte(0)
 		view, viewModel := m.View(), map[string][]byte{}
+		var held, copies [][]byte // what the engine has returned must never change
+		hold := func(b []byte) { held, copies = append(held, b), append(copies, slices.Clone(b)) }
 		checkOld := func(key string, old []byte, existed bool) {
+			hold(old)
 			if want, had := model[key]; existed != had || !bytes.Equal(old, want) {
 				t.Fatalf("the former value of %q is wrong", key)
 			}
@@ -74,6 +77,16 @@ func TestMemoryEqualsMap(t *testing.T) {
 				checkSource(t, m, model, "")
 				checkSource(t, m, model, from)
 				checkSource(t, view, viewModel, from)
+				if !slices.EqualFunc(held, copies, bytes.Equal) {
+					t.Fatal("a slice that the engine has returned has changed")
+				}
+				m.Scan([]byte(from), func(key, value []byte) bool {
+					got, _ := m.Get(key)
+					hold(key)
+					hold(value)
+					hold(got)
+					return false
+				})
 			},
 		})
 	})

@@ -73,7 +73,7 @@ func (t *Table[V]) suspend(tx *Tx, in *Space) {
 		return
 	}
 	for _, v := range slices.Collect(t.In(in).All(&tx.r)) {
-		t.In(in).updateDerived(tx, t.Key(NewKey(), v), v, nil)
+		t.In(in).reindex(tx, t.Key(NewKey(), v), v, nil)
 	}
 }
 
@@ -89,7 +89,7 @@ func (t *Table[V]) resume(tx *Tx, in *Space, s Shift) {
 		return
 	}
 	for _, v := range slices.Collect(t.In(in).All(&tx.r)) {
-		t.In(in).updateDerived(tx, t.Key(NewKey(), v), nil, v)
+		t.In(in).reindex(tx, t.Key(NewKey(), v), nil, v)
 		t.rebase(v, s)
 		t.In(in).Put(tx, v)
 	}

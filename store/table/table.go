@@ -50,6 +50,8 @@ type Table[V any] struct {
 	// Cached keeps all rows decoded in memory. Readers then share the rows, and must not modify them. Put keeps
 	// the row that it is given.
 	Cached bool
+	// Hot, if set, reports whether a row is likely to change again soon. Edit keeps such rows decoded, within a bound.
+	Hot func(v *V) bool
 }
 
 // declared is the part of a table that does not depend on the type of its rows.
@@ -116,7 +118,8 @@ func (t *Table[V]) Get(r Readable, key Key) *V { return t.In(nil).Get(r, key) }
 
 // Has reports whether there is a row with a key, without decoding it.
 func (t *Table[V]) Has(r Readable, key Key) bool {
-	_, ok := r.reader().src.Get(t.In(nil).fullKey(nil, key))
+	from := r.reader()
+	_, ok := from.src.Get(t.In(nil).fullKey(from.keyBuffer(1+len(key)), key))
 	return ok
 }
 
@@ -127,7 +130,11 @@ func (t *Table[V]) Scan(r Readable, keys Range) iter.Seq[*V] { return t.In(nil).
 func (t *Table[V]) All(r Readable) iter.Seq[*V] { return t.Scan(r, Range{}) }
 
 // Put adds a row, or replaces the row that has the same key.
-func (t *Table[V]) Put(w Writable, v *V) { t.In(nil).Put(w, v) }
+func (t *Table[V]) Put(w Writable, v *V) {
+	if t.Hot == nil || !t.putDecoded(w.writer(), v) {
+		t.In(nil).Put(w, v)
+	}
+}
 
 // Delete removes the row that has the key of v, and returns that row or nil. It does not drop the row's spaces.
 func (t *Table[V]) Delete(w Writable, v *V) *V { return t.In(nil).Delete(w, v) }
@@ -149,9 +156,6 @@ type Rows[V any] struct {
 
 // fullKey appends to k the key that a row has in the engine.
 func (p Rows[V]) fullKey(k, key Key) Key {
-	if k == nil {
-		k = make(Key, 0, len(key)+spacePrefixMax+1)
-	}
 	return append(append(p.space.prefix(k), p.t.ID), key...)
 }
 
@@ -162,12 +166,12 @@ func (p Rows[V]) Get(r Readable, key Key) *V {
 		v, _ := cache[string(key)].(*V)
 		return v
 	}
-	full := p.fullKey(nil, key)
+	full := p.fullKey(from.keyBuffer(spacePrefixMax+1+len(key)), key)
 	value, ok := from.src.Get(full)
 	if !ok {
 		return nil
 	}
-	return p.t.mustDecode(new(Coder), full[len(full)-len(key):], value)
+	return p.t.mustDecode(from.coder(), full[len(full)-len(key):], value)
 }
 
 // Scan is like Table.Scan.
@@ -175,7 +179,7 @@ func (p Rows[V]) Scan(r Readable, keys Range) iter.Seq[*V] {
 	return func(yield func(*V) bool) {
 		from, c := r.reader(), new(Coder)
 		cache := from.cacheOf(p.t.ID)
-		start := append(p.fullKey(nil, keys.Prefix), keys.From...)
+		start := append(p.fullKey(make(Key, 0, spacePrefixMax+1+len(keys.Prefix)+len(keys.From)), keys.Prefix), keys.From...)
 		prefix := start[:len(start)-len(keys.From)]
 		from.src.Scan(start, func(full, value []byte) bool {
 			if !bytes.HasPrefix(full, prefix) {
@@ -197,12 +201,17 @@ func (p Rows[V]) All(r Readable) iter.Seq[*V] { return p.Scan(r, Range{}) }
 func (p Rows[V]) Put(w Writable, v *V) (old *V) {
 	tx := w.writer()
 	tx.key = p.t.Key(tx.key[:0], v)
+	return p.change(tx, tx.key, v, p.t.encodeIn(tx, v), true)
+}
+
+// encodeIn encodes a row into the buffer of tx.
+func (t *Table[V]) encodeIn(tx *Tx, v *V) []byte {
 	tx.coder = Coder{buf: tx.value[:0]}
-	value := p.t.encode(&tx.coder, v)
+	value := t.encode(&tx.coder, v)
 	if len(value) <= scratchBytesMax {
 		tx.value = tx.coder.buf
 	}
-	return p.change(tx, tx.key, v, value, true)
+	return value
 }
 
 // Delete is like Table.Delete.
@@ -225,6 +234,9 @@ func (p Rows[V]) change(tx *Tx, key Key, v *V, value []byte, indexed bool) (old 
 	}
 	tx.fullKey = p.fullKey(tx.fullKey[:0], key)
 	relative := tx.fullKey[len(tx.fullKey)-len(key)-1:] // without the space, whose number differs between cells
+	if t.Hot != nil {
+		tx.decoded.drop(tx.fullKey)
+	}
 	var oldValue []byte
 	var existed bool
 	if v != nil {
@@ -246,7 +258,7 @@ func (p Rows[V]) change(tx *Tx, key Key, v *V, value []byte, indexed bool) (old 
 		}
 	}
 	if indexed {
-		p.updateDerived(tx, key, old, v)
+		p.reindex(tx, key, old, v)
 	}
 	return old
 }

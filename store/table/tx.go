@@ -43,8 +43,31 @@ type Writable interface{ writer() *Tx }
 // Reader reads the tables: those of a Tx between its changes, or those of a view.
 type Reader struct {
 	src    Source
-	totals totals
+	totals *totals
 	caches *[256]map[string]any // decoded rows by table and key; nil in a view
+	// buffers is set only in the reader of the goroutine that uses the Tx.
+	buffers *readBuffers
+}
+
+// readBuffers holds the memory that the read of one row needs.
+type readBuffers struct {
+	key   [256]byte
+	coder Coder
+}
+
+// keyBuffer returns an empty key for the next read, with room for n bytes or more.
+func (r *Reader) keyBuffer(n int) Key {
+	if r.buffers == nil {
+		return make(Key, 0, n)
+	}
+	return r.buffers.key[:0]
+}
+
+func (r *Reader) coder() *Coder {
+	if r.buffers == nil {
+		return new(Coder)
+	}
+	return &r.buffers.coder
 }
 
 func (r *Reader) reader() *Reader { return r }
@@ -65,10 +88,11 @@ func (r *Reader) Bytes() uint64 { return r.totals.bytes }
 // LastSpace returns the number of spaces that have been in use. It is part of the state.
 func (r *Reader) LastSpace() uint64 { return r.totals.lastSpace }
 
-// Tx changes the tables of an engine. One goroutine uses it, while none uses its Reader.
+// Tx changes the tables of an engine. Only one goroutine may use it at a time.
 type Tx struct {
-	r      Reader
-	engine Engine
+	r       Reader
+	engine  Engine
+	decoded decodedRows
 	// nextExpiry holds for each table a time before which none of its rows expires.
 	nextExpiry [256]uint64
 	hasGarbage bool // a dropped space may have rows
@@ -76,7 +100,7 @@ type Tx struct {
 	// Buffers that one change uses.
 	key, fullKey Key
 	value        []byte
-	derived      [2][2048]byte
+	derived      [2]derived
 	counts       [4 * binary.MaxVarintLen64]byte
 	coder        Coder
 }
@@ -84,7 +108,8 @@ type Tx struct {
 // Open returns the tables of an engine, which is empty or holds the state at a commit. It reads only the totals and
 // the cached tables.
 func Open(e Engine) *Tx {
-	tx := &Tx{r: Reader{src: e, caches: new([256]map[string]any)}, engine: e, hasGarbage: true, key: NewKey(), fullKey: NewKey()}
+	tx := &Tx{engine: e, decoded: decodedRows{byKey: map[string]*decodedRow{}}, hasGarbage: true, key: NewKey()}
+	tx.r = Reader{src: e, totals: new(totals), caches: new([256]map[string]any), buffers: new(readBuffers)}
 	value, _ := e.Get(Key{totalsID})
 	tx.r.totals.code(&Coder{decoding: true, buf: value})
 	for _, t := range tables {
@@ -95,20 +120,31 @@ func Open(e Engine) *Tx {
 
 func (tx *Tx) writer() *Tx { return tx }
 
-// Reader returns the reader of the present state.
+// Reader returns the reader of the present state for the goroutine that uses tx.
 func (tx *Tx) Reader() *Reader { return &tx.r }
+
+// SharedReader returns a reader of the present state that several goroutines may use at once, while none uses tx.
+func (tx *Tx) SharedReader() *Reader {
+	return &Reader{src: tx.engine, totals: tx.r.totals, caches: tx.r.caches}
+}
 
 // Commit ends the changes of a log entry.
 func (tx *Tx) Commit() {
-	tx.collectGarbage()
+	if tx.hasGarbage {
+		tx.collectGarbage()
+	}
 	tx.coder = Coder{buf: tx.value[:0]}
 	tx.r.totals.code(&tx.coder)
 	tx.engine.Set(append(tx.key[:0], totalsID), tx.coder.buf)
 	tx.engine.Commit()
+	tx.r.buffers.coder = Coder{} // it may hold a large value that has been replaced
 }
 
 // View returns a reader of the state at the last commit, in constant time. It may be used while the tables change.
-func (tx *Tx) View() *Reader { return &Reader{src: tx.engine.View(), totals: tx.r.totals} }
+func (tx *Tx) View() *Reader {
+	totals := *tx.r.totals
+	return &Reader{src: tx.engine.View(), totals: &totals}
+}
 
 // Raw is a range of the engine's keys for state that keeps its own hash and writes its own snapshots.
 type Raw struct {

@@ -63,7 +63,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "packed-in-use", Fault: "the rows of a session at rest are not packed", Package: "store/table", Tests: "TestSmallEntriesShareBlocks",
-		Edits: []Edit{{"store/table/memory.go", "const blockBytesMax = 512", "const blockBytesMax = 1"}},
+		Edits: []Edit{{"store/table/memory.go", "blockBytesMax = 1024", "blockBytesMax = 1"}},
 	},
 	{
 		Name: "index-has-its-own", Fault: "the indexes keep the entries of a session's former row", Package: "store",
