@@ -153,3 +153,18 @@ func TestNewCellIsAwaitedAfterAHandoff(t *testing.T) {
 		}
 	})
 }
+
+// A recovering source has no count of parcels, and its sessions are lost if their slots leave without them.
+func TestRecoveryCompletesNoHandoffThatLacksASession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, second := newCells(t, 1)
+		first.openSessions(1) // which has no parcel to send
+		h := &wire.Handoff{Generation: 1, Source: first.id, Target: second.id, Count: wire.Slots}
+		second.must(&wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: h}}})
+		NewLeader(second.nodes[0].Client, idleMover{second})
+		err := NewLeader(first.nodes[0].Client, idleMover{first}).reconciler.completeHandoff(t.Context(), h)
+		if slots := second.record().SlotCount(); wire.CodeOf(err) != wire.Code_RETRY || slots != 0 {
+			t.Errorf("error %v, and the target has %d slots", err, slots)
+		}
+	})
+}

@@ -263,6 +263,14 @@ func (r reconciler) completeHandoff(ctx context.Context, h *wire.Handoff) error 
 	if err != nil {
 		return err
 	}
+	// The target skips a session whose rows have changed between its pages, as they do when pushes expire.
+	for batch := range slices.Chunk(ids, wire.IdleBatchMax) {
+		if missing, err := r.findMissing(ctx, h, batch); err != nil {
+			return err
+		} else if len(missing) > 0 {
+			return wire.Errorf(wire.Code_RETRY, "cell %s has not imported all sessions yet", r.client.Name(h.GetTarget()))
+		}
+	}
 	r.client.cfg.View(func(st *store.Reader) {
 		own.Exported, own.Epochs, own.ClockUs = resp.GetReport().GetImported(), st.Epochs(), st.Cells().OpenClockUS()
 	})
