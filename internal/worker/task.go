@@ -22,7 +22,7 @@ import (
 //
 // The result handler then runs like the handler of any alarm. An attempt runs on the node that owned
 // the session when the attempt began, and reports to the current owner by node calls. See
-// store/task.go for the rules that the log enforces.
+// store/state/timers.go for the rules that the log enforces.
 
 // reportGrace is how long after its timeout an attempt may still report its end.
 const reportGrace = 5 * time.Second
