@@ -64,6 +64,63 @@ func TestAccessTable(t *testing.T) {
 	}
 }
 
+// TestAccessEndsOnEveryPort checks that all ports follow state.CheckAccess.
+func TestAccessEndsOnEveryPort(t *testing.T) {
+	t.Parallel()
+	a := startAccessCluster(t)
+	room, err := a.opener.Open(a.ctx, baton.OpenOptions{ID: "room", Shared: true, Node: a.name(0)})
+	must(t, err)
+	page := func(user string) apiClient {
+		return apiClient{t: t, addr: a.user[0]}.with("Authorization", "Bearer "+baton.Ticket("room", room.Secret())).with("Baton-Credentials", a.jwt(user)("room"))
+	}
+	ports := map[string]opener{"QUIC": dialQUIC(a, a.user[0]), "WebSocket": dialWebSocket(a, a.user[0])}
+	attach := func(open opener, user string, listen bool) *frameStream {
+		s := a.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+			Version: wire.Version, Session: "room", Instance: randomBytes(wire.IDBytes), Secret: room.Secret(), Fresh: true, Listen: listen, Credentials: []byte(a.jwt(user)("room")),
+		}}})
+		t.Cleanup(func() { _ = s.Close() })
+		return s
+	}
+	onEveryPort := func(user string, check func(port string, s *frameStream)) {
+		for name, open := range ports {
+			check(name+" member", attach(open, user, false))
+			check(name+" listener", attach(open, user, true))
+		}
+	}
+	endsAccess := func(user string, want wire.Code, end func() error) {
+		wantEnd := func(port string, s *frameStream) {
+			if got := s.next(); got.GetBye().GetCode() != want {
+				t.Errorf("%s: got %v, want %v", port, got, want)
+			}
+		}
+		attached, events := map[string]*frameStream{}, page(user).listen("room/pushes")
+		onEveryPort(user, func(port string, s *frameStream) {
+			if attached[port] = s; s.next().GetAttached() == nil {
+				t.Fatalf("%s: %s cannot attach", port, user)
+			}
+		})
+		must(t, end())
+		events.expect(want.Label())
+		for port, s := range attached {
+			wantEnd(port, s)
+		}
+		onEveryPort(user, wantEnd)
+		for _, request := range []string{"PUT room/keys/k 1", "GET room/keys/k", "GET room/pushes"} {
+			if got := page(user).do(request); got.Code != want.Label() {
+				t.Errorf("%s: got %s %s, want %v", request, got.status, got.body, want)
+			}
+		}
+	}
+	endsAccess("eve", wire.Code_REVOKED, func() error {
+		_, err := a.op.Disconnect(a.ctx, admin.DisconnectRequest{Identity: "eve"})
+		return err
+	})
+	endsAccess("bob", wire.Code_BAD_SECRET, func() error {
+		_, err := a.op.ReplaceSecret(a.ctx, admin.ReplaceSecretRequest{Session: "room"})
+		return err
+	})
+}
+
 // holder has some credentials. All fields are optional.
 type holder struct {
 	// credentials returns those for a session. They let the holder open the session own.

@@ -107,22 +107,21 @@ func (a *access) isGrantValid(session string, g *wire.Grant) (ok bool) {
 	return ok
 }
 
-// checkNotRevoked returns REVOKED if a grant is still revoked after the local state
-// machine has caught up with the log.
-func (a *access) checkNotRevoked(ctx context.Context, session string, g *wire.Grant) error {
-	revoked := func() (yes bool) {
-		a.w.cfg.View(func(st *store.Reader) { yes = st.Revoked(session, g.GetIdentity(), g.GetIssuedUs()) })
-		return yes
-	}
-	if !revoked() {
-		return nil
-	}
-	if a.w.cfg.CatchUp != nil {
-		if err := a.w.router.CatchUp(ctx); err != nil || !revoked() {
+// checkGrant returns an error if a grant gives no access to a session, even after the local state machine has caught up
+// with the log.
+func (a *access) checkGrant(ctx context.Context, session string, g *wire.Grant) error {
+	var denial *wire.Error
+	check := func(st *store.Reader) { denial = denialError(st, session, g) }
+	if a.w.cfg.View(check); denial != nil && a.w.cfg.CatchUp != nil {
+		if err := a.w.router.CatchUp(ctx); err != nil {
 			return err
 		}
+		a.w.cfg.View(check)
 	}
-	return wire.Errorf(wire.Code_REVOKED, "%s", refusalMessage(wire.Code_REVOKED))
+	if denial != nil {
+		return denial
+	}
+	return nil
 }
 
 // checkListener returns an error if a listener that was just added lacks access

@@ -162,7 +162,7 @@ func (w *Worker) locateAndCheckAccess(ctx context.Context, f *wire.AttachReq) (*
 		return nil, wire.Errorf(wire.Code_CLIENT_GONE, "session %q was restored or recovered, and its latest writes and pushes may be lost: resume it, or listen again", f.GetSession())
 	}
 	g.FirstEpoch, g.SecretVersion = loc.GetFirstEpoch(), loc.GetSecretVersion()
-	return loc, w.access.checkNotRevoked(ctx, f.GetSession(), g)
+	return loc, w.access.checkGrant(ctx, f.GetSession(), g)
 }
 
 // checkClusterID refuses a client of another cluster, so that the client does not

@@ -29,6 +29,10 @@ var access = []Mutant{
 		Edits: []Edit{{"internal/gateway/httpapi/views.go", "return appliesTo(v, identity) && issuedUS <= v.GetIssuedUs()", "return false"}},
 	},
 	{
+		Name: "access-ignores-revocations", Fault: "the rule of access that all ports share ignores revocations", Package: "server", Tests: "TestAccessEndsOnEveryPort",
+		Edits: []Edit{{"store/state/access.go", "if st.Revoked(session, a.Identity, a.IssuedUS) {", "if false {"}},
+	},
+	{
 		Name: "log-admits-revoked", Fault: "only nodes, which may lag, refuse revoked credentials", Package: "store", Tests: "TestRevocation",
 		Edits: []Edit{{"store/attach.go", "case access != wire.Code_OK:", "case access != wire.Code_OK && access != wire.Code_REVOKED:"}},
 	},
