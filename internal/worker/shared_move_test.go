@@ -64,10 +64,14 @@ func TestSharedSessionMovesWithoutAMember(t *testing.T) {
 	}
 }
 
-// P7: a pass for an earlier secret, or for an earlier session of the same id, does not follow a move.
+// P7: a pass for an earlier secret, or for an earlier session of the same id, does not follow a move. The target's replica
+// may lack the session, so its activation must notice that.
 func TestMoveRefusesAFormerPass(t *testing.T) {
 	for _, age := range []func(*wire.Grant){func(g *wire.Grant) { g.FirstEpoch-- }, func(g *wire.Grant) { g.SecretVersion++ }} {
 		w := newWorld(t, "a", "b")
+		if !w.partial.Load() { // a partial row would wait for the replica
+			w.replicas["b"].Pause()
+		}
 		c := w.open("a", "s", true)
 		mv := w.begin("s", "a", "b")
 		if err := mv.to.Target().Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
