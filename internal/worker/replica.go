@@ -74,7 +74,9 @@ func (w *Worker) completeRow(res *wire.Result) (*wire.Result, error) {
 	res = proto.CloneOf(res)
 	switch view := w.viewSession(res.Row.GetId()); {
 	case view == nil || view.Epoch > res.Row.GetEpoch():
-		w.cfg.View(func(st *store.Reader) { res.Code = cmp.Or(st.Location(res.Row.GetId()).GetGone(), wire.Code_STALE_EPOCH) })
+		w.cfg.View(func(st *store.Reader) {
+			res.Code = cmp.Or(st.Location(res.Row.GetId()).GetGone(), wire.Code_STALE_EPOCH)
+		})
 		res.Row = nil
 	case view.Change > res.Row.GetChange():
 		res.Row = view.Describe()
