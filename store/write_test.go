@@ -4,11 +4,14 @@ import (
 	"bytes"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/testing/protocmp"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -405,5 +408,16 @@ func TestResultsAreNotAliased(t *testing.T) {
 	}
 	if bytes.Equal(h.row("s").State[0].Value, want.State[0].Value) {
 		t.Fatal("the write was lost")
+	}
+}
+
+// A new effect of a Write must be added to several functions, none of which fails to compile without it.
+func TestEveryEffectOfAWriteIsKnown(t *testing.T) {
+	known := []protoreflect.Name{"session", "epoch", "owner", "seen", "follows", "digest", "reply", "changes", "pushes", "timers", "sends", "members", "close"}
+	fields := (&wire.Write{}).ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() {
+		if f := fields.Get(i); f.ContainingOneof() == nil && !slices.Contains(known, f.Name()) {
+			t.Errorf("add %s to checkWrite, planWrite, deletesOnly, recordsFailureOnly, wire.Digest and handler.EffectBytes, and then to this test", f.Name())
+		}
 	}
 }
