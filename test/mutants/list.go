@@ -27,7 +27,7 @@ var All = []Mutant{
 		},
 	},
 	{
-		Name: "no-epoch-check", Fault: "an owner's commands of an earlier epoch are taken", Package: "store",
+		Name: "no-epoch-check", Fault: "an owner's commands of an earlier epoch are taken", Package: "store", Tests: "TestPivot",
 		Edits: []Edit{{"store/session.go", "case s.Epoch != c.GetEpoch():", "case false:"}},
 	},
 	{
@@ -82,11 +82,11 @@ var All = []Mutant{
 		Edits: []Edit{{"cluster/group/group.go", "g.compacts.Go(func() { g.compactLoop(g.ctx) })", "g.wg.Go(func() { g.compactLoop(g.ctx) })"}},
 	},
 	{
-		Name: "not-attested", Fault: "a pivot is taken without the source's freeze", Package: "store",
+		Name: "not-attested", Fault: "a pivot is taken without the source's freeze", Package: "store", Tests: "TestPivotConditions",
 		Edits: []Edit{{"store/migration.go", "case tx.IsValidOwner(m.Source) && c.GetAttested() != m.Id:", "case false:"}},
 	},
 	{
-		Name: "stale-snapshot", Fault: "a pivot is taken though the row changed behind the snapshot", Package: "store",
+		Name: "stale-snapshot", Fault: "a pivot is taken though the row changed behind the snapshot", Package: "store", Tests: "TestPivotConditions",
 		Edits: []Edit{{"store/migration.go", "code != wire.Code_TARGET_STALE && c.GetChange() != s.Change", "false"}},
 	},
 	{
@@ -94,14 +94,14 @@ var All = []Mutant{
 		Edits: []Edit{{"store/migration.go", "case tx.TimeUS() > m.DeadlineUs:", "case false:"}},
 	},
 	{
-		Name: "pivot-epoch", Fault: "a pivot is taken in another epoch, from another owner", Package: "store",
+		Name: "pivot-epoch", Fault: "a pivot is taken in another epoch, from another owner", Package: "store", Tests: "TestPivotChecksEpochAndOwner",
 		Edits: []Edit{
 			{"store/migration.go", "case s.Epoch != m.SourceEpoch:", "case false:"},
 			{"store/migration.go", "case s.Owner != state.OwnerOf(m.Source):", "case false:"},
 		},
 	},
 	{
-		Name: "pivot-to-the-dead", Fault: "a pivot is taken to a fenced target", Package: "store",
+		Name: "pivot-to-the-dead", Fault: "a pivot is taken to a fenced target", Package: "store", Tests: "TestPivotConditions",
 		Edits: []Edit{{"store/migration.go", "\t\treturn wire.Code_CHANGE_MISMATCH\n\t}\n\treturn code", "\t\treturn wire.Code_CHANGE_MISMATCH\n\t}\n\tif code == wire.Code_TARGET_STALE {\n\t\treturn wire.Code_OK\n\t}\n\treturn code"}},
 	},
 	{
@@ -145,7 +145,7 @@ var All = []Mutant{
 		Edits: []Edit{{"store/open.go", "cmp.Or(tx.ClosedRecord(id, c.GetNonce()), ", "cmp.Or("}},
 	},
 	{
-		Name: "time-runs-back", Fault: "log time follows whoever leads", Package: "store",
+		Name: "time-runs-back", Fault: "log time follows whoever leads", Package: "store", Tests: "TestRecordIsKeptForItsLife",
 		Edits: []Edit{{"store/state/tx.go", "max(tx.progress.timeUS, SaturatingAdd(e.GetTimeUs(), tx.JumpedUS()))", "e.GetTimeUs() + tx.JumpedUS()"}},
 	},
 	{
@@ -266,15 +266,15 @@ var All = []Mutant{
 		Edits: []Edit{{"internal/raft/lease/poll.go", "		p.wait = min(2*p.wait, max(pollRound, p.t/2))\n", ""}},
 	},
 	{
-		Name: "epochs-of-a-former-cluster", Fault: "a restored cluster counts epochs on where its backup ended", Package: "store",
+		Name: "epochs-of-a-former-cluster", Fault: "a restored cluster counts epochs on where its backup ended", Package: "store", Tests: "TestRecover",
 		Edits: []Edit{{"store/recovery.go", "tx.RaiseEpochs(next + state.EpochLeap)", "tx.RaiseEpochs(next)"}},
 	},
 	{
-		Name: "owners-of-a-former-cluster", Fault: "a restored cluster assigns while leases of the former one may run", Package: "store",
+		Name: "owners-of-a-former-cluster", Fault: "a restored cluster assigns while leases of the former one may run", Package: "store", Tests: "TestRecoveredClusterRestsBeforeItAssigns",
 		Edits: []Edit{{"store/state/cluster.go", "return r.TimeUS() < r.AssignAfterUS() }", "return false }"}},
 	},
 	{
-		Name: "incarnations-of-a-former-cluster", Fault: "a restored cluster fences no worker", Package: "store",
+		Name: "incarnations-of-a-former-cluster", Fault: "a restored cluster fences no worker", Package: "store", Tests: "TestRecover",
 		Edits: []Edit{{"store/recovery.go", "range tx.Workers() {", "range tx.Workers()[:0] {"}},
 	},
 	// What follows are the rules whose want was a counterexample to a draft; see
@@ -432,19 +432,19 @@ var All = []Mutant{
 		Edits: []Edit{{"internal/client/timeouts.go", "return now + wait, false", "return 0, false"}},
 	},
 	{
-		Name: "join-token-twice", Fault: "a join token is good for any number of nodes", Package: "store",
+		Name: "join-token-twice", Fault: "a join token is good for any number of nodes", Package: "store", Tests: "TestJoinTokenIsUsedOnce",
 		Edits: []Edit{{"store/jointoken.go", "\tcase state.IsUsedUp(t):\n\t\tres.Code = wire.Code_TOKEN_USED\n\tcase tx.TimeUS() >=", "\tcase tx.TimeUS() >="}},
 	},
 	{
-		Name: "join-token-forgets-uses", Fault: "a join token for two nodes records only its last use", Package: "store",
+		Name: "join-token-forgets-uses", Fault: "a join token for two nodes records only its last use", Package: "store", Tests: "TestJoinTokenForSeveralNodes",
 		Edits: []Edit{{"store/jointoken.go", "append(t.Uses, use)", "[]*wire.JoinTokenUse{use}"}},
 	},
 	{
-		Name: "join-token-forged", Fault: "a join token's id will do, without its secret", Package: "store",
+		Name: "join-token-forged", Fault: "a join token's id will do, without its secret", Package: "store", Tests: "TestJoinTokenRefusals",
 		Edits: []Edit{{"store/jointoken.go", "subtle.ConstantTimeCompare(t.SecretHash, c.GetSecretHash())", "subtle.ConstantTimeCompare(nil, nil)"}},
 	},
 	{
-		Name: "join-token-for-ever", Fault: "a join token never ends", Package: "store",
+		Name: "join-token-for-ever", Fault: "a join token never ends", Package: "store", Tests: "TestJoinTokenForSeveralNodes",
 		Edits: []Edit{{"store/jointoken.go", "case tx.TimeUS() >= t.ExpiresUs:", "case false:"}},
 	},
 	{

@@ -5,11 +5,11 @@ func init() { All = append(All, alarms...) }
 // alarms takes out what makes an alarm take effect once, and in time.
 var alarms = []Mutant{
 	{
-		Name: "alarm-twice", Fault: "the outcome of an alarm's handler is applied again", Package: "store",
+		Name: "alarm-twice", Fault: "the outcome of an alarm's handler is applied again", Package: "store", Tests: "TestAlarmTakesEffectOnce",
 		Edits: []Edit{{"store/write.go", "t == nil || t.GetSet() != c.GetTimer().GetSet()", "t != nil && t.GetSet() != c.GetTimer().GetSet()"}},
 	},
 	{
-		Name: "alarm-of-old-owner", Fault: "an alarm's handler takes effect though its node has lost the session", Package: "store",
+		Name: "alarm-of-old-owner", Fault: "an alarm's handler takes effect though its node has lost the session", Package: "store", Tests: "TestAlarmTakesEffectOnce",
 		Edits: []Edit{{
 			"store/write.go", "\ts := findOwnedSession(tx, c, res)\n",
 			"\ts := findOwnedSession(tx, c, res)\n\tif c.GetTimer() != nil && s == nil {\n\t\tres.Code = wire.Code_OK\n\t\ts = findSession(tx, c.GetSession(), res)\n\t}\n",
@@ -56,7 +56,7 @@ var alarms = []Mutant{
 		Edits: []Edit{{"cluster/group/lead.go", "_, r.baseUS = g.logTime.estimate()", "r.baseUS = uint64(g.logTime.newest.Microseconds())"}},
 	},
 	{
-		Name: "alarm-expires", Fault: "a session expires before its alarm", Package: "store",
+		Name: "alarm-expires", Fault: "a session expires before its alarm", Package: "store", Tests: "TestAlarmTakesEffectOnce",
 		Edits: []Edit{{"store/state/sessions.go", " || s.DueUS() != 0", " || s.DueUS() == DueAlwaysUS"}},
 	},
 }

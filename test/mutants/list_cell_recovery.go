@@ -5,22 +5,22 @@ func init() { All = append(All, cellRecovery...) }
 // cellRecovery takes out the rules of the invariants C10 and C12 in internal/leader/cells/DESIGN.md.
 var cellRecovery = []Mutant{
 	{
-		Name: "c10-keeps-given-slots", Fault: "a restored cell keeps slots that it gave away", Package: "store",
+		Name: "c10-keeps-given-slots", Fault: "a restored cell keeps slots that it gave away", Package: "store", Tests: "TestRestoredCells",
 		Edits: []Edit{{
 			"store/cell_recovery.go", "range withoutSlots(r.GetSlots(), r.GetOutgoing()) {\n",
 			"range withoutSlots(r.GetSlots(), r.GetOutgoing()) {\n\t\t\tif p == reports[len(reports)-1] {\n\t\t\t\tclear(claims[run.GetFirst():][:run.GetCount()])\n\t\t\t}\n",
 		}},
 	},
 	{
-		Name: "c10-keeps-given-sessions", Fault: "a restored cell keeps the sessions of slots that it gave away", Package: "store",
+		Name: "c10-keeps-given-sessions", Fault: "a restored cell keeps the sessions of slots that it gave away", Package: "store", Tests: "TestRestoredCells",
 		Edits: []Edit{{"store/cell_recovery.go", "if isForeign(s.ID) {", "if false {"}},
 	},
 	{
-		Name: "c10-all-at-once", Fault: "two restored cells take the same unclaimed slots", Package: "store",
+		Name: "c10-all-at-once", Fault: "two restored cells take the same unclaimed slots", Package: "store", Tests: "TestRestoredCellsTakeTurns",
 		Edits: []Edit{{"store/state/cell_recovery.go", "p.GetUnreconciled() && m.GetId() < c.ID()", "false"}},
 	},
 	{
-		Name: "c10-old-batch-numbers", Fault: "a restored cell's messages are taken for repeats", Package: "store",
+		Name: "c10-old-batch-numbers", Fault: "a restored cell's messages are taken for repeats", Package: "store", Tests: "TestRestoredCellRestartsItsLinks",
 		Edits: []Edit{{"store/cell_recovery.go", "l.Sent, l.Batch, l.Expected = base,", "l.Sent, l.Batch, l.Expected = l.Sent,"}},
 	},
 	{
