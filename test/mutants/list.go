@@ -66,6 +66,14 @@ var All = []Mutant{
 		Edits: []Edit{{"store/table/memory.go", "blockBytesMax = 1024", "blockBytesMax = 1"}},
 	},
 	{
+		Name: "decoded-header-outlives-row", Fault: "the decoded header of a session outlives a change of its row", Package: "store", Tests: "TestDeclaredRows|TestRecover$",
+		Edits: []Edit{{"store/table/table.go", "\t\ttx.decoded.drop(tx.fullKey)\n", ""}},
+	},
+	{
+		Name: "view-sees-later-changes", Fault: "a block is changed in place although a view shares it", Package: "store/table", Tests: "TestMemoryEqualsMap",
+		Edits: []Edit{{"store/table/memory.go", "\tm.generation.Add(1)\n", ""}},
+	},
+	{
 		Name: "index-has-its-own", Fault: "the indexes keep the entries of a session's former row", Package: "store",
 		Edits: []Edit{{"store/table/index.go", "\tif old != nil {\n\t\ttx.engine.Delete(old)", "\tif now == nil {\n\t\ttx.engine.Delete(old)"}},
 	},
