@@ -29,16 +29,16 @@ type watchedEngine struct {
 	changes uint64
 }
 
-func (e *watchedEngine) Set(key, value []byte) ([]byte, bool) {
-	old, existed := e.Memory.Set(key, value)
+func (e *watchedEngine) Set(key, value, spare []byte) ([]byte, bool) {
+	old, existed := e.Memory.Set(key, value, spare)
 	if storetest.TableOf(key) > state.ProgressID && (!existed || !bytes.Equal(old, value)) {
 		e.changes++
 	}
 	return old, existed
 }
 
-func (e *watchedEngine) Delete(key []byte) ([]byte, bool) {
-	old, existed := e.Memory.Delete(key)
+func (e *watchedEngine) Delete(key, spare []byte) ([]byte, bool) {
+	old, existed := e.Memory.Delete(key, spare)
 	if storetest.TableOf(key) > state.ProgressID && existed {
 		e.changes++
 	}

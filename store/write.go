@@ -85,7 +85,22 @@ type writePlan struct {
 	changes []*wire.Change // sorted by key, with only the last change of each key
 	timers  []timerEdit
 	outbox  state.Size // of the earlier pushes that stay in the outbox
-	grown   int        // growth of the session in bytes
+	// grown is the growth of the session in bytes. Until isExact, it does not subtract the values that changes replace:
+	// few Writes come near a limit, and the others need not read them.
+	grown   int
+	isExact bool
+}
+
+// makeExact subtracts the replaced values from the growth. It reports false if it has done so before.
+func (p *writePlan) makeExact(tx *state.Tx, s *state.Session) bool {
+	if p.isExact {
+		return false
+	}
+	for _, change := range p.changes {
+		p.grown -= tx.KeyBytes(s, change.GetKey())
+	}
+	p.isExact = true
+	return true
 }
 
 // sawState reports whether the session has the state that a Write's handler saw (R1).
@@ -112,7 +127,9 @@ func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p w
 	}
 	p.changes, p.timers = lastChangeOfEach(c.GetChanges(), compareKeys), planTimers(tx, s, c)
 	for _, change := range p.changes {
-		p.grown += tx.KeyGrowth(s, change)
+		if !change.GetDelete() {
+			p.grown += state.EntryBytes(change.GetKey(), change.GetValue())
+		}
 	}
 	timers, bytes := timerGrowth(p.timers)
 	if timers > 0 && s.Timers()+timers > wire.AlarmsMax {
@@ -120,6 +137,9 @@ func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p w
 	}
 	if !recordsFailureOnly(c, bytes) {
 		p.grown += bytes
+	}
+	if s.StateBytes()+p.grown > stateBytesMax {
+		p.makeExact(tx, s)
 	}
 	if p.grown > 0 && s.StateBytes()+p.grown > stateBytesMax {
 		return p, wire.Code_STATE_TOO_LARGE
@@ -155,6 +175,9 @@ func (p *writePlan) planOutbox(tx *state.Tx, s *state.Session, c *wire.Write, fl
 // is not attached never cause that: the plan releases them instead.
 func (p *writePlan) checkRoom(tx *state.Tx, s *state.Session, c *wire.Write) wire.Code {
 	code := checkBudgetAndQuota(tx, s, c, p.grown)
+	if code != wire.Code_OK && p.makeExact(tx, s) {
+		code = checkBudgetAndQuota(tx, s, c, p.grown)
+	}
 	if code != wire.Code_OK && !s.HasAttachedClient() && checkBudgetAndQuota(tx, s, c, p.grown-s.Pushes.Charge(p.outbox)) == wire.Code_OK {
 		p.outbox, code = state.Size{}, wire.Code_OK
 	}

@@ -38,13 +38,9 @@ func (e *entry) size() int {
 	return EntryBytes(e.key, e.value)
 }
 
-// KeyGrowth returns by how many bytes a change would grow a session's state.
-func (r *Reader) KeyGrowth(s *Session, c *wire.Change) int {
-	old := entries.In(&s.Rows).Get(r, table.Key(c.GetKey())).size()
-	if c.GetDelete() {
-		return -old
-	}
-	return EntryBytes(c.GetKey(), c.GetValue()) - old
+// KeyBytes returns the EntryBytes of a session's key, or 0 if it has no such key.
+func (r *Reader) KeyBytes(s *Session, key string) int {
+	return entries.In(&s.Rows).Get(r, table.Key(key)).size()
 }
 
 // ChangeKey sets or deletes a key of a session.

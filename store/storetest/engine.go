@@ -33,15 +33,15 @@ func (e *Engine) Reopen() *Engine {
 func (e *Engine) Reads() int { return int(e.reads.Load()) }
 
 // Set implements table.Engine.
-func (e *Engine) Set(key, value []byte) ([]byte, bool) {
+func (e *Engine) Set(key, value, spare []byte) ([]byte, bool) {
 	old, existed := e.entries.Set(string(key), string(value))
-	return []byte(old), existed
+	return append(spare[:0], old...), existed
 }
 
 // Delete implements table.Engine.
-func (e *Engine) Delete(key []byte) ([]byte, bool) {
+func (e *Engine) Delete(key, spare []byte) ([]byte, bool) {
 	old, existed := e.entries.Delete(string(key))
-	return []byte(old), existed
+	return append(spare[:0], old...), existed
 }
 
 // Commit implements table.Engine.

@@ -1,5 +1,7 @@
 package table
 
+import "slices"
+
 const (
 	// decodedBytesMax bounds the memory of the rows that Edit keeps decoded: about 60,000 headers of sessions.
 	decodedBytesMax = 64 << 20
@@ -52,7 +54,7 @@ func (t *Table[V]) Edit(w Writable, key Key) *V {
 	}
 	v := t.mustDecode(&tx.coder, tx.fullKey[1:], value)
 	tx.derived[0] = p.derive(tx.derived[0], tx.fullKey[1:], v)
-	tx.decoded.add(tx.fullKey, &decodedRow{v, len(value), t.charge(v), clone(tx.derived[0])})
+	tx.decoded.add(tx.fullKey, &decodedRow{v, len(value), t.charge(v), slices.Clone(tx.derived[0])})
 	return v
 }
 
@@ -64,7 +66,7 @@ func (t *Table[V]) putDecoded(tx *Tx, v *V) bool {
 		return false
 	}
 	value, charge := t.encodeIn(tx, v), t.charge(v)
-	old, _ := tx.engine.Set(tx.fullKey, value)
+	old, _ := tx.engine.Set(tx.fullKey, value, tx.spare[:])
 	tx.r.totals.add(tx.fullKey, old, -r.charge)
 	tx.r.totals.add(tx.fullKey, value, charge)
 	tx.derived[0] = t.In(nil).derive(tx.derived[0], tx.fullKey[1:], v)

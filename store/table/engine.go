@@ -14,10 +14,11 @@ type Source interface {
 // change. An engine copies the keys and values that it is given.
 type Engine interface {
 	Source
-	// Set stores a value, and returns the value that it replaces.
-	Set(key, value []byte) (old []byte, existed bool)
-	// Delete removes a key, and returns its value.
-	Delete(key []byte) (old []byte, existed bool)
+	// Set stores a value, and returns the value that it replaces. That may be a copy in the memory of spare, which
+	// may be nil.
+	Set(key, value, spare []byte) (old []byte, existed bool)
+	// Delete removes a key, and returns its value like Set.
+	Delete(key, spare []byte) (old []byte, existed bool)
 	// Commit ends the changes of one log entry. An engine that is opened again must hold the state
 	// at one of its commits.
 	Commit()

@@ -29,7 +29,7 @@ type Expiry[V any] struct {
 	// Prompt is set if NextExpiry reports the rows, so that the leader commits an entry when one is due. Other rows
 	// wait for the next entry.
 	Prompt bool
-	// Removed, if set, is called after the removal of each row, with the argument of Sweep.
+	// Removed, if set, is called after the removal of each row, with the argument of Sweep and the result of Rows.Delete.
 	Removed func(w Writable, v *V)
 }
 

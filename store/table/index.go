@@ -95,9 +95,9 @@ func (tx *Tx) addToSum(key Key, plus, minus Counts) {
 		}
 	}
 	if end == 0 {
-		tx.engine.Delete(key)
+		tx.engine.Delete(key, tx.unread[:])
 	} else {
-		tx.engine.Set(key, value[:end])
+		tx.engine.Set(key, value[:end], tx.unread[:])
 	}
 }
 
@@ -107,10 +107,10 @@ func (tx *Tx) moveEntry(old, now Key, in *Space) {
 		return
 	}
 	if old != nil {
-		tx.engine.Delete(old)
+		tx.engine.Delete(old, tx.unread[:])
 	}
 	if now != nil {
-		tx.engine.Set(now, []byte(in.Holder()))
+		tx.engine.Set(now, []byte(in.Holder()), nil)
 	}
 }
 

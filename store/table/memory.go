@@ -1,6 +1,7 @@
 package table
 
 import (
+	"bytes"
 	"sync"
 	"sync/atomic"
 
@@ -60,7 +61,7 @@ func (t blocks) scan(from []byte, changing uint64, yield func(key, value []byte)
 		for len(entries) > 0 {
 			key, value, rest := cutEntry(entries)
 			if b.generation == changing {
-				key, value, _ = cutEntry(clone(entries[:len(entries)-len(rest)]))
+				key, value, _ = cutEntry(bytes.Clone(entries[:len(entries)-len(rest)]))
 			}
 			if entries = rest; !yield(key, value) {
 				return false
@@ -86,18 +87,16 @@ func (t blocks) Release(key []byte) {
 func (m *Memory) Get(key []byte) ([]byte, bool) {
 	b := m.blockOf(key)
 	from, to, value := find(b.entries(), key)
-	return m.detach(b, value), to > from
+	return m.detach(b, value, nil), to > from
 }
 
-// detach returns a part of a block, or a copy if the block may change.
-func (m *Memory) detach(b block, part []byte) []byte {
+// detach returns a part of a block or, if the block may change, a copy that may lie in spare.
+func (m *Memory) detach(b block, part, spare []byte) []byte {
 	if b.generation == m.generation.Load() {
-		return clone(part)
+		return append(spare[:0], part...)
 	}
 	return part
 }
-
-func clone(b []byte) []byte { return append(make([]byte, 0, len(b)), b...) }
 
 // Scan implements Source.
 func (m *Memory) Scan(from []byte, yield func(key, value []byte) bool) {
@@ -105,11 +104,11 @@ func (m *Memory) Scan(from []byte, yield func(key, value []byte) bool) {
 }
 
 // Set implements Engine.
-func (m *Memory) Set(key, value []byte) (old []byte, existed bool) {
+func (m *Memory) Set(key, value, spare []byte) (old []byte, existed bool) {
 	b := m.blockOf(key)
 	entries := b.entries()
 	from, to, old := find(entries, key)
-	old, existed = m.detach(b, old), to > from
+	old, existed = m.detach(b, old, spare), to > from
 	if from == len(entries) && from > blockBytesMax { // do not copy a large neighbour
 		last, _, _ := cutEntry(entries)
 		b, from, to = blockAt(boundBetween(last, key)), 0, 0
@@ -122,10 +121,10 @@ func (m *Memory) Set(key, value []byte) (old []byte, existed bool) {
 }
 
 // Delete implements Engine.
-func (m *Memory) Delete(key []byte) (old []byte, existed bool) {
+func (m *Memory) Delete(key, spare []byte) (old []byte, existed bool) {
 	b := m.blockOf(key)
 	from, to, old := find(b.entries(), key)
-	switch old = m.detach(b, old); {
+	switch old = m.detach(b, old, spare); {
 	case from == to:
 	case to-from == len(b.entries()):
 		m.tree.Delete(b)

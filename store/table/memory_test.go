@@ -49,7 +49,7 @@ func TestMemoryEqualsMap(t *testing.T) {
 			for _, key := range rapid.SliceOfN(keys, 1, 10).Draw(t, "keys") {
 				serial++
 				value := bytes.Repeat([]byte{serial}, sizes.Draw(t, "size"))
-				old, existed := m.Set([]byte(key), value)
+				old, existed := m.Set([]byte(key), value, nil)
 				checkOld(key, old, existed)
 				model[key] = slices.Clone(value)
 				clear(value) // the engine has a copy
@@ -59,7 +59,7 @@ func TestMemoryEqualsMap(t *testing.T) {
 			"set": set,
 			"delete": func(t *rapid.T) {
 				for _, key := range rapid.SliceOfN(keys, 1, 20).Draw(t, "keys") {
-					old, existed := m.Delete([]byte(key))
+					old, existed := m.Delete([]byte(key), nil)
 					checkOld(key, old, existed)
 					delete(model, key)
 				}
@@ -97,7 +97,7 @@ func TestSmallEntriesShareBlocks(t *testing.T) {
 	const entries = 1000
 	m := NewMemory()
 	for i := range uint64(entries) {
-		m.Set(NewKey().Uint(i), make([]byte, 20))
+		m.Set(NewKey().Uint(i), make([]byte, 20), nil)
 	}
 	if n := m.tree.Len(); n > entries/8 {
 		t.Errorf("%d entries take %d blocks", entries, n)

@@ -98,7 +98,7 @@ func (t *Table[V]) resume(tx *Tx, in *Space, s Shift) {
 // Drop empties a suspended space in constant time.
 func (s *Space) Drop(w Writable) {
 	if tx := w.writer(); s.id != 0 {
-		tx.engine.Set(Key{garbageID}.Uint(s.id), nil)
+		tx.engine.Set(Key{garbageID}.Uint(s.id), nil, nil)
 		tx.hasGarbage = true
 	}
 	*s = Space{holder: s.holder}
@@ -122,10 +122,10 @@ func (tx *Tx) collectGarbage() {
 			return len(keys) < room
 		})
 		for _, key := range keys {
-			tx.engine.Delete(append(append(tx.key[:0], prefix...), key...))
+			tx.engine.Delete(append(append(tx.key[:0], prefix...), key...), tx.unread[:])
 		}
 		if room -= len(keys); room > 0 {
-			tx.engine.Delete(append(Key{garbageID}, marker...))
+			tx.engine.Delete(append(Key{garbageID}, marker...), nil)
 		}
 	}
 }

@@ -197,7 +197,8 @@ func (p Rows[V]) Scan(r Readable, keys Range) iter.Seq[*V] {
 // All is like Table.All.
 func (p Rows[V]) All(r Readable) iter.Seq[*V] { return p.Scan(r, Range{}) }
 
-// Put is like Table.Put. It returns the row that it replaces, or nil.
+// Put is like Table.Put. It returns the row that it replaces, or nil. In a space, that row is valid only until the next
+// change of any row.
 func (p Rows[V]) Put(w Writable, v *V) (old *V) {
 	tx := w.writer()
 	tx.key = p.t.Key(tx.key[:0], v)
@@ -214,7 +215,7 @@ func (t *Table[V]) encodeIn(tx *Tx, v *V) []byte {
 	return value
 }
 
-// Delete is like Table.Delete.
+// Delete is like Table.Delete. The row that it returns is valid as long as that of Put.
 func (p Rows[V]) Delete(w Writable, v *V) *V {
 	tx := w.writer()
 	tx.key = p.t.Key(tx.key[:0], v)
@@ -237,18 +238,21 @@ func (p Rows[V]) change(tx *Tx, key Key, v *V, value []byte, indexed bool) (old 
 	if t.Hot != nil {
 		tx.decoded.drop(tx.fullKey)
 	}
-	var oldValue []byte
+	var oldValue, spare []byte
 	var existed bool
+	if p.space != nil {
+		spare = tx.spare[:]
+	}
 	if v != nil {
-		oldValue, existed = tx.engine.Set(tx.fullKey, value)
+		oldValue, existed = tx.engine.Set(tx.fullKey, value, spare)
 		totals.add(relative, value, t.charge(v))
 	} else {
-		oldValue, existed = tx.engine.Delete(tx.fullKey)
+		oldValue, existed = tx.engine.Delete(tx.fullKey, spare)
 	}
 	cache := tx.r.cacheOf(t.ID)
 	if existed {
 		if old, _ = cache[string(key)].(*V); old == nil || old == v {
-			old = t.mustDecode(&tx.coder, key, oldValue)
+			old = p.decodeFormer(tx, key, oldValue)
 		}
 		totals.add(relative, oldValue, -t.charge(old))
 	}
@@ -263,6 +267,22 @@ func (p Rows[V]) change(tx *Tx, key Key, v *V, value []byte, indexed bool) (old 
 	return old
 }
 
+// decodeFormer decodes the row that a change has replaced. Small rows in spaces change with each request, so their
+// memory is reused.
+func (p Rows[V]) decodeFormer(tx *Tx, key Key, value []byte) *V {
+	if p.space == nil || len(value) > len(tx.spare) {
+		return p.t.mustDecode(&tx.coder, key, value)
+	}
+	v, ok := tx.former[p.t.ID].(*V)
+	if !ok {
+		v = new(V)
+		tx.former[p.t.ID] = v
+	}
+	var zero V
+	*v = zero
+	return p.t.mustDecodeInto(v, &tx.coder, key, value)
+}
+
 func (t *Table[V]) charge(v *V) int {
 	if t.Charge == nil {
 		return 0
@@ -270,19 +290,21 @@ func (t *Table[V]) charge(v *V) int {
 	return t.Charge(v)
 }
 
-func (t *Table[V]) decode(c *Coder, key Key, value []byte) (*V, error) {
-	v := new(V)
+func (t *Table[V]) decode(v *V, c *Coder, key Key, value []byte) error {
 	*c = Coder{decoding: true, buf: value, key: key}
 	if t.Code(v, c); c.at != len(value) {
 		c.Fail()
 	}
-	return v, c.err
+	return c.err
 }
 
 // mustDecode decodes a row that the engine holds. Each such row was encoded or checked by this package.
 func (t *Table[V]) mustDecode(c *Coder, key Key, value []byte) *V {
-	v, err := t.decode(c, key, value)
-	if err != nil {
+	return t.mustDecodeInto(new(V), c, key, value)
+}
+
+func (t *Table[V]) mustDecodeInto(v *V, c *Coder, key Key, value []byte) *V {
+	if err := t.decode(v, c, key, value); err != nil {
 		panic(fmt.Sprintf("table: row %q of %q: %v", key, t.Name, err))
 	}
 	return v
@@ -303,7 +325,8 @@ func (t *Table[V]) Decode(key Key, value []byte) (*V, error) {
 	if t.Cached {
 		value = bytes.Clone(value)
 	}
-	v, err := t.decode(new(Coder), key, value)
+	v := new(V)
+	err := t.decode(v, new(Coder), key, value)
 	if err == nil && (!bytes.Equal(t.Key(NewKey(), v), key) || t.Valid != nil && !t.Valid(v)) {
 		err = errMalformed
 	}

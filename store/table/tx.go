@@ -103,6 +103,10 @@ type Tx struct {
 	derived      [2]derived
 	counts       [4 * binary.MaxVarintLen64]byte
 	coder        Coder
+	// The former value of a row in a space lies in spare, and is decoded into the row in former that has its table's id.
+	// Former values that nobody reads go to unread.
+	spare, unread [blockBytesMax]byte
+	former        [256]any
 }
 
 // Open returns the tables of an engine, which is empty or holds the state at a commit. It reads only the totals and
@@ -135,7 +139,7 @@ func (tx *Tx) Commit() {
 	}
 	tx.coder = Coder{buf: tx.value[:0]}
 	tx.r.totals.code(&tx.coder)
-	tx.engine.Set(append(tx.key[:0], totalsID), tx.coder.buf)
+	tx.engine.Set(append(tx.key[:0], totalsID), tx.coder.buf, tx.unread[:])
 	tx.engine.Commit()
 	tx.r.buffers.coder = Coder{} // it may hold a large value that has been replaced
 }
@@ -159,10 +163,10 @@ func DeclareRaw(id byte, name string) func(*Tx) Raw {
 }
 
 // Set stores a value.
-func (r Raw) Set(key, value []byte) { r.engine.Set(append(Key{r.id}, key...), value) }
+func (r Raw) Set(key, value []byte) { r.engine.Set(append(Key{r.id}, key...), value, nil) }
 
 // Delete removes a key.
-func (r Raw) Delete(key []byte) { r.engine.Delete(append(Key{r.id}, key...)) }
+func (r Raw) Delete(key []byte) { r.engine.Delete(append(Key{r.id}, key...), nil) }
 
 // Scan calls yield for each key in order, until it returns false.
 func (r Raw) Scan(yield func(key, value []byte) bool) {

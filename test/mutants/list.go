@@ -66,7 +66,7 @@ var All = []Mutant{
 		Edits: []Edit{{"store/table/memory.go", "blockBytesMax = 1024", "blockBytesMax = 1"}},
 	},
 	{
-		Name: "decoded-header-outlives-row", Fault: "the decoded header of a session outlives a change of its row", Package: "store", Tests: "TestDeclaredRows|TestRecover$",
+		Name: "decoded-header-outlives-row", Fault: "the decoded header of a session outlives a change of its row", Package: "store", Tests: "TestRecover|TestDeclaredRowsEndWithTheirSession",
 		Edits: []Edit{{"store/table/table.go", "\t\ttx.decoded.drop(tx.fullKey)\n", ""}},
 	},
 	{
@@ -75,7 +75,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "index-has-its-own", Fault: "the indexes keep the entries of a session's former row", Package: "store",
-		Edits: []Edit{{"store/table/index.go", "\tif old != nil {\n\t\ttx.engine.Delete(old)", "\tif now == nil {\n\t\ttx.engine.Delete(old)"}},
+		Edits: []Edit{{"store/table/index.go", "\tif old != nil {\n\t\ttx.engine.Delete(old,", "\tif now == nil {\n\t\ttx.engine.Delete(old,"}},
 	},
 	{
 		Name: "crumbs", Fault: "a snapshot's block may hold any number of parts", Package: "fsm", Tests: "TestCrumbsAllocateLittle",
