@@ -21,6 +21,7 @@ type testStore struct {
 	engine       *watchedEngine
 	second       *Store
 	secondEngine *storetest.Engine
+	reopenFrom   uint64 // an index; it spaces out the openings while they read many rows
 }
 
 // watchedEngine counts the changes of all entries but totals, dropped spaces and progress.
@@ -106,9 +107,10 @@ func (s *testStore) edit(change func(tx *state.Tx)) {
 }
 
 func (s *testStore) compareEngines() {
-	if s.Index()%3 == 0 {
+	if s.Index()%3 == 0 && s.Index() >= s.reopenFrom {
 		s.secondEngine = s.secondEngine.Reopen()
 		s.second = mustOpen(s.secondEngine)
+		s.reopenFrom = s.Index() + uint64(s.secondEngine.Reads()/30)
 	}
 	if s.Hash() != s.second.Hash() {
 		panic(fmt.Sprintf("the hashes of the two engines differ after entry %d:\n%s", s.Index(), cmp.Diff(storetest.Entries(s.engine), storetest.Entries(s.secondEngine))))

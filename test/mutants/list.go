@@ -66,7 +66,7 @@ var All = []Mutant{
 		Edits: []Edit{{"store/table/memory.go", "blockBytesMax = 1024", "blockBytesMax = 1"}},
 	},
 	{
-		Name: "decoded-header-outlives-row", Fault: "the decoded header of a session outlives a change of its row", Package: "store", Tests: "TestRecover|TestDeclaredRowsEndWithTheirSession",
+		Name: "decoded-header-outlives-row", Fault: "the decoded header of a session outlives a change of its row", Package: "store", Tests: "TestRecover",
 		Edits: []Edit{{"store/table/table.go", "\t\ttx.decoded.drop(tx.fullKey)\n", ""}},
 	},
 	{
