@@ -17,50 +17,56 @@ var ownerHistories = table.Declare(&table.Table[ownerHistory]{
 // code keeps the row small, because each deploy moves a session for as long as it lives. Numbers are differences from
 // the previous change, and a string is written once.
 func (h *ownerHistory) code(c *table.Coder) {
-	_, decoding := c.Decoding()
-	texts := []string{""}
-	text := func(p *string) {
-		i := slices.Index(texts, *p)
-		if i < 0 {
-			i = len(texts)
-		}
-		switch table.Number(c, &i); {
-		case i == len(texts):
-			c.String(p)
-			texts = append(texts, *p)
-		case i > len(texts):
-			c.Fail()
-		case decoding:
-			*p = texts[i]
-		}
+	codec := historyCodec{texts: make([]string, 1, 16), before: &wire.OwnerChange{}}
+	table.List(c, &h.changes, codec.codeChange)
+}
+
+type historyCodec struct {
+	texts  []string // those so far; the first is empty
+	before *wire.OwnerChange
+}
+
+func (h *historyCodec) codeChange(p **wire.OwnerChange, c *table.Coder) {
+	if _, decoding := c.Decoding(); decoding {
+		*p = &wire.OwnerChange{Owner: &wire.Owner{}}
 	}
-	difference := func(p *uint64, base uint64) {
-		d := int64(*p - base)
-		if c.Int(&d); decoding {
-			*p = base + uint64(d)
-		}
+	v := *p
+	for _, s := range [...]*string{&v.Owner.Worker, &v.From, &v.Reason, &v.By} {
+		h.codeText(c, s)
 	}
-	before := &wire.OwnerChange{}
-	table.List(c, &h.changes, func(p **wire.OwnerChange, c *table.Coder) {
-		if decoding {
-			*p = &wire.OwnerChange{Owner: &wire.Owner{}}
-		}
-		v := *p
-		for _, s := range [...]*string{&v.Owner.Worker, &v.From, &v.Reason, &v.By} {
-			text(s)
-		}
-		wall, moved := uint64(v.WallUs), v.Migration != 0
-		c.Uint(&v.Owner.Incarnation)
-		difference(&v.Epoch, before.Epoch)
-		difference(&v.Index, before.Index)
-		difference(&wall, uint64(before.WallUs))
-		if c.Bool(&moved); moved {
-			difference(&v.Migration, CommandPosition(v.Index, 0))
-			c.Uint(&v.PauseUs)
-		}
-		c.Bool(&v.ProcessEnded)
-		v.WallUs, before = int64(wall), v
-	})
+	wall, moved := uint64(v.WallUs), v.Migration != 0
+	c.Uint(&v.Owner.Incarnation)
+	codeDifference(c, &v.Epoch, h.before.Epoch)
+	codeDifference(c, &v.Index, h.before.Index)
+	codeDifference(c, &wall, uint64(h.before.WallUs))
+	if c.Bool(&moved); moved {
+		codeDifference(c, &v.Migration, CommandPosition(v.Index, 0))
+		c.Uint(&v.PauseUs)
+	}
+	c.Bool(&v.ProcessEnded)
+	v.WallUs, h.before = int64(wall), v
+}
+
+func (h *historyCodec) codeText(c *table.Coder, p *string) {
+	i := len(h.texts)
+	if _, decoding := c.Decoding(); !decoding && slices.Contains(h.texts, *p) {
+		i = slices.Index(h.texts, *p)
+	}
+	switch table.Number(c, &i); {
+	case i < len(h.texts):
+		*p = h.texts[i]
+	case i == len(h.texts):
+		c.String(p)
+		h.texts = append(h.texts, *p)
+	default:
+		c.Fail()
+	}
+}
+
+func codeDifference(c *table.Coder, p *uint64, base uint64) {
+	d := int64(*p - base)
+	c.Int(&d)
+	*p = base + uint64(d)
 }
 
 func historyOf(r table.Readable, s *Session) []*wire.OwnerChange {
