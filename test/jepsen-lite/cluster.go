@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-cluster/baton"
@@ -39,6 +40,9 @@ type cluster struct {
 	clients int
 	admin   *admin.Client   // asks any node
 	each    []*admin.Client // asks one
+
+	// moveOfVoteFailed is set if a Replace has failed. It may have promoted the heir without demoting the voter.
+	moveOfVoteFailed atomic.Bool
 
 	mu        sync.Mutex
 	procs     []*proc.Process
@@ -221,11 +225,16 @@ func (c *cluster) healthy(ctx context.Context) error {
 			voters++
 		}
 	}
-	if want := c.voters * (c.cellOf(c.started-1) + 1); voters != want {
+	switch want := c.voters * (c.cellOf(c.started-1) + 1); {
+	case voters > want:
+		return fmt.Errorf("%w: %d nodes vote, not %d", errSurplusVoter, voters, want)
+	case voters < want:
 		return fmt.Errorf("%d nodes vote, not %d", voters, want)
 	}
 	return nil
 }
+
+var errSurplusVoter = errors.New("a voter is surplus")
 
 // network is the operating system's, from a client host's own address.
 type network struct {
@@ -377,6 +386,9 @@ func (c *cluster) recover(ctx context.Context) error {
 	}
 	return proc.Poll(ctx, 200*time.Millisecond, func() error {
 		err := c.healthy(ctx)
+		if errors.Is(err, errSurplusVoter) && c.moveOfVoteFailed.Load() { // an operator repeats the command, too
+			_, _ = c.MoveVote(ctx, 0)
+		}
 		if err != nil {
 			for i := range c.started { // a drain may have been left by one who was refused
 				_ = c.Undrain(ctx, i)

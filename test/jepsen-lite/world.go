@@ -191,6 +191,7 @@ func (c *cluster) MoveVote(ctx context.Context, pick uint64) (what string, err e
 	}
 	change, err := c.admin.Replace(ctx, admin.ReplaceRequest{Node: from})
 	if err != nil {
+		c.moveOfVoteFailed.Store(true)
 		return from, err
 	}
 	return from + " to " + change.Heir, nil
