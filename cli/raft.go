@@ -99,7 +99,7 @@ func newRaftReplaceCmd(con *console) *cobra.Command {
 	cmd := bindServerChange(con, &clusterFlags{}, &cobra.Command{
 		Use:     "replace NODE",
 		Short:   "Move a node's vote to a spare",
-		Long:    "The node follows from then on. It need not be alive. One change at a time: while the\nvoters change, and for some seconds after, no dead node can be fenced.",
+		Long:    "The node follows from then on. It need not be alive. One change at a time: while the\nvoters change, and for some seconds after, no dead node can be fenced. If the command fails,\nboth nodes may have a vote: run it again.",
 		Example: "  baton raft replace n3\n  baton raft replace n3 --with n5",
 		Args:    cobra.ExactArgs(1),
 	}, func(c admin.ServerChange) string {
