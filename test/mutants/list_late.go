@@ -4,7 +4,7 @@ func init() { All = append(All, late...) }
 
 var (
 	noRounds        = Edit{"cluster/group/forward.go", "if round < from.round {", "if false {"}
-	noConditionEdit = Edit{"store/write.go", "return r.change == c.GetSeen()", "return r.change == c.GetSeen() || c.GetClient() != nil"}
+	noConditionEdit = Edit{"store/write.go", "return s.Change == c.GetSeen()", "return s.Change == c.GetSeen() || c.GetClient() != nil"}
 )
 
 // late takes out the rules that keep a late copy of a refused request from taking effect.
@@ -12,14 +12,11 @@ var late = []Mutant{
 	{
 		// Either rule alone prevents the lost write.
 		Name: "late-write-overwrites", Fault: "a late copy of a client's refused Write replaces an acknowledged write", Storm: "late-copies",
-		Edits: []Edit{
-			{"cluster/group/forward.go", "if round < from.round {", "if false {"},
-			{"store/write.go", "return s.Change == c.GetSeen()", "return s.Change == c.GetSeen() || c.GetClient() != nil"},
-		},
+		Edits: []Edit{noRounds, noConditionEdit},
 	},
 	{
 		Name: "client-write-unconditional", Fault: "a client's Write does not name the state that it saw", Package: "internal/worker", Tests: "TestLateCopyOfARefusedWrite",
-		Edits: []Edit{{"store/write.go", "return s.Change == c.GetSeen()", "return s.Change == c.GetSeen() || c.GetClient() != nil"}},
+		Edits: []Edit{noConditionEdit},
 	},
 	{
 		Name: "pipelined-write-unconditional", Fault: "a client's second Write in a batch has no condition", Package: "internal/worker", Tests: "TestLateCopyOfARefusedWrite",
