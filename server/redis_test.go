@@ -9,8 +9,10 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -114,11 +116,14 @@ func TestRedisOnAnyNode(t *testing.T) {
 }
 
 // Sessions may take long to move away from a node that stops. Redis clients that know no other
-// node are served meanwhile.
+// node are served meanwhile. The node waits for its session although its replica does not show it yet.
 func TestRedisPortServesWhileSessionsMove(t *testing.T) {
 	t.Parallel()
 	running, end := make(chan struct{}), make(chan struct{})
-	c := startClusterWith(t, func(_ int, cfg *server.Config) {
+	disks := make([]*gatedLog, 3)
+	c := startClusterWith(t, func(i int, cfg *server.Config) {
+		disks[i] = &gatedLog{}
+		cfg.Disk = disks[i]
 		cfg.RedisAddr = "127.0.0.1:0"
 		cfg.Mux.Handle("wait", func(*server.Tx, []byte) ([]byte, error) {
 			close(running)
@@ -127,7 +132,18 @@ func TestRedisPortServesWhileSessionsMove(t *testing.T) {
 		})
 	})
 	ctx := testContext(t)
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: "dora"})
+	st, err := c.admin().Status(ctx)
+	must(t, err)
+	follower := slices.IndexFunc(c.nodes, func(n *server.Node) bool { return n.Name() != st.Leader })
+	n := c.nodes[follower]
+	client := dialRedis(t, n.RedisAddr())
+	if got := client.do("SET k v"); got != "+OK" {
+		t.Fatal(got)
+	}
+	disks[follower].gate.Lock()
+	catchUp := sync.OnceFunc(disks[follower].gate.Unlock)
+	defer catchUp()
+	s, err := c.clientWith("", c.user[follower]).Open(ctx, baton.OpenOptions{ID: "dora", Node: n.Name()})
 	must(t, err)
 	called := make(chan error, 1)
 	go func() {
@@ -135,17 +151,13 @@ func TestRedisPortServesWhileSessionsMove(t *testing.T) {
 		called <- err
 	}()
 	<-running
-	n := c.nodes[c.ownerIndex(s)]
-	client := dialRedis(t, n.RedisAddr())
-	if got := client.do("SET k v"); got != "+OK" {
-		t.Fatal(got)
-	}
 	stopped := make(chan error, 1)
 	go func() { stopped <- n.Shutdown(ctx) }()
 	_ = client.SetReadDeadline(time.Now().Add(500 * time.Millisecond))
 	if _, err := client.r.Peek(1); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatalf("the connection ends while a session is still here: %v", err)
 	}
+	catchUp()
 	for _, client := range []*redisClient{client, dialRedis(t, n.RedisAddr())} {
 		_ = client.SetReadDeadline(time.Now().Add(testTime))
 		if got := client.do("GET k"); got != "v" {

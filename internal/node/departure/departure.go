@@ -215,6 +215,9 @@ func (d *Departure) drain(ctx context.Context, by string, untilRegister bool) er
 		Nonce: nonce, Kind: wire.JobKind_JOB_KIND_DRAIN, Worker: d.cfg.ID, Incarnation: d.cfg.Incarnation(),
 		UntilRegister: untilRegister, By: by,
 	}}})
+	if err == nil { // the local replica may lack the node's latest sessions
+		err = d.cfg.Cluster.WaitApplied(commit, res[0].GetPosition()>>store.PositionBits)
+	}
 	switch {
 	case err != nil && ctx.Err() == nil && commit.Err() != nil:
 		return d.notDrainedError("the cluster's log accepts no commands")
