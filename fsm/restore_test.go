@@ -3,8 +3,6 @@ package fsm
 import (
 	"bytes"
 	"io"
-	"runtime"
-	"slices"
 	"testing"
 	"weak"
 
@@ -78,39 +76,5 @@ func TestLargeStateSurvivesABadSnapshot(t *testing.T) {
 		if got, _, _ := f.HashAt(0); wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD || got != want {
 			t.Errorf("%s: error %v, hash %x, want %x", name, err, got, want)
 		}
-	}
-}
-
-// TestSnapshotReleasesWrittenSessions: a value that was replaced after a snapshot was taken is freed
-// as soon as it is written.
-func TestSnapshotReleasesWrittenSessions(t *testing.T) {
-	f := populated(t, 200, 8<<10)
-	var replaced weak.Pointer[byte]
-	f.View(func(s *store.Reader) { replaced = weak.Make(&s.Row("s000000").GetState()[0].GetValue()[0]) })
-	snap, err := f.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
-	apply(t, f, 1000, writeCommand(0, 2, []byte("new")))
-	records, header := 0, 0 // the session's rows follow its header
-	var kept []bool
-	err = snap.(*snapshot).snap.WriteRecords(func(record []byte) error {
-		if records++; header == 0 && bytes.Contains(record, []byte("s000000")) {
-			header = records
-		}
-		if header != 0 && (records == header || records == header+10) {
-			runtime.GC()
-			kept = append(kept, replaced.Value() != nil)
-		}
-		return nil
-	})
-	if !slices.Equal(kept, []bool{true, false}) {
-		t.Errorf("the old value is in memory before and after it is written: %v", kept)
-	}
-	if err != nil || WriteSnapshot(io.Discard, snap.(*snapshot).snap) == nil {
-		t.Errorf("the first write returned %v, or the second succeeded", err)
-	}
-	if _, err := ReadSnapshot(bytes.NewReader(snapshotFile(t, f))); err != nil {
-		t.Errorf("the store was damaged: %v", err)
 	}
 }

@@ -132,7 +132,7 @@ func TestDeclaredRowsEndWithTheirSession(t *testing.T) {
 
 func (h *harness) engineHasNo(id byte) {
 	h.t.Helper()
-	h.s.engine.Scan(nil, func(key, _ []byte) bool {
+	h.s.engine.Scan(nil, nil, func(key, _ []byte) bool {
 		if storetest.TableOf(key) == id {
 			h.t.Fatalf("the engine has the row %q", key)
 		}

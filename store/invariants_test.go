@@ -199,10 +199,10 @@ func TestInvariantsCheckerSeesDamage(t *testing.T) {
 		}
 	}
 	damage := map[string]func(*testStore){
-		"value":    entry(state.KeysID, func(s *testStore, row table.Row) { s.engine.Set(row.Key, []byte("\x01w"), nil) }),
-		"lost key": entry(state.KeysID, func(s *testStore, row table.Row) { s.engine.Delete(row.Key, nil) }),
-		"index":    entry(state.Sessions.Indexes[0].ID, func(s *testStore, row table.Row) { s.engine.Delete(row.Key, nil) }),
-		"sum":      entry(state.Sessions.Sums[0].ID, func(s *testStore, row table.Row) { s.secondEngine.Set(row.Key, []byte{4}, nil) }),
+		"value":    entry(state.KeysID, func(s *testStore, row table.Row) { s.engine.Set(row.Key, []byte("\x01w")) }),
+		"lost key": entry(state.KeysID, func(s *testStore, row table.Row) { s.engine.Delete(row.Key) }),
+		"index":    entry(state.Sessions.Indexes[0].ID, func(s *testStore, row table.Row) { s.engine.Delete(row.Key) }),
+		"sum":      entry(state.Sessions.Sums[0].ID, func(s *testStore, row table.Row) { s.secondEngine.Set(row.Key, []byte{4}) }),
 		"window":   header(func(r *state.Session) { r.Windows[0].Replies.Bytes++ }),
 		"epoch":    header(func(r *state.Session) { r.Epoch += 100 }),
 		"TTL":      header(func(r *state.Session) { r.ExpiresUS = 1 }),

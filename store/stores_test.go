@@ -24,27 +24,31 @@ type testStore struct {
 	reopenFrom   uint64 // an index; it spaces out the openings while they read many rows
 }
 
-// watchedEngine counts the changes of all entries but totals, dropped spaces and progress.
+// watchedEngine counts the changes of all entries but totals and progress.
 type watchedEngine struct {
 	*table.Memory
 	changes uint64
 }
 
-func (e *watchedEngine) Set(key, value, spare []byte) ([]byte, bool) {
-	old, existed := e.Memory.Set(key, value, spare)
+func (e *watchedEngine) Swap(key, value, spare []byte) ([]byte, bool) {
+	old, existed := e.Memory.Swap(key, value, spare)
 	if storetest.TableOf(key) > state.ProgressID && (!existed || !bytes.Equal(old, value)) {
 		e.changes++
 	}
 	return old, existed
 }
 
-func (e *watchedEngine) Delete(key, spare []byte) ([]byte, bool) {
-	old, existed := e.Memory.Delete(key, spare)
+func (e *watchedEngine) Take(key, spare []byte) ([]byte, bool) {
+	old, existed := e.Memory.Take(key, spare)
 	if storetest.TableOf(key) > state.ProgressID && existed {
 		e.changes++
 	}
 	return old, existed
 }
+
+func (e *watchedEngine) Set(key, value []byte)    { e.Swap(key, value, nil) }
+func (e *watchedEngine) Insert(key, value []byte) { e.Swap(key, value, nil) }
+func (e *watchedEngine) Delete(key []byte)        { e.Take(key, nil) }
 
 func mustOpen(e table.Engine) *Store {
 	s, err := Open(e)

@@ -32,7 +32,7 @@ func (m *Machine) Snapshot() *Snapshot {
 	return &Snapshot{View: r.View(), hash: r.Hash(), level: r.FeatureLevel(), part: r.Cells().backupPart(), keyspace: r.keyspace.Snapshot(), keyQuotas: quotas}
 }
 
-// SingleUse makes WriteRecords drop large values and Redis keys from p once they are written, and returns p. The garbage
+// SingleUse makes WriteRecords drop Redis keys from p once they are written, and returns p. The garbage
 // collector can then free those that have been replaced since, instead of keeping them until the whole snapshot is
 // written. A second call of WriteRecords fails.
 func (p *Snapshot) SingleUse() *Snapshot {
@@ -64,7 +64,7 @@ func (p *Snapshot) WriteRecords(write func(record []byte) error) (err error) {
 	emit(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Begin{Begin: &wire.SnapshotBegin{FeatureLevel: p.level}}})
 	row := &wire.Row{} // there may be millions, so their messages are reused
 	record := &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Row{Row: row}}
-	_ = p.tables.Export(p.singleUse, func(r table.Row) error {
+	_ = p.tables.Export(func(r table.Row) error {
 		row.Key, row.Value = r.Key, r.Value
 		emit(record)
 		return err

@@ -14,8 +14,11 @@ type View struct {
 	index  uint64
 }
 
-// View returns the present state in constant time.
+// View returns the present state in constant time. The caller must close it.
 func (r *Reader) View() View { return View{r.tables.View(), r.Index()} }
+
+// Close frees the view. Call it once; the view and its sessions must not be read afterwards.
+func (v View) Close() { v.tables.Close() }
 
 // Index returns the log index of the view's entry.
 func (v View) Index() uint64 { return v.index }

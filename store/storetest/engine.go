@@ -2,6 +2,8 @@
 package storetest
 
 import (
+	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -16,6 +18,7 @@ type Engine struct {
 	source
 	committed *btree.Map[string, string]
 	copyMu    sync.Mutex // copying a map changes it
+	views     atomic.Int64
 }
 
 // NewEngine returns an empty engine. onRead, which may be nil, is called with the key of each entry that is read from
@@ -32,16 +35,47 @@ func (e *Engine) Reopen() *Engine {
 // Reads returns the number of entries that the engine and its views have returned. A missing key counts as one.
 func (e *Engine) Reads() int { return int(e.reads.Load()) }
 
-// Set implements table.Engine.
-func (e *Engine) Set(key, value, spare []byte) ([]byte, bool) {
+// OpenViews returns the number of views that have not been closed.
+func (e *Engine) OpenViews() int { return int(e.views.Load()) }
+
+// Swap implements table.Engine.
+func (e *Engine) Swap(key, value, spare []byte) ([]byte, bool) {
 	old, existed := e.entries.Set(string(key), string(value))
 	return append(spare[:0], old...), existed
 }
 
-// Delete implements table.Engine.
-func (e *Engine) Delete(key, spare []byte) ([]byte, bool) {
+// Take implements table.Engine.
+func (e *Engine) Take(key, spare []byte) ([]byte, bool) {
 	old, existed := e.entries.Delete(string(key))
 	return append(spare[:0], old...), existed
+}
+
+// Set implements table.Engine.
+func (e *Engine) Set(key, value []byte) { e.entries.Set(string(key), string(value)) }
+
+// Insert implements table.Engine. It panics if the key exists.
+func (e *Engine) Insert(key, value []byte) {
+	if _, existed := e.entries.Set(string(key), string(value)); existed {
+		panic(fmt.Sprintf("storetest: Insert of the existing key %q", key))
+	}
+}
+
+// Delete implements table.Engine.
+func (e *Engine) Delete(key []byte) { e.entries.Delete(string(key)) }
+
+// Discard implements table.Engine.
+func (e *Engine) Discard(prefix []byte) {
+	var keys []string
+	e.entries.Ascend(string(prefix), func(key, _ string) bool {
+		if !strings.HasPrefix(key, string(prefix)) {
+			return false
+		}
+		keys = append(keys, key)
+		return true
+	})
+	for _, key := range keys {
+		e.entries.Delete(key)
+	}
 }
 
 // Commit implements table.Engine.
@@ -51,7 +85,19 @@ func (e *Engine) Commit() { e.committed = e.entries.Copy() }
 func (e *Engine) View() table.View {
 	e.copyMu.Lock()
 	defer e.copyMu.Unlock()
-	return source{e.entries.Copy(), e.reads, e.onRead}
+	e.views.Add(1)
+	return &view{source{e.entries.Copy(), e.reads, e.onRead}, &e.views}
+}
+
+type view struct {
+	source
+	open *atomic.Int64
+}
+
+// Close implements table.View. Any later use of the view panics.
+func (v *view) Close() {
+	v.open.Add(-1)
+	*v = view{}
 }
 
 // source is the readable part of an Engine, and its View.
@@ -75,21 +121,18 @@ func (s source) Get(key []byte) ([]byte, bool) {
 }
 
 // Scan implements table.Source.
-func (s source) Scan(from []byte, yield func(key, value []byte) bool) {
+func (s source) Scan(from, to []byte, yield func(key, value []byte) bool) {
 	s.entries.Ascend(string(from), func(key, value string) bool {
+		if to != nil && key >= string(to) {
+			return false
+		}
 		s.noteRead([]byte(key))
 		return yield([]byte(key), []byte(value))
 	})
 }
 
-// Release implements table.View.
-func (s source) Release(key []byte) { s.entries.Delete(string(key)) }
-
-// The first bytes of some keys; see package table.
-const (
-	garbageID = 1
-	spacesID  = 3
-)
+// spacesID is the first byte of the keys in spaces; see package table.
+const spacesID = 3
 
 // TableOf returns the id of the table, index or sum to which a key of an engine belongs.
 func TableOf(key []byte) byte {
@@ -102,17 +145,10 @@ func TableOf(key []byte) byte {
 	return key[0]
 }
 
-// Entries returns the keys and values of an engine in order. It omits the rows that wait for their deletion.
+// Entries returns the keys and values of an engine in order.
 func Entries(e table.Source) (list []table.Row) {
-	dropped := map[uint64]bool{}
-	e.Scan(nil, func(key, value []byte) bool {
-		space, _ := table.Key(key[1:]).CutUint()
-		switch {
-		case key[0] == garbageID:
-			dropped[space] = true
-		case key[0] != spacesID || !dropped[space]:
-			list = append(list, table.Row{Key: key, Value: value})
-		}
+	e.Scan(nil, nil, func(key, value []byte) bool {
+		list = append(list, table.Row{Key: key, Value: value})
 		return true
 	})
 	return list

@@ -101,10 +101,6 @@ func appendBytes(b, field []byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(field))), field...)
 }
 
-func entrySize(key, value []byte) int {
-	return uvarintLen(len(key)) + len(key) + uvarintLen(len(value)) + len(value)
-}
-
 func uvarintLen(n int) (size int) {
 	for size = 1; n >= 0x80; n >>= 7 {
 		size++

@@ -12,12 +12,11 @@
 // The first byte of a key in the engine says what the key belongs to:
 //
 //	0                       the totals: hash, bytes, and the last space
-//	1  space                a dropped space whose rows are not deleted yet
 //	2  table  time  row     the expiry index
 //	3  space  table  key    a row in a space
 //	id key                  a row of a table, an entry of an index, or a sum
 //
-// Only rows are hashed and exported. Indexes, sums and dropped spaces derive from them.
+// Only rows are hashed and exported. Indexes and sums derive from them.
 //
 // The package uses no clock, no randomness and no map order, and starts no goroutine.
 package table

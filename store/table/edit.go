@@ -66,7 +66,7 @@ func (t *Table[V]) putDecoded(tx *Tx, v *V) bool {
 		return false
 	}
 	value, charge := t.encodeIn(tx, v), t.charge(v)
-	old, _ := tx.engine.Set(tx.fullKey, value, tx.spare[:])
+	old, _ := tx.engine.Swap(tx.fullKey, value, tx.spare[:])
 	tx.r.totals.add(tx.fullKey, old, -r.charge)
 	tx.r.totals.add(tx.fullKey, value, charge)
 	tx.derived[0] = t.In(nil).derive(tx.derived[0], tx.fullKey[1:], v)

@@ -86,7 +86,7 @@ func (tx *Tx) addToSum(key Key, plus, minus Counts) {
 	if key == nil || plus == minus {
 		return
 	}
-	old, _ := tx.engine.Get(key)
+	old, existed := tx.engine.Get(key)
 	sum, value, end := decodeCounts(old), tx.counts[:0], 0
 	for i := range sum {
 		n := sum[i] + plus[i] - minus[i]
@@ -94,10 +94,13 @@ func (tx *Tx) addToSum(key Key, plus, minus Counts) {
 			end = len(value)
 		}
 	}
-	if end == 0 {
-		tx.engine.Delete(key, tx.unread[:])
-	} else {
-		tx.engine.Set(key, value[:end], tx.unread[:])
+	switch {
+	case end == 0:
+		tx.engine.Delete(key)
+	case existed:
+		tx.engine.Set(key, value[:end])
+	default:
+		tx.engine.Insert(key, value[:end])
 	}
 }
 
@@ -107,10 +110,10 @@ func (tx *Tx) moveEntry(old, now Key, in *Space) {
 		return
 	}
 	if old != nil {
-		tx.engine.Delete(old, tx.unread[:])
+		tx.engine.Delete(old)
 	}
 	if now != nil {
-		tx.engine.Set(now, []byte(in.Holder()), nil)
+		tx.engine.Insert(now, []byte(in.Holder()))
 	}
 }
 

@@ -53,6 +53,16 @@ func (k Key) Reversed(fields Key) Key {
 // Next returns the lowest key above k.
 func (k Key) Next() Key { return append(k[:len(k):len(k)], 0) }
 
+// PrefixEnd returns the lowest key above all keys that begin with k, or nil if there is none.
+func (k Key) PrefixEnd() Key {
+	for i := len(k) - 1; i >= 0; i-- {
+		if k[i] != 0xff {
+			return append(k[:i:i], k[i]+1)
+		}
+	}
+	return nil
+}
+
 // CutUint splits a field that Uint appended from the start of k. It returns 0 if there is none.
 func (k Key) CutUint() (v uint64, rest Key) {
 	if len(k) == 0 || int(k[0]) >= len(k) {
@@ -83,5 +93,5 @@ type Range struct{ Prefix, From Key }
 func (r Range) scan(src Source, base Key, yield func(rest Key, value []byte) bool) {
 	n := len(base) + len(r.Prefix)
 	from := append(append(append(make(Key, 0, n+len(r.From)), base...), r.Prefix...), r.From...)
-	src.Scan(from, func(key, value []byte) bool { return bytes.HasPrefix(key, from[:n]) && yield(key[n:], value) })
+	src.Scan(from, from[:n].PrefixEnd(), func(key, value []byte) bool { return yield(key[n:], value) })
 }

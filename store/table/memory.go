@@ -2,6 +2,8 @@ package table
 
 import (
 	"bytes"
+	"encoding/binary"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -51,15 +53,18 @@ func (t blocks) Get(key []byte) ([]byte, bool) {
 }
 
 // Scan implements Source.
-func (t blocks) Scan(from []byte, yield func(key, value []byte) bool) {
-	t.scan(from, noGeneration, yield)
+func (t blocks) Scan(from, to []byte, yield func(key, value []byte) bool) {
+	t.scan(from, to, noGeneration, yield)
 }
 
 // scan yields copies of the entries in the blocks of a generation, and all other entries themselves.
-func (t blocks) scan(from []byte, changing uint64, yield func(key, value []byte) bool) {
+func (t blocks) scan(from, to []byte, changing uint64, yield func(key, value []byte) bool) {
 	visit := func(b block, entries []byte) bool {
 		for len(entries) > 0 {
 			key, value, rest := cutEntry(entries)
+			if to != nil && bytes.Compare(key, to) >= 0 {
+				return false
+			}
 			if b.generation == changing {
 				key, value, _ = cutEntry(bytes.Clone(entries[:len(entries)-len(rest)]))
 			}
@@ -75,13 +80,8 @@ func (t blocks) scan(from []byte, changing uint64, yield func(key, value []byte)
 	}
 }
 
-// Release implements View. It frees only values that have a block of their own.
-func (t blocks) Release(key []byte) {
-	b := t.blockOf(key)
-	if from, to, _ := find(b.entries(), key); to > from && to-from == len(b.entries()) {
-		t.tree.Delete(b)
-	}
-}
+// Close implements View.
+func (blocks) Close() {}
 
 // Get implements Source.
 func (m *Memory) Get(key []byte) ([]byte, bool) {
@@ -99,41 +99,98 @@ func (m *Memory) detach(b block, part, spare []byte) []byte {
 }
 
 // Scan implements Source.
-func (m *Memory) Scan(from []byte, yield func(key, value []byte) bool) {
-	m.scan(from, m.generation.Load(), yield)
+func (m *Memory) Scan(from, to []byte, yield func(key, value []byte) bool) {
+	m.scan(from, to, m.generation.Load(), yield)
 }
 
-// Set implements Engine.
-func (m *Memory) Set(key, value, spare []byte) (old []byte, existed bool) {
+// Slot is the place of a key in a Memory. It is valid until the next change or view.
+type Slot struct {
+	// Value is the key's value, if Exists. Unlike the result of Get it changes with the engine.
+	Value  []byte
+	Exists bool
+
+	block    block
+	from, to int // the range of the block's entries
+}
+
+// Find returns the slot of a key, so that one search serves to read the key and to change it.
+func (m *Memory) Find(key []byte) Slot {
 	b := m.blockOf(key)
-	entries := b.entries()
-	from, to, old := find(entries, key)
-	old, existed = m.detach(b, old, spare), to > from
-	if from == len(entries) && from > blockBytesMax { // do not copy a large neighbour
+	from, to, value := find(b.entries(), key)
+	return Slot{value, to > from, b, from, to}
+}
+
+// Keep returns a part of a slot's value that does not change. It may be a copy in the memory of spare.
+func (m *Memory) Keep(s *Slot, part, spare []byte) []byte { return m.detach(s.block, part, spare) }
+
+// Fill gives the key of a slot a value of the given size, and returns it. The caller fills it at once.
+func (m *Memory) Fill(s *Slot, key []byte, size int) (value []byte) {
+	b, from, to := s.block, s.from, s.to
+	if entries := b.entries(); from == len(entries) && from > blockBytesMax { // do not copy a large neighbour
 		last, _, _ := cutEntry(entries)
 		b, from, to = blockAt(boundBetween(last, key)), 0, 0
 	}
-	b, gap, isNew := m.resize(b, from, to, entrySize(key, value))
-	if appendBytes(appendBytes(gap[:0], key), value); isNew {
-		m.store(b)
+	b, gap, isNew := m.resize(b, from, to, uvarintLen(len(key))+len(key)+uvarintLen(size)+size)
+	if binary.AppendUvarint(appendBytes(gap[:0], key), uint64(size)); isNew && m.store(b) {
+		return m.Find(key).Value
 	}
-	return old, existed
+	return gap[len(gap)-size:]
 }
 
-// Delete implements Engine.
-func (m *Memory) Delete(key, spare []byte) (old []byte, existed bool) {
-	b := m.blockOf(key)
-	from, to, old := find(b.entries(), key)
-	switch old = m.detach(b, old, spare); {
-	case from == to:
-	case to-from == len(b.entries()):
-		m.tree.Delete(b)
+// Clear removes the key of a slot.
+func (m *Memory) Clear(s *Slot) {
+	switch {
+	case s.from == s.to:
+	case s.to-s.from == len(s.block.entries()):
+		m.tree.Delete(s.block)
 	default:
-		if b, _, isNew := m.resize(b, from, to, 0); isNew {
+		if b, _, isNew := m.resize(s.block, s.from, s.to, 0); isNew {
 			m.store(b)
 		}
 	}
-	return old, to > from
+}
+
+// Swap implements Engine.
+func (m *Memory) Swap(key, value, spare []byte) (old []byte, existed bool) {
+	s := m.Find(key)
+	old = m.Keep(&s, s.Value, spare)
+	copy(m.Fill(&s, key, len(value)), value)
+	return old, s.Exists
+}
+
+// Take implements Engine.
+func (m *Memory) Take(key, spare []byte) (old []byte, existed bool) {
+	s := m.Find(key)
+	old = m.Keep(&s, s.Value, spare)
+	m.Clear(&s)
+	return old, s.Exists
+}
+
+// Set implements Engine.
+func (m *Memory) Set(key, value []byte) {
+	s := m.Find(key)
+	copy(m.Fill(&s, key, len(value)), value)
+}
+
+// Insert implements Engine.
+func (m *Memory) Insert(key, value []byte) { m.Set(key, value) }
+
+// Delete implements Engine.
+func (m *Memory) Delete(key []byte) {
+	s := m.Find(key)
+	m.Clear(&s)
+}
+
+// Discard implements Engine. It removes the keys at once.
+func (m *Memory) Discard(prefix []byte) {
+	var keys [][]byte
+	m.Scan(prefix, Key(prefix).PrefixEnd(), func(key, _ []byte) bool {
+		keys = append(keys, key)
+		return true
+	})
+	for _, key := range slices.Backward(keys) {
+		m.Delete(key)
+	}
 }
 
 // resize replaces a range of a block's entries by a gap of n bytes, which the caller fills. If the block cannot be
@@ -165,13 +222,13 @@ func (m *Memory) newBlock(bound []byte, size int) block {
 	return b
 }
 
-// store adds or replaces a block. It splits a block that is too large near its middle.
-func (m *Memory) store(b block) {
+// store adds or replaces a block. It splits a block that is too large near its middle, and reports whether it did.
+func (m *Memory) store(b block) (split bool) {
 	entries := b.entries()
 	last, _, rest := cutEntry(entries)
 	if len(entries) <= blockBytesMax || len(rest) == 0 {
 		m.tree.Set(b)
-		return
+		return false
 	}
 	next, _, after := cutEntry(rest)
 	for len(after) >= len(entries)/2 {
@@ -183,6 +240,7 @@ func (m *Memory) store(b block) {
 	copy(upper.entries(), rest)
 	m.store(lower)
 	m.store(upper)
+	return true
 }
 
 // boundBetween returns the shortest key that is above low and not above high.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -12,7 +13,7 @@ import (
 func checkSource(t *rapid.T, src Source, model map[string][]byte, from string) {
 	want := slices.DeleteFunc(slices.Sorted(maps.Keys(model)), func(key string) bool { return key < from })
 	var got []string
-	src.Scan([]byte(from), func(key, value []byte) bool {
+	src.Scan([]byte(from), nil, func(key, value []byte) bool {
 		if got = append(got, string(key)); !bytes.Equal(value, model[string(key)]) {
 			t.Fatalf("the scan has a wrong value for %q", key)
 		}
@@ -49,7 +50,7 @@ func TestMemoryEqualsMap(t *testing.T) {
 			for _, key := range rapid.SliceOfN(keys, 1, 10).Draw(t, "keys") {
 				serial++
 				value := bytes.Repeat([]byte{serial}, sizes.Draw(t, "size"))
-				old, existed := m.Set([]byte(key), value, nil)
+				old, existed := m.Swap([]byte(key), value, nil)
 				checkOld(key, old, existed)
 				model[key] = slices.Clone(value)
 				clear(value) // the engine has a copy
@@ -59,18 +60,16 @@ func TestMemoryEqualsMap(t *testing.T) {
 			"set": set,
 			"delete": func(t *rapid.T) {
 				for _, key := range rapid.SliceOfN(keys, 1, 20).Draw(t, "keys") {
-					old, existed := m.Delete([]byte(key), nil)
+					old, existed := m.Take([]byte(key), nil)
 					checkOld(key, old, existed)
 					delete(model, key)
 				}
 			},
 			"view": func(*rapid.T) { view, viewModel = m.View(), maps.Clone(model) },
-			"release": func(t *rapid.T) {
-				key := keys.Draw(t, "key")
-				view.Release([]byte(key))
-				if _, kept := view.Get([]byte(key)); !kept {
-					delete(viewModel, key)
-				}
+			"discard": func(t *rapid.T) {
+				prefix := keys.Draw(t, "prefix")
+				m.Discard([]byte(prefix))
+				maps.DeleteFunc(model, func(key string, _ []byte) bool { return strings.HasPrefix(key, prefix) })
 			},
 			"": func(t *rapid.T) {
 				from := keys.Draw(t, "from")
@@ -80,7 +79,7 @@ func TestMemoryEqualsMap(t *testing.T) {
 				if !slices.EqualFunc(held, copies, bytes.Equal) {
 					t.Fatal("a slice that the engine has returned has changed")
 				}
-				m.Scan([]byte(from), func(key, value []byte) bool {
+				m.Scan([]byte(from), nil, func(key, value []byte) bool {
 					got, _ := m.Get(key)
 					hold(key)
 					hold(value)
@@ -97,7 +96,7 @@ func TestSmallEntriesShareBlocks(t *testing.T) {
 	const entries = 1000
 	m := NewMemory()
 	for i := range uint64(entries) {
-		m.Set(NewKey().Uint(i), make([]byte, 20), nil)
+		m.Set(NewKey().Uint(i), make([]byte, 20))
 	}
 	if n := m.tree.Len(); n > entries/8 {
 		t.Errorf("%d entries take %d blocks", entries, n)

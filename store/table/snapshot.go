@@ -21,49 +21,29 @@ func tableOf(key []byte) (declared, error) {
 
 // Export calls write for each row, until write returns an error. The tables follow each other by id, and their rows by
 // key. After each row come the rows of its spaces.
-//
-// With release, a reader from Tx.View frees large values once they are written. It cannot be used again.
-func (r *Reader) Export(release bool, write func(Row) error) (err error) {
-	var written [][]byte // keys of large values
+func (r *Reader) Export(write func(Row) error) (err error) {
 	visit := func(key, value []byte) bool {
-		if release && len(value) > blockBytesMax {
-			written = append(written, key)
-		}
 		err = write(Row{key, value})
 		return err == nil
 	}
 	for _, t := range tables {
-		// The scan starts again after each release, which is a change of the view.
-		for from, id := (Key{t.describe().id}), t.describe().id; from != nil && err == nil; written = written[:0] {
-			start := from
-			from = nil
-			r.src.Scan(start, func(key, value []byte) bool {
-				if key[0] != id || !visit(key, value) {
-					return false
-				}
-				for _, s := range t.spacesOf(key[1:], value) {
-					r.exportSpace(s, func(key, value []byte) bool { return err == nil && visit(key, value) })
-				}
-				if len(written) > 0 {
-					from = Key(key).Next()
-				}
-				return from == nil && err == nil
-			})
-			for _, key := range written {
-				r.src.(View).Release(key)
+		from := Key{t.describe().id}
+		r.src.Scan(from, from.PrefixEnd(), func(key, value []byte) bool {
+			if !visit(key, value) {
+				return false
 			}
-			clear(written)
+			for _, s := range t.spacesOf(key[1:], value) {
+				if prefix := s.prefix(nil); err == nil && s.id != 0 {
+					r.src.Scan(prefix, prefix.PrefixEnd(), visit)
+				}
+			}
+			return err == nil
+		})
+		if err != nil {
+			break
 		}
 	}
 	return err
-}
-
-func (r *Reader) exportSpace(s *Space, visit func(key, value []byte) bool) {
-	if prefix := s.prefix(nil); s.id != 0 {
-		r.src.Scan(prefix, func(key, value []byte) bool {
-			return len(key) > len(prefix) && slices.Equal(key[:len(prefix)], prefix) && visit(key, value)
-		})
-	}
 }
 
 // Loader fills an empty engine with the rows of an Export, and builds their indexes and sums.

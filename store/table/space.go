@@ -5,12 +5,8 @@ import (
 	"slices"
 )
 
-const (
-	// spacePrefixMax bounds the bytes that the keys of a space begin with.
-	spacePrefixMax = 1 + 9
-	// collectMax bounds the rows of dropped spaces that one commit deletes.
-	collectMax = 4096
-)
+// spacePrefixMax bounds the bytes that the keys of a space begin with.
+const spacePrefixMax = 1 + 9
 
 // Space is a range of keys that holds the rows of one session, of any number of tables. The zero value is empty.
 //
@@ -97,37 +93,10 @@ func (t *Table[V]) resume(tx *Tx, in *Space, s Shift) {
 
 // Drop empties a suspended space in constant time.
 func (s *Space) Drop(w Writable) {
-	if tx := w.writer(); s.id != 0 {
-		tx.engine.Set(Key{garbageID}.Uint(s.id), nil, nil)
-		tx.hasGarbage = true
+	if s.id != 0 {
+		w.writer().engine.Discard(s.prefix(nil))
 	}
 	*s = Space{holder: s.holder}
-}
-
-// collectGarbage deletes some rows of dropped spaces. They are no part of the state, so replicas may differ in them.
-func (tx *Tx) collectGarbage() {
-	for room := collectMax; tx.hasGarbage && room > 0; room-- {
-		var marker Key
-		Range{}.scan(tx.engine, Key{garbageID}, func(rest Key, _ []byte) bool {
-			marker = rest
-			return false
-		})
-		if tx.hasGarbage = marker != nil; !tx.hasGarbage {
-			return
-		}
-		prefix := append(Key{spacesID}, marker...)
-		var keys []Key
-		Range{}.scan(tx.engine, prefix, func(rest Key, _ []byte) bool {
-			keys = append(keys, rest)
-			return len(keys) < room
-		})
-		for _, key := range keys {
-			tx.engine.Delete(append(append(tx.key[:0], prefix...), key...), tx.unread[:])
-		}
-		if room -= len(keys); room > 0 {
-			tx.engine.Delete(append(Key{garbageID}, marker...), nil)
-		}
-	}
 }
 
 // Row is a row in its encoded form. Its key begins with the id of its table.
@@ -178,10 +147,7 @@ func Traveling(r Readable, from, to Key, after []byte, maxBytes int) (rows []Row
 		if slices.Compare(start, after) <= 0 {
 			start = Key(after).Next()
 		}
-		r.reader().src.Scan(start, func(key, value []byte) bool {
-			if slices.Compare(key, end) >= 0 {
-				return false
-			}
+		r.reader().src.Scan(start, end, func(key, value []byte) bool {
 			if more = maxBytes <= 0; !more {
 				rows, maxBytes = append(rows, Row{key, value}), maxBytes-len(key)-len(value)
 			}

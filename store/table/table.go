@@ -9,7 +9,7 @@ import (
 // The first bytes of keys that belong to no table; see the package's documentation.
 const (
 	totalsID = iota
-	garbageID
+	_
 	expiryID
 	spacesID
 	firstFreeID
@@ -181,10 +181,7 @@ func (p Rows[V]) Scan(r Readable, keys Range) iter.Seq[*V] {
 		cache := from.cacheOf(p.t.ID)
 		start := append(p.fullKey(make(Key, 0, spacePrefixMax+1+len(keys.Prefix)+len(keys.From)), keys.Prefix), keys.From...)
 		prefix := start[:len(start)-len(keys.From)]
-		from.src.Scan(start, func(full, value []byte) bool {
-			if !bytes.HasPrefix(full, prefix) {
-				return false
-			}
+		from.src.Scan(start, prefix.PrefixEnd(), func(full, value []byte) bool {
 			key := full[len(prefix)-len(keys.Prefix):]
 			if cache != nil {
 				return yield(cache[string(key)].(*V))
@@ -244,10 +241,10 @@ func (p Rows[V]) change(tx *Tx, key Key, v *V, value []byte, indexed bool) (old 
 		spare = tx.spare[:]
 	}
 	if v != nil {
-		oldValue, existed = tx.engine.Set(tx.fullKey, value, spare)
+		oldValue, existed = tx.engine.Swap(tx.fullKey, value, spare)
 		totals.add(relative, value, t.charge(v))
 	} else {
-		oldValue, existed = tx.engine.Delete(tx.fullKey, spare)
+		oldValue, existed = tx.engine.Take(tx.fullKey, spare)
 	}
 	cache := tx.r.cacheOf(t.ID)
 	if existed {

@@ -95,7 +95,6 @@ type Tx struct {
 	decoded decodedRows
 	// nextExpiry holds for each table a time before which none of its rows expires.
 	nextExpiry [256]uint64
-	hasGarbage bool // a dropped space may have rows
 
 	// Buffers that one change uses.
 	key, fullKey Key
@@ -104,15 +103,14 @@ type Tx struct {
 	counts       [4 * binary.MaxVarintLen64]byte
 	coder        Coder
 	// The former value of a row in a space lies in spare, and is decoded into the row in former that has its table's id.
-	// Former values that nobody reads go to unread.
-	spare, unread [blockBytesMax]byte
-	former        [256]any
+	spare  [blockBytesMax]byte
+	former [256]any
 }
 
 // Open returns the tables of an engine, which is empty or holds the state at a commit. It reads only the totals and
 // the cached tables.
 func Open(e Engine) *Tx {
-	tx := &Tx{engine: e, decoded: decodedRows{byKey: map[string]*decodedRow{}}, hasGarbage: true, key: NewKey()}
+	tx := &Tx{engine: e, decoded: decodedRows{byKey: map[string]*decodedRow{}}, key: NewKey()}
 	tx.r = Reader{src: e, totals: new(totals), caches: new([256]map[string]any), buffers: new(readBuffers)}
 	value, _ := e.Get(Key{totalsID})
 	tx.r.totals.code(&Coder{decoding: true, buf: value})
@@ -134,21 +132,22 @@ func (tx *Tx) SharedReader() *Reader {
 
 // Commit ends the changes of a log entry.
 func (tx *Tx) Commit() {
-	if tx.hasGarbage {
-		tx.collectGarbage()
-	}
 	tx.coder = Coder{buf: tx.value[:0]}
 	tx.r.totals.code(&tx.coder)
-	tx.engine.Set(append(tx.key[:0], totalsID), tx.coder.buf, tx.unread[:])
+	tx.engine.Set(append(tx.key[:0], totalsID), tx.coder.buf)
 	tx.engine.Commit()
 	tx.r.buffers.coder = Coder{} // it may hold a large value that has been replaced
 }
 
 // View returns a reader of the state at the last commit, in constant time. It may be used while the tables change.
+// The caller must close it.
 func (tx *Tx) View() *Reader {
 	totals := *tx.r.totals
 	return &Reader{src: tx.engine.View(), totals: &totals}
 }
+
+// Close frees a reader that Tx.View has returned.
+func (r *Reader) Close() { r.src.(View).Close() }
 
 // Raw is a range of the engine's keys for state that keeps its own hash and writes its own snapshots.
 type Raw struct {
@@ -163,10 +162,10 @@ func DeclareRaw(id byte, name string) func(*Tx) Raw {
 }
 
 // Set stores a value.
-func (r Raw) Set(key, value []byte) { r.engine.Set(append(Key{r.id}, key...), value, nil) }
+func (r Raw) Set(key, value []byte) { r.engine.Set(append(Key{r.id}, key...), value) }
 
 // Delete removes a key.
-func (r Raw) Delete(key []byte) { r.engine.Delete(append(Key{r.id}, key...), nil) }
+func (r Raw) Delete(key []byte) { r.engine.Delete(append(Key{r.id}, key...)) }
 
 // Scan calls yield for each key in order, until it returns false.
 func (r Raw) Scan(yield func(key, value []byte) bool) {

@@ -75,7 +75,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "index-has-its-own", Fault: "the indexes keep the entries of a session's former row", Package: "store",
-		Edits: []Edit{{"store/table/index.go", "\tif old != nil {\n\t\ttx.engine.Delete(old,", "\tif now == nil {\n\t\ttx.engine.Delete(old,"}},
+		Edits: []Edit{{"store/table/index.go", "\tif old != nil {\n\t\ttx.engine.Delete(old)", "\tif now == nil {\n\t\ttx.engine.Delete(old)"}},
 	},
 	{
 		Name: "crumbs", Fault: "a snapshot's block may hold any number of parts", Package: "fsm", Tests: "TestCrumbsAllocateLittle",
