@@ -642,6 +642,7 @@ type MissingImports struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Handoff       *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
 	Sessions      []string               `protobuf:"bytes,2,rep,name=sessions,proto3" json:"sessions,omitempty"`
+	Imported      uint64                 `protobuf:"varint,3,opt,name=imported,proto3" json:"imported,omitempty"` // in the response: the number of sessions that the handoff has brought
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -683,6 +684,13 @@ func (x *MissingImports) GetSessions() []string {
 		return x.Sessions
 	}
 	return nil
+}
+
+func (x *MissingImports) GetImported() uint64 {
+	if x != nil {
+		return x.Imported
+	}
+	return 0
 }
 
 var File_wire_cell_proto protoreflect.FileDescriptor
@@ -733,10 +741,11 @@ const file_wire_cell_proto_rawDesc = "" +
 	"\x06result\x18\x01 \x01(\v2\x15.baton.wire.v1.ResultR\x06result\x125\n" +
 	"\x06import\x18\x02 \x01(\v2\x1d.baton.wire.v1.ImportSessionsR\x06import\",\n" +
 	"\fMigrationReq\x12\x1c\n" +
-	"\tmigration\x18\x01 \x01(\x04R\tmigration\"^\n" +
+	"\tmigration\x18\x01 \x01(\x04R\tmigration\"z\n" +
 	"\x0eMissingImports\x120\n" +
 	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12\x1a\n" +
-	"\bsessions\x18\x02 \x03(\tR\bsessionsB.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
+	"\bsessions\x18\x02 \x03(\tR\bsessions\x12\x1a\n" +
+	"\bimported\x18\x03 \x01(\x04R\bimportedB.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_cell_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_wire_cell_proto_goTypes = []any{

@@ -66,3 +66,6 @@ func ParsePushCursor(text string) (c PushCursor, ok bool) {
 	c.Life.Recovery = uint32(n)
 	return c, c.String() == text && (c.Life.FirstEpoch != 0 || text == "0")
 }
+
+// IsAsleep reports whether the session exists, and sleeps.
+func (l *Location) IsAsleep() bool { return l.GetFound() && l.GetOwner().GetWorker() == "" }

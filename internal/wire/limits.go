@@ -115,7 +115,19 @@ const (
 	TTLMin     = time.Second
 	TTLMax     = 90 * 24 * time.Hour
 	TTLDefault = time.Hour
+	// TTLNever is the TTL of a session that does not expire. In microseconds it is exact in JavaScript.
+	TTLNever = 250 * 365 * 24 * time.Hour
+	// TTLNeverUS is TTLNever in microseconds.
+	TTLNeverUS = uint64(TTLNever / time.Microsecond)
 )
+
+// IsValidTTL reports whether a session may have a TTL of us microseconds.
+func IsValidTTL(us uint64) bool {
+	return us == TTLNeverUS || uint64(TTLMin/time.Microsecond) <= us && us <= uint64(TTLMax/time.Microsecond)
+}
+
+// ErrBadTTL is the error for any other TTL.
+var ErrBadTTL = Errorf(Code_BAD_REQUEST, "a ttl is a second to 90 days, or never")
 
 // AlarmDelayMax bounds how far in the future an alarm is set.
 const AlarmDelayMax = 10 * 366 * 24 * time.Hour
@@ -156,9 +168,12 @@ const OperatorActsMax = 256
 // RevocationsMax bounds the revocation records of a cluster.
 const RevocationsMax = 1 << 18
 
-// ByteBudgetDefault is the default limit on the total size of a cluster's sessions and
-// Redis keys.
-const ByteBudgetDefault = 4 << 30
+// The default budgets of a cluster. The byte budget bounds its awake sessions, without their items, and its Redis
+// keys. The disk budget bounds all sessions, their items, and the Redis keys.
+const (
+	ByteBudgetDefault = 4 << 30
+	DiskBudgetDefault = 64 << 30
+)
 
 // CheckSessionID returns BAD_SESSION_ID unless id is 1 to SessionIDBytesMax bytes of
 // printable UTF-8.
@@ -234,7 +249,7 @@ func IsReservedMethod(name string) bool {
 // SuspectsBytesMax bounds NoteRun.Suspects.
 const SuspectsBytesMax = 512
 
-// IdleBatchMax bounds the sessions of one MoveIdle, so that it applies in milliseconds (S6).
+// IdleBatchMax bounds the sessions of one MoveIdle, Sleep or ExportAsleep, so that it applies in milliseconds (S6).
 const IdleBatchMax = 1024
 
 const (

@@ -897,6 +897,9 @@ type Command struct {
 	//	*Command_ReconcileCell
 	//	*Command_PurgeSessions
 	//	*Command_BindClose
+	//	*Command_Sleep
+	//	*Command_ExportAsleep
+	//	*Command_CopyItems
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1492,6 +1495,33 @@ func (x *Command) GetBindClose() *BindClose {
 	return nil
 }
 
+func (x *Command) GetSleep() *Sleep {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_Sleep); ok {
+			return x.Sleep
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetExportAsleep() *ExportAsleep {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ExportAsleep); ok {
+			return x.ExportAsleep
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetCopyItems() *CopyItems {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_CopyItems); ok {
+			return x.CopyItems
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1744,6 +1774,18 @@ type Command_BindClose struct {
 	BindClose *BindClose `protobuf:"bytes,600,opt,name=bind_close,json=bindClose,proto3,oneof"`
 }
 
+type Command_Sleep struct {
+	Sleep *Sleep `protobuf:"bytes,601,opt,name=sleep,proto3,oneof"`
+}
+
+type Command_ExportAsleep struct {
+	ExportAsleep *ExportAsleep `protobuf:"bytes,602,opt,name=export_asleep,json=exportAsleep,proto3,oneof"`
+}
+
+type Command_CopyItems struct {
+	CopyItems *CopyItems `protobuf:"bytes,603,opt,name=copy_items,json=copyItems,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -1867,6 +1909,12 @@ func (*Command_ReconcileCell) isCommand_Kind() {}
 func (*Command_PurgeSessions) isCommand_Kind() {}
 
 func (*Command_BindClose) isCommand_Kind() {}
+
+func (*Command_Sleep) isCommand_Kind() {}
+
+func (*Command_ExportAsleep) isCommand_Kind() {}
+
+func (*Command_CopyItems) isCommand_Kind() {}
 
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
@@ -2090,7 +2138,7 @@ type Location struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Found      bool                   `protobuf:"varint,1,opt,name=found,proto3" json:"found,omitempty"`
 	SecretHash []byte                 `protobuf:"bytes,2,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"`
-	Owner      *Owner                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
+	Owner      *Owner                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"` // empty while the session sleeps
 	Epoch      uint64                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// True if the owner's incarnation is current and not fenced.
 	Valid    bool      `protobuf:"varint,5,opt,name=valid,proto3" json:"valid,omitempty"`
@@ -2343,6 +2391,7 @@ type InitCluster struct {
 	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // 16 random bytes
 	ByteBudget    uint64                 `protobuf:"varint,2,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"`
 	FeatureLevel  uint32                 `protobuf:"varint,3,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	DiskBudget    uint64                 `protobuf:"varint,4,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"`
 	LeaseUs       uint64                 `protobuf:"varint,10,opt,name=lease_us,json=leaseUs,proto3" json:"lease_us,omitempty"` // 0: the default
 	Cell          *NewCell               `protobuf:"bytes,500,opt,name=cell,proto3" json:"cell,omitempty"`                      // absent in the first cell
 	unknownFields protoimpl.UnknownFields
@@ -2391,6 +2440,13 @@ func (x *InitCluster) GetByteBudget() uint64 {
 func (x *InitCluster) GetFeatureLevel() uint32 {
 	if x != nil {
 		return x.FeatureLevel
+	}
+	return 0
+}
+
+func (x *InitCluster) GetDiskBudget() uint64 {
+	if x != nil {
+		return x.DiskBudget
 	}
 	return 0
 }
@@ -2841,7 +2897,7 @@ type OpenSession struct {
 	Session    string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
 	Nonce      []byte                 `protobuf:"bytes,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
 	SecretHash []byte                 `protobuf:"bytes,3,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"` // of the secret that the client chose; see HashSecret
-	TtlUs      uint64                 `protobuf:"varint,4,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
+	TtlUs      uint64                 `protobuf:"varint,4,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`               // see IsValidTTL
 	Shared     bool                   `protobuf:"varint,5,opt,name=shared,proto3" json:"shared,omitempty"`
 	Owner      *Owner                 `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`
 	DeadlineUs uint64                 `protobuf:"varint,7,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"` // time on the open clock after which this Open is refused
@@ -5181,7 +5237,7 @@ func (x *BindClose) GetKey() *KeyedCall {
 	return nil
 }
 
-// Assign gives a session without a valid owner a new owner. If clients were attached,
+// Assign gives a session without a valid owner a new owner, and so wakes it if it sleeps. If clients were attached,
 // its TTL starts only after return_us, the time that they may need to notice the loss
 // and reconnect.
 type Assign struct {
@@ -5761,6 +5817,71 @@ func (x *MoveIdle) GetBy() string {
 	return ""
 }
 
+// Sleep takes idle sessions from their owner, which proposes it as it does a MoveIdle (H9). The two commands share
+// their numbers. A session stays awake if it is another owner's, has changed after idle_since, or has work (D6).
+type Sleep struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Owner         *Owner                 `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
+	Number        uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	IdleSince     uint64                 `protobuf:"varint,3,opt,name=idle_since,json=idleSince,proto3" json:"idle_since,omitempty"` // a position
+	Sessions      []string               `protobuf:"bytes,4,rep,name=sessions,proto3" json:"sessions,omitempty"`                     // at most IdleBatchMax
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Sleep) Reset() {
+	*x = Sleep{}
+	mi := &file_wire_log_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Sleep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Sleep) ProtoMessage() {}
+
+func (x *Sleep) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Sleep) GetOwner() *Owner {
+	if x != nil {
+		return x.Owner
+	}
+	return nil
+}
+
+func (x *Sleep) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *Sleep) GetIdleSince() uint64 {
+	if x != nil {
+		return x.IdleSince
+	}
+	return 0
+}
+
+func (x *Sleep) GetSessions() []string {
+	if x != nil {
+		return x.Sessions
+	}
+	return nil
+}
+
 // ReadMarker is accepted while the incarnation is current and not fenced.
 type ReadMarker struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5771,7 +5892,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5783,7 +5904,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5810,7 +5931,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5822,7 +5943,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5848,7 +5969,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5860,7 +5981,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5890,7 +6011,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5902,7 +6023,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5960,7 +6081,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5972,7 +6093,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6017,7 +6138,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6029,7 +6150,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6084,7 +6205,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6096,7 +6217,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6205,7 +6326,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6217,7 +6338,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6279,7 +6400,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6291,7 +6412,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6359,7 +6480,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6371,7 +6492,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6434,7 +6555,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6446,7 +6567,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6514,7 +6635,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6526,7 +6647,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6576,7 +6697,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6588,7 +6709,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6627,7 +6748,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6639,7 +6760,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6722,7 +6843,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6734,7 +6855,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6826,7 +6947,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6838,7 +6959,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6894,7 +7015,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6906,7 +7027,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6952,7 +7073,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6964,7 +7085,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7064,7 +7185,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7076,7 +7197,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7118,7 +7239,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7130,7 +7251,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7169,7 +7290,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7181,7 +7302,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7237,7 +7358,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7249,7 +7370,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7277,8 +7398,9 @@ func (x *KeyAnswered) GetAnswer() *KeyAnswer {
 // SetLimits changes limits of the whole cluster.
 type SetLimits struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
-	ByteBudget uint64                 `protobuf:"varint,1,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"` // limit on the total size of all sessions; 0: unchanged
+	ByteBudget uint64                 `protobuf:"varint,1,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"` // limit on awake sessions, without their items, and Redis keys; 0: unchanged
 	By         string                 `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
+	DiskBudget uint64                 `protobuf:"varint,3,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"` // limit on all sessions, their items, and Redis keys; 0: unchanged
 	// The quotas per identity and per address; absent: unchanged.
 	IdentityQuota *Quota    `protobuf:"bytes,141,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
 	AddressQuota  *Quota    `protobuf:"bytes,142,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
@@ -7289,7 +7411,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7301,7 +7423,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7324,6 +7446,13 @@ func (x *SetLimits) GetBy() string {
 		return x.By
 	}
 	return ""
+}
+
+func (x *SetLimits) GetDiskBudget() uint64 {
+	if x != nil {
+		return x.DiskBudget
+	}
+	return 0
 }
 
 func (x *SetLimits) GetIdentityQuota() *Quota {
@@ -7359,7 +7488,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7371,7 +7500,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7417,7 +7546,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7429,7 +7558,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7475,7 +7604,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7487,7 +7616,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7544,7 +7673,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7556,7 +7685,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7626,7 +7755,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7638,7 +7767,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7717,7 +7846,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7729,7 +7858,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7764,7 +7893,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7776,7 +7905,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7808,7 +7937,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7820,7 +7949,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7867,7 +7996,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7879,7 +8008,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7933,7 +8062,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7945,7 +8074,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8001,7 +8130,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8013,7 +8142,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8042,7 +8171,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8054,7 +8183,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8077,6 +8206,7 @@ type ClusterRow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	ByteBudget    uint64                 `protobuf:"varint,2,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"`
+	DiskBudget    uint64                 `protobuf:"varint,3,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"`
 	FeatureLevel  uint32                 `protobuf:"varint,4,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	Keys          []*KeyGeneration       `protobuf:"bytes,8,rep,name=keys,proto3" json:"keys,omitempty"`                                            // sorted by generation; none: generation 0 alone
 	VoterConfig   uint64                 `protobuf:"varint,10,opt,name=voter_config,json=voterConfig,proto3" json:"voter_config,omitempty"`         // log index of the last change of the voters
@@ -8093,7 +8223,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8105,7 +8235,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8126,6 +8256,13 @@ func (x *ClusterRow) GetClusterId() []byte {
 func (x *ClusterRow) GetByteBudget() uint64 {
 	if x != nil {
 		return x.ByteBudget
+	}
+	return 0
+}
+
+func (x *ClusterRow) GetDiskBudget() uint64 {
+	if x != nil {
+		return x.DiskBudget
 	}
 	return 0
 }
@@ -8215,7 +8352,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8227,7 +8364,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8293,7 +8430,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8305,7 +8442,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8354,7 +8491,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8366,7 +8503,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8444,7 +8581,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8456,7 +8593,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8541,7 +8678,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8553,7 +8690,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8596,7 +8733,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8608,7 +8745,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8692,14 +8829,14 @@ type WorkerRow struct {
 	Place         *Place                 `protobuf:"bytes,17,opt,name=place,proto3" json:"place,omitempty"`                                     // identifies the incarnation's data directory
 	ProcessEnded  bool                   `protobuf:"varint,18,opt,name=process_ended,json=processEnded,proto3" json:"process_ended,omitempty"`  // as in FenceWorker
 	StateVersion  uint32                 `protobuf:"varint,201,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"` // as in RegisterWorker
-	IdleBatch     uint64                 `protobuf:"varint,200,opt,name=idle_batch,json=idleBatch,proto3" json:"idle_batch,omitempty"`          // number of the incarnation's last MoveIdle
+	IdleBatch     uint64                 `protobuf:"varint,200,opt,name=idle_batch,json=idleBatch,proto3" json:"idle_batch,omitempty"`          // number of the incarnation's last MoveIdle or Sleep
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8711,7 +8848,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8844,7 +8981,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8856,7 +8993,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8891,7 +9028,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8903,7 +9040,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8945,7 +9082,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8957,7 +9094,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9027,7 +9164,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9039,7 +9176,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9082,7 +9219,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9094,7 +9231,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9221,7 +9358,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9233,7 +9370,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9518,7 +9655,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9530,7 +9667,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9721,7 +9858,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9733,7 +9870,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9916,7 +10053,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9928,7 +10065,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9966,7 +10103,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9978,7 +10115,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10031,7 +10168,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10043,7 +10180,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10100,7 +10237,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10112,7 +10249,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10156,7 +10293,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10168,7 +10305,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10305,7 +10442,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10317,7 +10454,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10347,7 +10484,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10359,7 +10496,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10401,7 +10538,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10413,7 +10550,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10436,7 +10573,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10448,7 +10585,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10494,7 +10631,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10506,7 +10643,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10564,7 +10701,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10576,7 +10713,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10627,7 +10764,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10639,7 +10776,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10700,7 +10837,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10712,7 +10849,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10860,13 +10997,14 @@ type Settings struct {
 	AddressQuota   *Quota                 `protobuf:"bytes,6,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
 	KeyQuotas      []*KeyQuota            `protobuf:"bytes,7,rep,name=key_quotas,json=keyQuotas,proto3" json:"key_quotas,omitempty"`
 	RevocationsSum uint64                 `protobuf:"varint,8,opt,name=revocations_sum,json=revocationsSum,proto3" json:"revocations_sum,omitempty"` // digest of the revocations that name no session
+	DiskBudget     uint64                 `protobuf:"varint,9,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10878,7 +11016,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10945,6 +11083,13 @@ func (x *Settings) GetRevocationsSum() uint64 {
 	return 0
 }
 
+func (x *Settings) GetDiskBudget() uint64 {
+	if x != nil {
+		return x.DiskBudget
+	}
+	return 0
+}
+
 // RevocationRange holds all revocations without a session whose identities hash to first, last or a value between.
 type RevocationRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10957,7 +11102,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10969,7 +11114,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11015,6 +11160,7 @@ type CellRow struct {
 	// their keys, so its end voids them at once.
 	Departures      uint64 `protobuf:"varint,6,opt,name=departures,proto3" json:"departures,omitempty"`
 	Arrivals        uint64 `protobuf:"varint,7,opt,name=arrivals,proto3" json:"arrivals,omitempty"`
+	ReservedBytes   uint64 `protobuf:"varint,8,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`           // of the disk budget, for what the incoming handoff has yet to bring
 	ClosedCoveredUs uint64 `protobuf:"varint,600,opt,name=closed_covered_us,json=closedCoveredUs,proto3" json:"closed_covered_us,omitempty"` // the record's version has risen since the end of each Closed with a lower until_us
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -11022,7 +11168,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11034,7 +11180,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11108,6 +11254,13 @@ func (x *CellRow) GetArrivals() uint64 {
 	return 0
 }
 
+func (x *CellRow) GetReservedBytes() uint64 {
+	if x != nil {
+		return x.ReservedBytes
+	}
+	return 0
+}
+
 func (x *CellRow) GetClosedCoveredUs() uint64 {
 	if x != nil {
 		return x.ClosedCoveredUs
@@ -11127,7 +11280,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11139,7 +11292,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11190,7 +11343,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11202,7 +11355,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11287,7 +11440,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11299,7 +11452,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11337,7 +11490,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11349,7 +11502,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11385,9 +11538,9 @@ type Parcel struct {
 	// The source's log time and time of entries at the export, to which all times of the session refer.
 	TimeUs            uint64 `protobuf:"varint,5,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"`
 	EntryTimeUs       uint64 `protobuf:"varint,10,opt,name=entry_time_us,json=entryTimeUs,proto3" json:"entry_time_us,omitempty"`
-	Epochs            uint64 `protobuf:"varint,6,opt,name=epochs,proto3" json:"epochs,omitempty"`        // the source's epoch counter at the export
-	Migration         uint64 `protobuf:"varint,11,opt,name=migration,proto3" json:"migration,omitempty"` // whose pivot has exported the session; 0: none
-	Target            *Owner `protobuf:"bytes,7,opt,name=target,proto3" json:"target,omitempty"`
+	Epochs            uint64 `protobuf:"varint,6,opt,name=epochs,proto3" json:"epochs,omitempty"`                                                    // the source's epoch counter at the export
+	Migration         uint64 `protobuf:"varint,11,opt,name=migration,proto3" json:"migration,omitempty"`                                             // whose pivot has exported the session; 0: none
+	Target            *Owner `protobuf:"bytes,7,opt,name=target,proto3" json:"target,omitempty"`                                                     // empty if the session sleeps
 	Idle              bool   `protobuf:"varint,8,opt,name=idle,proto3" json:"idle,omitempty"`                                                        // the source had no live state and no byte streams, so the session is complete
 	TargetRecoveredUs uint64 `protobuf:"varint,600,opt,name=target_recovered_us,json=targetRecoveredUs,proto3" json:"target_recovered_us,omitempty"` // CellRecord.recovered_us of the target's cell at the export
 	unknownFields     protoimpl.UnknownFields
@@ -11396,7 +11549,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11408,7 +11561,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11515,7 +11668,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11527,7 +11680,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11559,6 +11712,224 @@ func (x *ParcelPage) GetRows() []*Row {
 	return nil
 }
 
+// ItemPiece holds items of a session, or their removal, as the source's cell had them at one position. The key of an
+// item is the number of its space in that cell, and then the key of its row.
+type ItemPiece struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	Copy          uint64                 `protobuf:"varint,2,opt,name=copy,proto3" json:"copy,omitempty"` // as in CopyItems. The first piece of a later copy replaces all earlier pieces
+	Position      uint64                 `protobuf:"varint,3,opt,name=position,proto3" json:"position,omitempty"`
+	Spaces        []uint64               `protobuf:"varint,4,rep,name=spaces,proto3" json:"spaces,omitempty"` // all that the session's collections had then
+	Rows          []*Row                 `protobuf:"bytes,5,rep,name=rows,proto3" json:"rows,omitempty"`
+	Removed       [][]byte               `protobuf:"bytes,6,rep,name=removed,proto3" json:"removed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ItemPiece) Reset() {
+	*x = ItemPiece{}
+	mi := &file_wire_log_proto_msgTypes[124]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ItemPiece) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ItemPiece) ProtoMessage() {}
+
+func (x *ItemPiece) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[124]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ItemPiece) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *ItemPiece) GetCopy() uint64 {
+	if x != nil {
+		return x.Copy
+	}
+	return 0
+}
+
+func (x *ItemPiece) GetPosition() uint64 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *ItemPiece) GetSpaces() []uint64 {
+	if x != nil {
+		return x.Spaces
+	}
+	return nil
+}
+
+func (x *ItemPiece) GetRows() []*Row {
+	if x != nil {
+		return x.Rows
+	}
+	return nil
+}
+
+func (x *ItemPiece) GetRemoved() [][]byte {
+	if x != nil {
+		return x.Removed
+	}
+	return nil
+}
+
+// CopyItems begins the copy of a session's items to the target of a handoff, or records that the target has a piece.
+// Refusals: HANDOFF_ENDED; CHANGE_MISMATCH if the copy has ended; those of a missing session.
+type CopyItems struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Handoff       *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
+	Session       string                 `protobuf:"bytes,2,opt,name=session,proto3" json:"session,omitempty"`
+	Copy          uint64                 `protobuf:"varint,3,opt,name=copy,proto3" json:"copy,omitempty"`                           // the position of the command that began the copy; 0: begin one, unless there is one
+	Position      uint64                 `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`                   // of the piece
+	ScannedTo     []byte                 `protobuf:"bytes,5,opt,name=scanned_to,json=scannedTo,proto3" json:"scanned_to,omitempty"` // with this piece, each item up to this key has been sent
+	ScannedAll    bool                   `protobuf:"varint,6,opt,name=scanned_all,json=scannedAll,proto3" json:"scanned_all,omitempty"`
+	ChangedTo     []byte                 `protobuf:"bytes,7,opt,name=changed_to,json=changedTo,proto3" json:"changed_to,omitempty"` // the piece has all changes of items up to this key
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyItems) Reset() {
+	*x = CopyItems{}
+	mi := &file_wire_log_proto_msgTypes[125]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyItems) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyItems) ProtoMessage() {}
+
+func (x *CopyItems) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[125]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CopyItems) GetHandoff() *Handoff {
+	if x != nil {
+		return x.Handoff
+	}
+	return nil
+}
+
+func (x *CopyItems) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *CopyItems) GetCopy() uint64 {
+	if x != nil {
+		return x.Copy
+	}
+	return 0
+}
+
+func (x *CopyItems) GetPosition() uint64 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *CopyItems) GetScannedTo() []byte {
+	if x != nil {
+		return x.ScannedTo
+	}
+	return nil
+}
+
+func (x *CopyItems) GetScannedAll() bool {
+	if x != nil {
+		return x.ScannedAll
+	}
+	return false
+}
+
+func (x *CopyItems) GetChangedTo() []byte {
+	if x != nil {
+		return x.ChangedTo
+	}
+	return nil
+}
+
+// ExportAsleep exports those of the sessions that sleep, and can be exported. Refusals: BAD_REQUEST, HANDOFF_ENDED.
+type ExportAsleep struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Handoff       *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
+	Sessions      []string               `protobuf:"bytes,2,rep,name=sessions,proto3" json:"sessions,omitempty"` // at most IdleBatchMax
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportAsleep) Reset() {
+	*x = ExportAsleep{}
+	mi := &file_wire_log_proto_msgTypes[126]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportAsleep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportAsleep) ProtoMessage() {}
+
+func (x *ExportAsleep) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[126]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ExportAsleep) GetHandoff() *Handoff {
+	if x != nil {
+		return x.Handoff
+	}
+	return nil
+}
+
+func (x *ExportAsleep) GetSessions() []string {
+	if x != nil {
+		return x.Sessions
+	}
+	return nil
+}
+
 type CellVersion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cell          uint32                 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
@@ -11569,7 +11940,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11581,7 +11952,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11619,7 +11990,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11631,7 +12002,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11682,7 +12053,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11694,7 +12065,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11731,7 +12102,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11743,7 +12114,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11778,7 +12149,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11790,7 +12161,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11818,7 +12189,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11830,7 +12201,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11852,7 +12223,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11864,7 +12235,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11897,7 +12268,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11909,7 +12280,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11955,15 +12326,16 @@ func (x *CopyRoster) GetRevocations() []*RevocationRange {
 type ExpectSlots struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Handoff       *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
-	Bytes         uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`                                   // of the sessions in the slots
+	Bytes         uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`                                   // that the sessions in the slots count against the byte budget
 	FeatureLevel  uint32                 `protobuf:"varint,3,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"` // of the source
+	DiskBytes     uint64                 `protobuf:"varint,4,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`          // that they count against the disk budget, in which the command reserves them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11975,7 +12347,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12007,6 +12379,13 @@ func (x *ExpectSlots) GetFeatureLevel() uint32 {
 	return 0
 }
 
+func (x *ExpectSlots) GetDiskBytes() uint64 {
+	if x != nil {
+		return x.DiskBytes
+	}
+	return 0
+}
+
 // OfferSlots makes the slots leave the source. The source's roster must show that the target expects
 // them. Refusals: HANDOFF_ENDED, RETRY.
 type OfferSlots struct {
@@ -12019,7 +12398,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12031,7 +12410,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12058,7 +12437,7 @@ func (x *OfferSlots) GetHoldUs() uint64 {
 
 // ImportSessions adds sessions of the arriving slots to the target. It skips sessions that were imported
 // before, and parcels whose pages have not all arrived. It is never refused for lack of space (S9). Refusals: HANDOFF_ENDED; RETRY if the
-// target's roster is older than roster.
+// target's roster is older than roster; CHANGE_MISMATCH if the target has a later piece than one of pieces.
 type ImportSessions struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Handoff *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
@@ -12074,13 +12453,14 @@ type ImportSessions struct {
 	TimeUs        uint64        `protobuf:"varint,10,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"`
 	EntryTimeUs   uint64        `protobuf:"varint,11,opt,name=entry_time_us,json=entryTimeUs,proto3" json:"entry_time_us,omitempty"`
 	Revocations   []*Revocation `protobuf:"bytes,9,rep,name=revocations,proto3" json:"revocations,omitempty"` // of ids without a session; until_us is the time left
+	Pieces        []*ItemPiece  `protobuf:"bytes,12,rep,name=pieces,proto3" json:"pieces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12092,7 +12472,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12180,6 +12560,13 @@ func (x *ImportSessions) GetRevocations() []*Revocation {
 	return nil
 }
 
+func (x *ImportSessions) GetPieces() []*ItemPiece {
+	if x != nil {
+		return x.Pieces
+	}
+	return nil
+}
+
 // CedeSlots ends the source's service of the slots. Refusals: HANDOFF_ENDED, SESSIONS_LEFT.
 type CedeSlots struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -12190,7 +12577,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12202,7 +12589,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12234,7 +12621,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12246,7 +12633,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12296,7 +12683,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12308,7 +12695,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12339,7 +12726,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12351,7 +12738,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12397,7 +12784,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12409,7 +12796,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12461,7 +12848,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12473,7 +12860,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12518,7 +12905,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12530,7 +12917,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12572,7 +12959,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12584,7 +12971,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12664,7 +13051,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12676,7 +13063,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12711,7 +13098,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12723,7 +13110,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12745,7 +13132,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12757,7 +13144,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12797,7 +13184,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xd1\x1d\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\x81\x1f\n" +
 	"\aCommand\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
 	"\x0fregister_worker\x18\x03 \x01(\v2\x1d.baton.wire.v1.RegisterWorkerH\x00R\x0eregisterWorker\x12?\n" +
@@ -12874,7 +13261,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0ereconcile_cell\x18\xbb\x04 \x01(\v2\x1c.baton.wire.v1.ReconcileCellH\x00R\rreconcileCell\x12F\n" +
 	"\x0epurge_sessions\x18\xbc\x04 \x01(\v2\x1c.baton.wire.v1.PurgeSessionsH\x00R\rpurgeSessions\x12:\n" +
 	"\n" +
-	"bind_close\x18\xd8\x04 \x01(\v2\x18.baton.wire.v1.BindCloseH\x00R\tbindCloseB\x06\n" +
+	"bind_close\x18\xd8\x04 \x01(\v2\x18.baton.wire.v1.BindCloseH\x00R\tbindClose\x12-\n" +
+	"\x05sleep\x18\xd9\x04 \x01(\v2\x14.baton.wire.v1.SleepH\x00R\x05sleep\x12C\n" +
+	"\rexport_asleep\x18\xda\x04 \x01(\v2\x1b.baton.wire.v1.ExportAsleepH\x00R\fexportAsleep\x12:\n" +
+	"\n" +
+	"copy_items\x18\xdb\x04 \x01(\v2\x18.baton.wire.v1.CopyItemsH\x00R\tcopyItemsB\x06\n" +
 	"\x04kind\"\xcd\x05\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
@@ -12924,13 +13315,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmgmt_host\x18\x04 \x01(\tR\bmgmtHost\x12\x1d\n" +
 	"\n" +
 	"relay_addr\x18\x05 \x01(\tR\trelayAddr\x12\x18\n" +
-	"\aweb_url\x18\x8a\x05 \x01(\tR\x06webUrl\"\xba\x01\n" +
+	"\aweb_url\x18\x8a\x05 \x01(\tR\x06webUrl\"\xdb\x01\n" +
 	"\vInitCluster\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
 	"\vbyte_budget\x18\x02 \x01(\x04R\n" +
 	"byteBudget\x12#\n" +
-	"\rfeature_level\x18\x03 \x01(\rR\ffeatureLevel\x12\x19\n" +
+	"\rfeature_level\x18\x03 \x01(\rR\ffeatureLevel\x12\x1f\n" +
+	"\vdisk_budget\x18\x04 \x01(\x04R\n" +
+	"diskBudget\x12\x19\n" +
 	"\blease_us\x18\n" +
 	" \x01(\x04R\aleaseUs\x12+\n" +
 	"\x04cell\x18\xf4\x03 \x01(\v2\x16.baton.wire.v1.NewCellR\x04cell\"5\n" +
@@ -13233,7 +13626,13 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05moves\x18\x03 \x03(\v2\x1a.baton.wire.v1.PlannedMoveR\x05moves\x12.\n" +
 	"\atargets\x18\x04 \x03(\v2\x14.baton.wire.v1.OwnerR\atargets\x12\x10\n" +
 	"\x03job\x18\x05 \x01(\x04R\x03job\x12\x0e\n" +
-	"\x02by\x18\x06 \x01(\tR\x02by\"8\n" +
+	"\x02by\x18\x06 \x01(\tR\x02by\"\x86\x01\n" +
+	"\x05Sleep\x12*\n" +
+	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x1d\n" +
+	"\n" +
+	"idle_since\x18\x03 \x01(\x04R\tidleSince\x12\x1a\n" +
+	"\bsessions\x18\x04 \x03(\tR\bsessions\"8\n" +
 	"\n" +
 	"ReadMarker\x12*\n" +
 	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\"\"\n" +
@@ -13370,11 +13769,13 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04user\x18\x05 \x01(\fR\x04user\"Q\n" +
 	"\vKeyAnswered\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x120\n" +
-	"\x06answer\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\"\xed\x01\n" +
+	"\x06answer\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\"\x8e\x02\n" +
 	"\tSetLimits\x12\x1f\n" +
 	"\vbyte_budget\x18\x01 \x01(\x04R\n" +
 	"byteBudget\x12\x0e\n" +
-	"\x02by\x18\x02 \x01(\tR\x02by\x12<\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1f\n" +
+	"\vdisk_budget\x18\x03 \x01(\x04R\n" +
+	"diskBudget\x12<\n" +
 	"\x0eidentity_quota\x18\x8d\x01 \x01(\v2\x14.baton.wire.v1.QuotaR\ridentityQuota\x12:\n" +
 	"\raddress_quota\x18\x8e\x01 \x01(\v2\x14.baton.wire.v1.QuotaR\faddressQuota\x125\n" +
 	"\tkey_quota\x18\x8f\x01 \x01(\v2\x17.baton.wire.v1.KeyQuotaR\bkeyQuota\"O\n" +
@@ -13441,13 +13842,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04last\x18\x03 \x01(\bR\x04last\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"\x85\x04\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"\xa6\x04\n" +
 	"\n" +
 	"ClusterRow\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
 	"\vbyte_budget\x18\x02 \x01(\x04R\n" +
-	"byteBudget\x12#\n" +
+	"byteBudget\x12\x1f\n" +
+	"\vdisk_budget\x18\x03 \x01(\x04R\n" +
+	"diskBudget\x12#\n" +
 	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\x120\n" +
 	"\x04keys\x18\b \x03(\v2\x1c.baton.wire.v1.KeyGenerationR\x04keys\x12!\n" +
 	"\fvoter_config\x18\n" +
@@ -13737,7 +14140,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rfeature_level\x18\x15 \x01(\rR\ffeatureLevel\x12\x1e\n" +
 	"\breleased\x18\x16 \x03(\rB\x02\x10\x00R\breleased\x12\x16\n" +
 	"\x06epochs\x18\x17 \x01(\x04R\x06epochs\x124\n" +
-	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\x89\x03\n" +
+	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\xaa\x03\n" +
 	"\bSettings\x120\n" +
 	"\x04keys\x18\x01 \x03(\v2\x1c.baton.wire.v1.KeyGenerationR\x04keys\x126\n" +
 	"\n" +
@@ -13749,11 +14152,13 @@ const file_wire_log_proto_rawDesc = "" +
 	"\raddress_quota\x18\x06 \x01(\v2\x14.baton.wire.v1.QuotaR\faddressQuota\x126\n" +
 	"\n" +
 	"key_quotas\x18\a \x03(\v2\x17.baton.wire.v1.KeyQuotaR\tkeyQuotas\x12'\n" +
-	"\x0frevocations_sum\x18\b \x01(\x04R\x0erevocationsSum\"x\n" +
+	"\x0frevocations_sum\x18\b \x01(\x04R\x0erevocationsSum\x12\x1f\n" +
+	"\vdisk_budget\x18\t \x01(\x04R\n" +
+	"diskBudget\"x\n" +
 	"\x0fRevocationRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\x04R\x04last\x12;\n" +
-	"\vrevocations\x18\x03 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"\xa3\x03\n" +
+	"\vrevocations\x18\x03 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"\xca\x03\n" +
 	"\aCellRow\x121\n" +
 	"\x06record\x18\x01 \x01(\v2\x19.baton.wire.v1.CellRecordR\x06record\x12\x15\n" +
 	"\x06log_id\x18\x02 \x01(\fR\x05logId\x12&\n" +
@@ -13765,7 +14170,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"departures\x18\x06 \x01(\x04R\n" +
 	"departures\x12\x1a\n" +
-	"\barrivals\x18\a \x01(\x04R\barrivals\x12+\n" +
+	"\barrivals\x18\a \x01(\x04R\barrivals\x12%\n" +
+	"\x0ereserved_bytes\x18\b \x01(\x04R\rreservedBytes\x12+\n" +
 	"\x11closed_covered_us\x18\xd8\x04 \x01(\x04R\x0fclosedCoveredUs\"e\n" +
 	"\fCellRecovery\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1e\n" +
@@ -13808,7 +14214,28 @@ const file_wire_log_proto_rawDesc = "" +
 	"ParcelPage\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\x04R\x04hash\x12&\n" +
-	"\x04rows\x18\x03 \x03(\v2\x12.baton.wire.v1.RowR\x04rows\";\n" +
+	"\x04rows\x18\x03 \x03(\v2\x12.baton.wire.v1.RowR\x04rows\"\xb3\x01\n" +
+	"\tItemPiece\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x12\n" +
+	"\x04copy\x18\x02 \x01(\x04R\x04copy\x12\x1a\n" +
+	"\bposition\x18\x03 \x01(\x04R\bposition\x12\x1a\n" +
+	"\x06spaces\x18\x04 \x03(\x04B\x02\x10\x00R\x06spaces\x12&\n" +
+	"\x04rows\x18\x05 \x03(\v2\x12.baton.wire.v1.RowR\x04rows\x12\x18\n" +
+	"\aremoved\x18\x06 \x03(\fR\aremoved\"\xe6\x01\n" +
+	"\tCopyItems\x120\n" +
+	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12\x18\n" +
+	"\asession\x18\x02 \x01(\tR\asession\x12\x12\n" +
+	"\x04copy\x18\x03 \x01(\x04R\x04copy\x12\x1a\n" +
+	"\bposition\x18\x04 \x01(\x04R\bposition\x12\x1d\n" +
+	"\n" +
+	"scanned_to\x18\x05 \x01(\fR\tscannedTo\x12\x1f\n" +
+	"\vscanned_all\x18\x06 \x01(\bR\n" +
+	"scannedAll\x12\x1d\n" +
+	"\n" +
+	"changed_to\x18\a \x01(\fR\tchangedTo\"\\\n" +
+	"\fExportAsleep\x120\n" +
+	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12\x1a\n" +
+	"\bsessions\x18\x02 \x03(\tR\bsessions\";\n" +
 	"\vCellVersion\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\"\\\n" +
@@ -13835,15 +14262,17 @@ const file_wire_log_proto_rawDesc = "" +
 	"\arecords\x18\x01 \x03(\v2\x19.baton.wire.v1.CellRecordR\arecords\x12\x19\n" +
 	"\bclock_us\x18\x02 \x01(\x04R\aclockUs\x120\n" +
 	"\x13revocations_version\x18\x9c\x04 \x01(\x04R\x12revocationsVersion\x12A\n" +
-	"\vrevocations\x18\x9d\x04 \x03(\v2\x1e.baton.wire.v1.RevocationRangeR\vrevocations\"z\n" +
+	"\vrevocations\x18\x9d\x04 \x03(\v2\x1e.baton.wire.v1.RevocationRangeR\vrevocations\"\x99\x01\n" +
 	"\vExpectSlots\x120\n" +
 	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12#\n" +
-	"\rfeature_level\x18\x03 \x01(\rR\ffeatureLevel\"W\n" +
+	"\rfeature_level\x18\x03 \x01(\rR\ffeatureLevel\x12\x1d\n" +
+	"\n" +
+	"disk_bytes\x18\x04 \x01(\x04R\tdiskBytes\"W\n" +
 	"\n" +
 	"OfferSlots\x120\n" +
 	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12\x17\n" +
-	"\ahold_us\x18\x02 \x01(\x04R\x06holdUs\"\xbd\x03\n" +
+	"\ahold_us\x18\x02 \x01(\x04R\x06holdUs\"\xef\x03\n" +
 	"\x0eImportSessions\x120\n" +
 	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x122\n" +
 	"\x06roster\x18\x02 \x03(\v2\x1a.baton.wire.v1.CellVersionR\x06roster\x12\x19\n" +
@@ -13856,7 +14285,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\atime_us\x18\n" +
 	" \x01(\x04R\x06timeUs\x12\"\n" +
 	"\rentry_time_us\x18\v \x01(\x04R\ventryTimeUs\x12;\n" +
-	"\vrevocations\x18\t \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\"=\n" +
+	"\vrevocations\x18\t \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\x120\n" +
+	"\x06pieces\x18\f \x03(\v2\x18.baton.wire.v1.ItemPieceR\x06pieces\"=\n" +
 	"\tCedeSlots\x120\n" +
 	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\"\x8b\x01\n" +
 	"\bOwnSlots\x120\n" +
@@ -14000,7 +14430,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 145)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 149)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
@@ -14065,103 +14495,107 @@ var file_wire_log_proto_goTypes = []any{
 	(*AbortMigration)(nil),   // 60: baton.wire.v1.AbortMigration
 	(*EndMigration)(nil),     // 61: baton.wire.v1.EndMigration
 	(*MoveIdle)(nil),         // 62: baton.wire.v1.MoveIdle
-	(*ReadMarker)(nil),       // 63: baton.wire.v1.ReadMarker
-	(*Locate)(nil),           // 64: baton.wire.v1.Locate
-	(*Tick)(nil),             // 65: baton.wire.v1.Tick
-	(*SyncTime)(nil),         // 66: baton.wire.v1.SyncTime
-	(*Pace)(nil),             // 67: baton.wire.v1.Pace
-	(*PlannedMove)(nil),      // 68: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),         // 69: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),        // 70: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),           // 71: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),       // 72: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),    // 73: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),     // 74: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),  // 75: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),         // 76: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),            // 77: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),         // 78: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),        // 79: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),           // 80: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),       // 81: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),       // 82: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),        // 83: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),      // 84: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),        // 85: baton.wire.v1.SetLimits
-	(*Quota)(nil),            // 86: baton.wire.v1.Quota
-	(*KeyQuota)(nil),         // 87: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),          // 88: baton.wire.v1.NoteAct
-	(*Revoke)(nil),           // 89: baton.wire.v1.Revoke
-	(*APIToken)(nil),         // 90: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),   // 91: baton.wire.v1.CreateAPIToken
-	(*RevokeAPIToken)(nil),   // 92: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),   // 93: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),    // 94: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),          // 95: baton.wire.v1.NoteRun
-	(*Suspects)(nil),         // 96: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),       // 97: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),       // 98: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),        // 99: baton.wire.v1.WallClock
-	(*TimeJump)(nil),         // 100: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),      // 101: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),        // 102: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),     // 103: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),    // 104: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),        // 105: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),       // 106: baton.wire.v1.Attachment
-	(*CachedReply)(nil),      // 107: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),     // 108: baton.wire.v1.ClientWindow
-	(*Push)(nil),             // 109: baton.wire.v1.Push
-	(*OwnerChange)(nil),      // 110: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),       // 111: baton.wire.v1.SessionRow
-	(*Migration)(nil),        // 112: baton.wire.v1.Migration
-	(*Job)(nil),              // 113: baton.wire.v1.Job
-	(*PauseBucket)(nil),      // 114: baton.wire.v1.PauseBucket
-	(*Closed)(nil),           // 115: baton.wire.v1.Closed
-	(*Revocation)(nil),       // 116: baton.wire.v1.Revocation
-	(*Row)(nil),              // 117: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),   // 118: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),    // 119: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),      // 120: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),       // 121: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),        // 122: baton.wire.v1.SlotRange
-	(*Handoff)(nil),          // 123: baton.wire.v1.Handoff
-	(*CellMember)(nil),       // 124: baton.wire.v1.CellMember
-	(*CellList)(nil),         // 125: baton.wire.v1.CellList
-	(*CellRecord)(nil),       // 126: baton.wire.v1.CellRecord
-	(*Settings)(nil),         // 127: baton.wire.v1.Settings
-	(*RevocationRange)(nil),  // 128: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),          // 129: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),     // 130: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),         // 131: baton.wire.v1.CellLink
-	(*MessageRef)(nil),       // 132: baton.wire.v1.MessageRef
-	(*Receipt)(nil),          // 133: baton.wire.v1.Receipt
-	(*Parcel)(nil),           // 134: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),       // 135: baton.wire.v1.ParcelPage
-	(*CellVersion)(nil),      // 136: baton.wire.v1.CellVersion
-	(*NewCell)(nil),          // 137: baton.wire.v1.NewCell
-	(*AddCell)(nil),          // 138: baton.wire.v1.AddCell
-	(*SetCellState)(nil),     // 139: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),    // 140: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),       // 141: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),       // 142: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),       // 143: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),      // 144: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),       // 145: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),   // 146: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),        // 147: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),         // 148: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),      // 149: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil), // 150: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),  // 151: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),   // 152: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),        // 153: baton.wire.v1.FenceCell
-	(*CellReport)(nil),       // 154: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),    // 155: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),    // 156: baton.wire.v1.PurgeSessions
-	(*Suspects_Run)(nil),     // 157: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 158: baton.wire.v1.Code
-	(Permission)(0),          // 159: baton.wire.v1.Permission
+	(*Sleep)(nil),            // 63: baton.wire.v1.Sleep
+	(*ReadMarker)(nil),       // 64: baton.wire.v1.ReadMarker
+	(*Locate)(nil),           // 65: baton.wire.v1.Locate
+	(*Tick)(nil),             // 66: baton.wire.v1.Tick
+	(*SyncTime)(nil),         // 67: baton.wire.v1.SyncTime
+	(*Pace)(nil),             // 68: baton.wire.v1.Pace
+	(*PlannedMove)(nil),      // 69: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),         // 70: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),        // 71: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),           // 72: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),       // 73: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),    // 74: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),     // 75: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),  // 76: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),         // 77: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),            // 78: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),         // 79: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),        // 80: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),           // 81: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),       // 82: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),       // 83: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),        // 84: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),      // 85: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),        // 86: baton.wire.v1.SetLimits
+	(*Quota)(nil),            // 87: baton.wire.v1.Quota
+	(*KeyQuota)(nil),         // 88: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),          // 89: baton.wire.v1.NoteAct
+	(*Revoke)(nil),           // 90: baton.wire.v1.Revoke
+	(*APIToken)(nil),         // 91: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),   // 92: baton.wire.v1.CreateAPIToken
+	(*RevokeAPIToken)(nil),   // 93: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),   // 94: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),    // 95: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),          // 96: baton.wire.v1.NoteRun
+	(*Suspects)(nil),         // 97: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),       // 98: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),       // 99: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),        // 100: baton.wire.v1.WallClock
+	(*TimeJump)(nil),         // 101: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),      // 102: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),        // 103: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),     // 104: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),    // 105: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),        // 106: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),       // 107: baton.wire.v1.Attachment
+	(*CachedReply)(nil),      // 108: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),     // 109: baton.wire.v1.ClientWindow
+	(*Push)(nil),             // 110: baton.wire.v1.Push
+	(*OwnerChange)(nil),      // 111: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),       // 112: baton.wire.v1.SessionRow
+	(*Migration)(nil),        // 113: baton.wire.v1.Migration
+	(*Job)(nil),              // 114: baton.wire.v1.Job
+	(*PauseBucket)(nil),      // 115: baton.wire.v1.PauseBucket
+	(*Closed)(nil),           // 116: baton.wire.v1.Closed
+	(*Revocation)(nil),       // 117: baton.wire.v1.Revocation
+	(*Row)(nil),              // 118: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),   // 119: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),    // 120: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),      // 121: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),       // 122: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),        // 123: baton.wire.v1.SlotRange
+	(*Handoff)(nil),          // 124: baton.wire.v1.Handoff
+	(*CellMember)(nil),       // 125: baton.wire.v1.CellMember
+	(*CellList)(nil),         // 126: baton.wire.v1.CellList
+	(*CellRecord)(nil),       // 127: baton.wire.v1.CellRecord
+	(*Settings)(nil),         // 128: baton.wire.v1.Settings
+	(*RevocationRange)(nil),  // 129: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),          // 130: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),     // 131: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),         // 132: baton.wire.v1.CellLink
+	(*MessageRef)(nil),       // 133: baton.wire.v1.MessageRef
+	(*Receipt)(nil),          // 134: baton.wire.v1.Receipt
+	(*Parcel)(nil),           // 135: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),       // 136: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),        // 137: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),        // 138: baton.wire.v1.CopyItems
+	(*ExportAsleep)(nil),     // 139: baton.wire.v1.ExportAsleep
+	(*CellVersion)(nil),      // 140: baton.wire.v1.CellVersion
+	(*NewCell)(nil),          // 141: baton.wire.v1.NewCell
+	(*AddCell)(nil),          // 142: baton.wire.v1.AddCell
+	(*SetCellState)(nil),     // 143: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),    // 144: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),       // 145: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),       // 146: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),       // 147: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),      // 148: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),       // 149: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),   // 150: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),        // 151: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),         // 152: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),      // 153: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil), // 154: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),  // 155: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),   // 156: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),        // 157: baton.wire.v1.FenceCell
+	(*CellReport)(nil),       // 158: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),    // 159: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),    // 160: baton.wire.v1.PurgeSessions
+	(*Suspects_Run)(nil),     // 161: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 162: baton.wire.v1.Code
+	(Permission)(0),          // 163: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -14183,238 +14617,246 @@ var file_wire_log_proto_depIdxs = []int32{
 	59,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
 	60,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
 	61,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	63,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	64,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	65,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	69,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	70,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	71,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	72,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	64,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	65,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	66,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	70,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	71,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	72,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	73,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	20,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	25,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	73,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	74,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	75,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	76,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	85,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	88,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	97,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	95,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	89,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	93,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	94,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	74,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	75,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	76,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	77,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	86,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	89,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	98,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	96,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	90,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	94,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	95,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
 	62,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	66,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	91,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	92,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	121, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	138, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	139, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	140, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	141, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	142, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	143, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	144, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	145, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	146, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	147, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	148, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	149, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	150, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	151, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	152, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	153, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	155, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	156, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	67,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	92,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	93,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	122, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	142, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	143, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	144, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	145, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	146, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	147, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	148, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	149, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	150, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	151, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	152, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	153, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	154, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	155, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	156, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	157, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	159, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	160, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
 	54,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	158, // 63: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	31,  // 64: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	111, // 65: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	112, // 66: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	16,  // 67: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	113, // 68: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	79,  // 69: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	133, // 70: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	17,  // 71: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	18,  // 72: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	158, // 73: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	137, // 74: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	18,  // 75: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	22,  // 76: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 77: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	17,  // 78: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	17,  // 79: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	17,  // 80: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	17,  // 81: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	158, // 82: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	17,  // 83: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	34,  // 84: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	35,  // 85: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	36,  // 86: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	37,  // 87: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	38,  // 88: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	31,  // 89: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	30,  // 90: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	44,  // 91: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	39,  // 92: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	41,  // 93: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	17,  // 94: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	32,  // 95: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	46,  // 96: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	42,  // 97: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	158, // 98: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	158, // 99: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	40,  // 100: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 101: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	42,  // 102: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	47,  // 103: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	45,  // 104: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	42,  // 105: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	47,  // 106: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	45,  // 107: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	17,  // 108: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	42,  // 109: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	31,  // 110: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	48,  // 111: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	31,  // 112: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	31,  // 113: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	42,  // 114: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 115: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	46,  // 116: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	31,  // 117: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	17,  // 118: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	17,  // 119: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	17,  // 120: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	32,  // 121: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	17,  // 122: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	17,  // 123: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	17,  // 124: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 125: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	58,  // 126: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	17,  // 127: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	68,  // 128: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	17,  // 129: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	17,  // 130: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 131: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 132: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	68,  // 133: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	17,  // 134: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	67,  // 135: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 136: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 137: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	67,  // 138: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 139: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	158, // 140: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	77,  // 141: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 142: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	158, // 143: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	78,  // 144: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	78,  // 145: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	82,  // 146: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	84,  // 147: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	79,  // 148: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	86,  // 149: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	86,  // 150: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	87,  // 151: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 152: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	159, // 153: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	90,  // 154: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	17,  // 155: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	157, // 156: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	104, // 157: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	101, // 158: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	86,  // 159: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	86,  // 160: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	99,  // 161: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	100, // 162: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	103, // 163: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	18,  // 164: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 165: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	22,  // 166: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	31,  // 167: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	107, // 168: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	17,  // 169: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	17,  // 170: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	106, // 171: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	30,  // 172: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	108, // 173: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	109, // 174: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	110, // 175: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	43,  // 176: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	40,  // 177: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 178: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	17,  // 179: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 180: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 181: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	58,  // 182: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 183: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 184: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	67,  // 185: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 186: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	158, // 187: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	114, // 188: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	68,  // 189: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	17,  // 190: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	158, // 191: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	119, // 192: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	117, // 193: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	87,  // 194: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	83,  // 195: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	81,  // 196: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	80,  // 197: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	120, // 198: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 199: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	124, // 200: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	122, // 201: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	123, // 202: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	123, // 203: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	125, // 204: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	122, // 205: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	131, // 206: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	105, // 207: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	127, // 208: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	104, // 209: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	90,  // 210: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	86,  // 211: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	86,  // 212: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	87,  // 213: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	116, // 214: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	126, // 215: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	148, // 216: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	130, // 217: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	132, // 218: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	133, // 219: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	158, // 220: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	39,  // 221: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	39,  // 222: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	116, // 223: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	17,  // 224: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	117, // 225: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	11,  // 226: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	126, // 227: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	128, // 228: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	123, // 229: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	123, // 230: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	123, // 231: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	136, // 232: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	134, // 233: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	135, // 234: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	117, // 235: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	116, // 236: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	123, // 237: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	123, // 238: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	123, // 239: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	39,  // 240: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	133, // 241: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	126, // 242: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	131, // 243: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	154, // 244: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	126, // 245: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	246, // [246:246] is the sub-list for method output_type
-	246, // [246:246] is the sub-list for method input_type
-	246, // [246:246] is the sub-list for extension type_name
-	246, // [246:246] is the sub-list for extension extendee
-	0,   // [0:246] is the sub-list for field type_name
+	63,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	139, // 64: baton.wire.v1.Command.export_asleep:type_name -> baton.wire.v1.ExportAsleep
+	138, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	162, // 66: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	31,  // 67: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	112, // 68: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	113, // 69: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	16,  // 70: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	114, // 71: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	80,  // 72: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	134, // 73: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	17,  // 74: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	18,  // 75: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	162, // 76: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	141, // 77: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	18,  // 78: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	22,  // 79: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 80: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	17,  // 81: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	17,  // 82: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	17,  // 83: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	17,  // 84: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	162, // 85: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	17,  // 86: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	34,  // 87: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	35,  // 88: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	36,  // 89: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	37,  // 90: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	38,  // 91: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	31,  // 92: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	30,  // 93: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	44,  // 94: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	39,  // 95: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	41,  // 96: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	17,  // 97: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	32,  // 98: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	46,  // 99: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	42,  // 100: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	162, // 101: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	162, // 102: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	40,  // 103: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 104: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	42,  // 105: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	47,  // 106: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	45,  // 107: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	42,  // 108: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	47,  // 109: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	45,  // 110: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	17,  // 111: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	42,  // 112: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	31,  // 113: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	48,  // 114: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	31,  // 115: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	31,  // 116: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	42,  // 117: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 118: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	46,  // 119: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 120: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	17,  // 121: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	17,  // 122: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	17,  // 123: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	32,  // 124: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	17,  // 125: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	17,  // 126: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	17,  // 127: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 128: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	58,  // 129: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	17,  // 130: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	69,  // 131: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	17,  // 132: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	17,  // 133: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	17,  // 134: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 135: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 136: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	69,  // 137: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	17,  // 138: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	68,  // 139: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 140: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 141: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	68,  // 142: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 143: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	162, // 144: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	78,  // 145: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 146: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	162, // 147: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	79,  // 148: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	79,  // 149: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	83,  // 150: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	85,  // 151: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	80,  // 152: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	87,  // 153: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	87,  // 154: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	88,  // 155: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 156: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	163, // 157: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	91,  // 158: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	17,  // 159: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	161, // 160: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	105, // 161: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	102, // 162: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	87,  // 163: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	87,  // 164: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	100, // 165: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	101, // 166: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	104, // 167: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	18,  // 168: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 169: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	22,  // 170: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	31,  // 171: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	108, // 172: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	17,  // 173: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	17,  // 174: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	107, // 175: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	30,  // 176: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	109, // 177: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	110, // 178: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	111, // 179: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	43,  // 180: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	40,  // 181: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 182: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	17,  // 183: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 184: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 185: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	58,  // 186: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 187: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 188: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	68,  // 189: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 190: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	162, // 191: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	115, // 192: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	69,  // 193: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	17,  // 194: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	162, // 195: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	120, // 196: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	118, // 197: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	88,  // 198: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	84,  // 199: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	82,  // 200: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	81,  // 201: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	121, // 202: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 203: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	125, // 204: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	123, // 205: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	124, // 206: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	124, // 207: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	126, // 208: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	123, // 209: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	132, // 210: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	106, // 211: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	128, // 212: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	105, // 213: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	91,  // 214: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	87,  // 215: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	87,  // 216: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	88,  // 217: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	117, // 218: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	127, // 219: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	152, // 220: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	131, // 221: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	133, // 222: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	134, // 223: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	162, // 224: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	39,  // 225: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	39,  // 226: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	117, // 227: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	17,  // 228: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	118, // 229: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	118, // 230: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	124, // 231: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	124, // 232: baton.wire.v1.ExportAsleep.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 233: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	127, // 234: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	129, // 235: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	124, // 236: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	124, // 237: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	124, // 238: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	140, // 239: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	135, // 240: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	136, // 241: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	118, // 242: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	117, // 243: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	137, // 244: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	124, // 245: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	124, // 246: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	124, // 247: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	39,  // 248: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	134, // 249: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	127, // 250: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	132, // 251: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	158, // 252: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	127, // 253: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	254, // [254:254] is the sub-list for method output_type
+	254, // [254:254] is the sub-list for method input_type
+	254, // [254:254] is the sub-list for extension type_name
+	254, // [254:254] is the sub-list for extension extendee
+	0,   // [0:254] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -14487,6 +14929,9 @@ func file_wire_log_proto_init() {
 		(*Command_ReconcileCell)(nil),
 		(*Command_PurgeSessions)(nil),
 		(*Command_BindClose)(nil),
+		(*Command_Sleep)(nil),
+		(*Command_ExportAsleep)(nil),
+		(*Command_CopyItems)(nil),
 	}
 	file_wire_log_proto_msgTypes[20].OneofWrappers = []any{
 		(*Write_Client)(nil),
@@ -14495,7 +14940,7 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[105].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[106].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -14510,7 +14955,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   145,
+			NumMessages:   149,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
