@@ -70,7 +70,11 @@ const (
 	CodeQuotaExceeded  = Code(wire.Code_QUOTA_EXCEEDED)
 	CodeBudgetExceeded = Code(wire.Code_BUDGET_EXCEEDED)
 	CodeOutboxFull     = Code(wire.Code_OUTBOX_FULL)
-	CodeTooMany        = Code(wire.Code_TOO_MANY)
+
+	// A limit of collections is reached: that of the session, or that of one run of a handler.
+	CodeCollectionsFull = Code(wire.Code_COLLECTIONS_FULL)
+	CodeTooManyItems    = Code(wire.Code_TOO_MANY_ITEMS)
+	CodeTooMany         = Code(wire.Code_TOO_MANY)
 
 	// The cluster did not complete the request.
 	CodeDeadlineExceeded = Code(wire.Code_DEADLINE_EXCEEDED)

@@ -42,7 +42,8 @@ const names = {
   340: 'quota_exceeded permission_denied revoked',
   350: 'bad_payload inbox_full task_running task_superseded task_lost handler_timeout',
   361: 'state_too_new upgrade_failed',
-  400: 'no_app app_crashed'
+  400: 'no_app app_crashed',
+  420: 'collections_full too_many_items'
 }
 function nameOf(code) {
   const first = Object.keys(names).findLast(k => k <= code)

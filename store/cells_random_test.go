@@ -225,6 +225,7 @@ func (a *actors) withEffects(r *state.Session, w *wire.Write) *wire.Write {
 	}
 	value := strconv.FormatUint(a.next(), 10)
 	w.Changes, w.Pushes = []*wire.Change{put("k"+value[len(value)-1:], value)}, [][]byte{[]byte(value)}
+	w.Collections = []*wire.CollectionChange{appendTo(r.Collection("a"), "a", value), appendTo(r.Collection("b"), "b", value)} // two spaces with one hash
 	to := pick(a.world, sessionIDs[:pick(a.world, []int{3, len(sessionIDs)})])
 	for range a.rnd.IntN(3) * asInt(w.GetDelivery() == nil) {
 		w.Sends = append(w.Sends, &wire.Message{To: to, Method: "m", Payload: fmt.Append(nil, a.next())})

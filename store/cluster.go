@@ -58,11 +58,11 @@ func applySetLease(tx *state.Tx, c *wire.SetLease, res *wire.Result) {
 func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 	old, keys := tx.Cluster(), c.GetKeyQuota()
 	next := limits{
-		cmp.Or(c.GetByteBudget(), old.GetByteBudget()), old.GetLeaseUs(),
+		cmp.Or(c.GetByteBudget(), old.GetByteBudget()), old.GetLeaseUs(), cmp.Or(c.GetItemBytesMax(), old.GetItemBytesMax()),
 		cmp.Or(c.GetIdentityQuota(), old.GetIdentityQuota()), cmp.Or(c.GetAddressQuota(), old.GetAddressQuota()),
 	}
 	switch {
-	case c.GetByteBudget() == 0 && c.GetIdentityQuota() == nil && c.GetAddressQuota() == nil && keys == nil, len(keys.GetPrefix()) > wire.KeyBytesMax:
+	case c.GetByteBudget() == 0 && c.GetItemBytesMax() == 0 && c.GetIdentityQuota() == nil && c.GetAddressQuota() == nil && keys == nil, len(keys.GetPrefix()) > wire.KeyBytesMax:
 		res.Code = wire.Code_BAD_REQUEST
 	case keys != nil && !tx.Keyspace().SetQuota(keys):
 		res.Code = wire.Code_TOO_MANY
@@ -75,8 +75,8 @@ func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 
 // limits holds the limits in the cluster's row.
 type limits struct {
-	byteBudget, leaseUS uint64
-	identity, address   *wire.Quota
+	byteBudget, leaseUS, itemBytesMax uint64
+	identity, address                 *wire.Quota
 }
 
 // set stores the limits, and reports whether they have changed. It stores a quota without any limit as nil.
@@ -87,11 +87,13 @@ func (l limits) set(tx *state.Tx) (changed bool) {
 		}
 	}
 	old := tx.Cluster()
-	if old.ByteBudget == l.byteBudget && old.LeaseUs == l.leaseUS && proto.Equal(old.IdentityQuota, l.identity) && proto.Equal(old.AddressQuota, l.address) {
+	if old.ByteBudget == l.byteBudget && old.LeaseUs == l.leaseUS && old.ItemBytesMax == l.itemBytesMax &&
+		proto.Equal(old.IdentityQuota, l.identity) && proto.Equal(old.AddressQuota, l.address) {
 		return false
 	}
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
 		row.ByteBudget, row.LeaseUs, row.IdentityQuota, row.AddressQuota = l.byteBudget, l.leaseUS, l.identity, l.address
+		row.ItemBytesMax = l.itemBytesMax
 	})
 	return true
 }

@@ -70,7 +70,7 @@ func FuzzApply(f *testing.F) {
 			return
 		}
 		for _, c := range e.Commands {
-			if !CanApply(c) {
+			if !CanApply(c) || len(c.GetWrite().GetCollections()) > 0 { // the store trusts their descriptions of items
 				return
 			}
 		}

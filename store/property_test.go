@@ -122,6 +122,7 @@ func (g *generator) finish() {
 	if diff := cmp.Diff(g.twin.dump(), storetest.Dump(g.s.Reader), protocmp.Transform(), cmpopts.EquateEmpty()); diff != "" {
 		g.t.Fatalf("tables (- twin, + store):\n%s", diff)
 	}
+	g.compareItems()
 	for firstEpoch := range g.s.Epochs() + 1 {
 		got := g.s.PastPushes(firstEpoch, 0, math.MaxInt)
 		if r := g.twin.sessionOf(firstEpoch); r != nil {
@@ -222,6 +223,7 @@ func (g *generator) command() *wire.Command {
 	case "limits":
 		cmd := limitsCmd(g.s.Cluster().ByteBudget + g.number("more", 1))
 		quota := &wire.Quota{Sessions: g.number("sessions", 2), Bytes: g.number("bytes", 3) * 1500}
+		cmd.GetSetLimits().ItemBytesMax = g.number("item bytes", 3) * 150
 		switch g.pick("of", "", "identity", "address") {
 		case "identity":
 			cmd.GetSetLimits().IdentityQuota = quota
@@ -462,6 +464,9 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 		w.Pushes = append(w.Pushes, []byte("push"))
 	}
 	w.Timers, w.Sends, w.Follows, w.Seen, w.Close = g.alarms(), g.sends(), g.rarely("follows"), g.seen(r), g.number("closes", 30) == 30
+	if !w.Follows && w.Seen == r.Change { // otherwise the changes might describe another state
+		w.Collections = g.collectionChanges(r)
+	}
 	if rapid.IntRange(0, 2).Draw(g.t, "from a node") == 0 {
 		from := &wire.NodeOrigin{Caller: g.owner(g.pick("caller", "w1", "w2")), Seq: 1 + g.number("call", 8), Refused: g.rarely("refused")}
 		from.Ack = min(from.Seq, g.number("acknowledged", 8))

@@ -33,6 +33,7 @@ type twin struct {
 	records     []*state.Record
 	pushes      []twinPush      // oldest first
 	held        map[uint64]bool // the first epochs of the sessions that have had a client
+	items       map[twinCollection]map[string][]byte
 }
 
 // twinCluster holds the values that belong to no session.
@@ -47,7 +48,7 @@ func newTwin() *twin {
 	return &twin{
 		cluster: twinCluster{ClusterRow: &wire.ClusterRow{}}, held: map[uint64]bool{}, workers: map[string]*wire.WorkerRow{}, sessions: map[string]*wire.SessionRow{},
 		migrations: map[uint64]*wire.Migration{}, closed: map[string]*wire.Closed{}, jobs: map[uint64]*wire.Job{},
-		revocations: map[string]*wire.Revocation{},
+		revocations: map[string]*wire.Revocation{}, items: map[twinCollection]map[string][]byte{},
 	}
 }
 
@@ -105,6 +106,9 @@ func (w *twin) account() {
 		}
 		for _, m := range r.Members {
 			r.Bytes += uint64(len(m.Id) + len(m.Identity) + 64)
+		}
+		for _, l := range r.Collections {
+			r.Bytes += uint64(len(l.Name)+64) + l.Bytes
 		}
 		w.cluster.BytesUsed += r.Bytes
 	}
@@ -278,7 +282,10 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 
 func (w *twin) setLimits(c *wire.SetLimits) *wire.Result {
 	before := proto.Clone(w.cluster.ClusterRow)
-	if c.ByteBudget == 0 && c.IdentityQuota == nil && c.AddressQuota == nil {
+	if c.ItemBytesMax != 0 {
+		w.cluster.ItemBytesMax = c.ItemBytesMax
+	}
+	if c.ByteBudget == 0 && c.ItemBytesMax == 0 && c.IdentityQuota == nil && c.AddressQuota == nil {
 		return code(wire.Code_BAD_REQUEST)
 	}
 	if c.ByteBudget != 0 {
@@ -723,8 +730,12 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	for _, s := range r.State {
 		keys[s.Key] = s.Value
 	}
-	deletes := (len(c.Changes) > 0 || c.Close) && len(c.Pushes) == 0 && len(c.Timers) == 0 && len(c.Sends) == 0
-	if ran != nil && len(c.Timers) == 1 && len(c.Changes)+len(c.Pushes)+len(c.Sends) == 0 { // the record of a failure
+	items, onlyDeletesItems, why := w.changeCollections(r, c)
+	if why != wire.Code_OK {
+		return code(why)
+	}
+	deletes := onlyDeletesItems && (len(c.Changes)+len(c.Collections) > 0 || c.Close) && len(c.Pushes) == 0 && len(c.Timers) == 0 && len(c.Sends) == 0
+	if ran != nil && len(c.Timers) == 1 && len(c.Changes)+len(c.Collections)+len(c.Pushes)+len(c.Sends) == 0 { // the record of a failure
 		a := c.Timers[0]
 		deletes = proto.Equal(a.Id, ran.Id) && a.KeepPayload && a.Attempt == nil
 	}
@@ -782,6 +793,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	if first {
 		w.dropPast(r)
 	}
+	maps.Copy(w.items, items)
 	w.changeMembers(r, c)
 	w.exchange(r, c)
 	w.remember(r, c)

@@ -89,6 +89,8 @@ type writePlan struct {
 	// few Writes come near a limit, and the others need not read them.
 	grown   int
 	isExact bool
+	// itemBytes is the part of grown that the items of collections make up.
+	itemBytes int
 }
 
 // makeExact subtracts the replaced values from the growth. It reports false if it has done so before.
@@ -111,7 +113,7 @@ func sawState(tx *state.Tx, s *state.Session, c *wire.Write) bool {
 	return s.Change == c.GetSeen()
 }
 
-// planWrite checks a Write, and plans its changes to keys, timers and outbox. Pushes up to floor have been received.
+// planWrite checks a Write, and plans its changes to keys, timers, items and outbox. Pushes up to floor have been received.
 func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p writePlan, code wire.Code) {
 	if code := checkWrite(c); code != wire.Code_OK {
 		return p, code
@@ -143,6 +145,9 @@ func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p w
 	}
 	if p.grown > 0 && s.StateBytes()+p.grown > stateBytesMax {
 		return p, wire.Code_STATE_TOO_LARGE
+	}
+	if code := p.planCollections(tx, s, c.GetCollections()); code != wire.Code_OK {
+		return p, code
 	}
 	return p, p.planOutbox(tx, s, c, floor)
 }
@@ -206,6 +211,9 @@ func (p *writePlan) apply(tx *state.Tx, s *state.Session, c *wire.Write, res *wi
 	sendMessages(tx, s, c.GetSends())
 	for _, change := range p.changes {
 		tx.ChangeKey(s, change)
+	}
+	for _, change := range c.GetCollections() {
+		tx.ChangeCollection(s, change)
 	}
 	for _, e := range p.timers {
 		tx.ReplaceTimer(s, e.id, e.new)
@@ -280,7 +288,7 @@ func checkMembers(tx *state.Tx, s *state.Session, changes []*wire.MemberChange) 
 	return wire.Code_OK
 }
 
-// deletesOnly reports whether the Write only deletes keys, or its session. Such a Write is exempt from
+// deletesOnly reports whether the Write only deletes keys, items, or its session. Such a Write is exempt from
 // the byte budget, so that a full cluster can be emptied (S9).
 func deletesOnly(c *wire.Write) bool {
 	for _, ch := range c.GetChanges() {
@@ -288,7 +296,8 @@ func deletesOnly(c *wire.Write) bool {
 			return false
 		}
 	}
-	return (c.GetClose() || len(c.GetChanges()) > 0) && len(c.GetTimers())+len(c.GetPushes())+len(c.GetSends()) == 0
+	deletes := c.GetClose() || len(c.GetChanges())+len(c.GetCollections()) > 0
+	return deletes && !setsItems(c.GetCollections()) && len(c.GetTimers())+len(c.GetPushes())+len(c.GetSends()) == 0
 }
 
 func compareKeys(a, b *wire.Change) int { return strings.Compare(a.GetKey(), b.GetKey()) }

@@ -171,6 +171,9 @@ const (
 	// Apps.
 	Code_NO_APP      Code = 400 // no connected app serves the session's type
 	Code_APP_CRASHED Code = 401 // app after app was lost while it ran the request
+	// Collections.
+	Code_COLLECTIONS_FULL Code = 420 // the session has as many collections, or as many bytes in them, as it may
+	Code_TOO_MANY_ITEMS   Code = 421 // one run of a handler has read or changed as many items as it may
 	// Upgrades.
 	Code_UPGRADE_NOT_FINAL Code = 460 // the request needs a feature level that the cluster does not have yet
 	// Cells.
@@ -306,6 +309,8 @@ var (
 		381: "TOO_MANY_KEYS",
 		400: "NO_APP",
 		401: "APP_CRASHED",
+		420: "COLLECTIONS_FULL",
+		421: "TOO_MANY_ITEMS",
 		460: "UPGRADE_NOT_FINAL",
 		500: "OTHER_CELL",
 		501: "UNKNOWN_CELL",
@@ -436,6 +441,8 @@ var (
 		"TOO_MANY_KEYS":          381,
 		"NO_APP":                 400,
 		"APP_CRASHED":            401,
+		"COLLECTIONS_FULL":       420,
+		"TOO_MANY_ITEMS":         421,
 		"UPGRADE_NOT_FINAL":      460,
 		"OTHER_CELL":             500,
 		"UNKNOWN_CELL":           501,
@@ -469,7 +476,7 @@ var File_wire_code_proto protoreflect.FileDescriptor
 
 const file_wire_code_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/code.proto\x12\rbaton.wire.v1*\xbf\x13\n" +
+	"\x0fwire/code.proto\x12\rbaton.wire.v1*\xeb\x13\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -605,7 +612,9 @@ const file_wire_code_proto_rawDesc = "" +
 	"\x16IDEMPOTENCY_KEY_REUSED\x10\xfc\x02\x12\x12\n" +
 	"\rTOO_MANY_KEYS\x10\xfd\x02\x12\v\n" +
 	"\x06NO_APP\x10\x90\x03\x12\x10\n" +
-	"\vAPP_CRASHED\x10\x91\x03\x12\x16\n" +
+	"\vAPP_CRASHED\x10\x91\x03\x12\x15\n" +
+	"\x10COLLECTIONS_FULL\x10\xa4\x03\x12\x13\n" +
+	"\x0eTOO_MANY_ITEMS\x10\xa5\x03\x12\x16\n" +
 	"\x11UPGRADE_NOT_FINAL\x10\xcc\x03\x12\x0f\n" +
 	"\n" +
 	"OTHER_CELL\x10\xf4\x03\x12\x11\n" +

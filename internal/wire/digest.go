@@ -6,18 +6,14 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Digest returns the digest of a Write's effect: its changes, pushes, timers, messages, members and reply.
+// Digest returns the digest of a Write's effect: its changes to keys and items, its pushes, timers, messages, members and reply.
 // It hashes fields, not marshalled bytes, because protobuf is not canonical.
 func Digest(w *Write) uint64 {
 	d := xxhash.New()
 	for _, c := range w.GetChanges() {
 		writeString(d, c.GetKey())
 		writeBytes(d, c.GetValue())
-		if c.GetDelete() {
-			writeUint(d, 1)
-		} else {
-			writeUint(d, 0)
-		}
+		writeBool(d, c.GetDelete())
 	}
 	writeUint(d, uint64(len(w.GetChanges())))
 	for _, p := range w.GetPushes() {
@@ -44,11 +40,34 @@ func Digest(w *Write) uint64 {
 		writeString(d, m.GetMethod())
 		writeBytes(d, m.GetPayload())
 	}
+	for _, c := range w.GetCollections() {
+		writeCollectionChange(d, c)
+	}
 	r := w.GetReply()
 	writeUint(d, uint64(r.GetCode()))
 	writeString(d, r.GetMessage())
 	writeBytes(d, r.GetPayload())
 	return d.Sum64()
+}
+
+func writeCollectionChange(d *xxhash.Digest, c *CollectionChange) {
+	writeString(d, c.GetName())
+	writeBool(d, c.GetClear())
+	writeUint(d, c.GetLast())
+	writeUint(d, uint64(len(c.GetItems())))
+	for _, item := range c.GetItems() {
+		writeString(d, item.GetKey())
+		writeBytes(d, item.GetValue())
+		writeBool(d, item.GetDelete())
+	}
+}
+
+func writeBool(d *xxhash.Digest, b bool) {
+	if b {
+		writeUint(d, 1)
+	} else {
+		writeUint(d, 0)
+	}
 }
 
 func writeUint(d *xxhash.Digest, v uint64) {

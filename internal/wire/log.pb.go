@@ -3321,6 +3321,422 @@ func (x *Change) GetDelete() bool {
 	return false
 }
 
+// Collection describes a list or a map of a session.
+type Collection struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	List          bool                   `protobuf:"varint,2,opt,name=list,proto3" json:"list,omitempty"`
+	Count         uint64                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	Last          uint64                 `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`   // of a list: the number of the last item that was appended. Its items are the count numbers up to last
+	Bytes         uint64                 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"` // the charge of its items
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Collection) Reset() {
+	*x = Collection{}
+	mi := &file_wire_log_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Collection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Collection) ProtoMessage() {}
+
+func (x *Collection) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Collection) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Collection) GetList() bool {
+	if x != nil {
+		return x.List
+	}
+	return false
+}
+
+func (x *Collection) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Collection) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *Collection) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+// CollectionChange changes one collection, and creates it if the session has none of that name.
+type CollectionChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	List          bool                   `protobuf:"varint,2,opt,name=list,proto3" json:"list,omitempty"`
+	Clear         bool                   `protobuf:"varint,3,opt,name=clear,proto3" json:"clear,omitempty"` // removes the collection before the other fields apply
+	Last          uint64                 `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`   // as in Collection, after the change
+	Items         []*ItemChange          `protobuf:"bytes,5,rep,name=items,proto3" json:"items,omitempty"`  // sorted by key, each key once
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CollectionChange) Reset() {
+	*x = CollectionChange{}
+	mi := &file_wire_log_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CollectionChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CollectionChange) ProtoMessage() {}
+
+func (x *CollectionChange) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CollectionChange) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CollectionChange) GetList() bool {
+	if x != nil {
+		return x.List
+	}
+	return false
+}
+
+func (x *CollectionChange) GetClear() bool {
+	if x != nil {
+		return x.Clear
+	}
+	return false
+}
+
+func (x *CollectionChange) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *CollectionChange) GetItems() []*ItemChange {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
+// ItemChange sets or deletes an item. It describes the value that it replaces, so that the store need not read it.
+type ItemChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"` // in a list, the ListKey of the item's number
+	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	Delete        bool                   `protobuf:"varint,3,opt,name=delete,proto3" json:"delete,omitempty"`
+	Replaced      *Replaced              `protobuf:"bytes,4,opt,name=replaced,proto3" json:"replaced,omitempty"` // absent if there is no item with the key
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ItemChange) Reset() {
+	*x = ItemChange{}
+	mi := &file_wire_log_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ItemChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ItemChange) ProtoMessage() {}
+
+func (x *ItemChange) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ItemChange) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *ItemChange) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *ItemChange) GetDelete() bool {
+	if x != nil {
+		return x.Delete
+	}
+	return false
+}
+
+func (x *ItemChange) GetReplaced() *Replaced {
+	if x != nil {
+		return x.Replaced
+	}
+	return nil
+}
+
+// Replaced describes the value of an item.
+type Replaced struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Bytes         uint32                 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Hash          uint64                 `protobuf:"fixed64,2,opt,name=hash,proto3" json:"hash,omitempty"` // table.HashValue
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Replaced) Reset() {
+	*x = Replaced{}
+	mi := &file_wire_log_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Replaced) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Replaced) ProtoMessage() {}
+
+func (x *Replaced) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Replaced) GetBytes() uint32 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Replaced) GetHash() uint64 {
+	if x != nil {
+		return x.Hash
+	}
+	return 0
+}
+
+// Read selects keys of a session, or items of one of its collections.
+type Read struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Collection    string                 `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"` // empty: the session's keys
+	List          bool                   `protobuf:"varint,2,opt,name=list,proto3" json:"list,omitempty"`            // the kind that the reader expects of the collection
+	Key           string                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`               // selects this key alone; the remaining fields then select nothing
+	Prefix        string                 `protobuf:"bytes,4,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	After         string                 `protobuf:"bytes,5,opt,name=after,proto3" json:"after,omitempty"`      // only greater keys
+	Before        string                 `protobuf:"bytes,6,opt,name=before,proto3" json:"before,omitempty"`    // only lower keys, unless it is empty
+	Reverse       bool                   `protobuf:"varint,7,opt,name=reverse,proto3" json:"reverse,omitempty"` // begins with the highest key; only in a list
+	Limit         uint32                 `protobuf:"varint,8,opt,name=limit,proto3" json:"limit,omitempty"`     // the most items to return. With 0 the Page only describes the collections
+	Attempt       *AttemptRef            `protobuf:"bytes,9,opt,name=attempt,proto3" json:"attempt,omitempty"`  // if set, ReadMethod fails unless this attempt is current
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Read) Reset() {
+	*x = Read{}
+	mi := &file_wire_log_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Read) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Read) ProtoMessage() {}
+
+func (x *Read) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Read) GetCollection() string {
+	if x != nil {
+		return x.Collection
+	}
+	return ""
+}
+
+func (x *Read) GetList() bool {
+	if x != nil {
+		return x.List
+	}
+	return false
+}
+
+func (x *Read) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *Read) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *Read) GetAfter() string {
+	if x != nil {
+		return x.After
+	}
+	return ""
+}
+
+func (x *Read) GetBefore() string {
+	if x != nil {
+		return x.Before
+	}
+	return ""
+}
+
+func (x *Read) GetReverse() bool {
+	if x != nil {
+		return x.Reverse
+	}
+	return false
+}
+
+func (x *Read) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *Read) GetAttempt() *AttemptRef {
+	if x != nil {
+		return x.Attempt
+	}
+	return nil
+}
+
+// Page is the result of a Read.
+type Page struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Items         []*Change              `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`              // the Read selects further items
+	Collections   []*Collection          `protobuf:"bytes,3,rep,name=collections,proto3" json:"collections,omitempty"` // all of the session's, sorted by name; only if the Read has neither key nor limit
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Page) Reset() {
+	*x = Page{}
+	mi := &file_wire_log_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Page) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Page) ProtoMessage() {}
+
+func (x *Page) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Page) GetItems() []*Change {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
+func (x *Page) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
+func (x *Page) GetCollections() []*Collection {
+	if x != nil {
+		return x.Collections
+	}
+	return nil
+}
+
 type Reply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
@@ -3334,7 +3750,7 @@ type Reply struct {
 
 func (x *Reply) Reset() {
 	*x = Reply{}
-	mi := &file_wire_log_proto_msgTypes[18]
+	mi := &file_wire_log_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3346,7 +3762,7 @@ func (x *Reply) String() string {
 func (*Reply) ProtoMessage() {}
 
 func (x *Reply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[18]
+	mi := &file_wire_log_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3406,7 +3822,7 @@ type KeyedCall struct {
 
 func (x *KeyedCall) Reset() {
 	*x = KeyedCall{}
-	mi := &file_wire_log_proto_msgTypes[19]
+	mi := &file_wire_log_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3418,7 +3834,7 @@ func (x *KeyedCall) String() string {
 func (*KeyedCall) ProtoMessage() {}
 
 func (x *KeyedCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[19]
+	mi := &file_wire_log_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3483,23 +3899,24 @@ type Write struct {
 	// Every Write names the state that its handler saw, and is refused with SEQ_MISMATCH on any other state (R1). That is
 	// the state with the change position seen or, if follows is set, the state that the preceding command of the
 	// entry has produced.
-	Seen          uint64          `protobuf:"varint,13,opt,name=seen,proto3" json:"seen,omitempty"`
-	Follows       bool            `protobuf:"varint,14,opt,name=follows,proto3" json:"follows,omitempty"`
-	Digest        uint64          `protobuf:"varint,12,opt,name=digest,proto3" json:"digest,omitempty"` // of the effects and the reply; see Digest
-	Reply         *Reply          `protobuf:"bytes,10,opt,name=reply,proto3" json:"reply,omitempty"`    // only for a client or a node
-	Changes       []*Change       `protobuf:"bytes,8,rep,name=changes,proto3" json:"changes,omitempty"`
-	Pushes        [][]byte        `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
-	Timers        []*TimerChange  `protobuf:"bytes,15,rep,name=timers,proto3" json:"timers,omitempty"`
-	Sends         []*Message      `protobuf:"bytes,16,rep,name=sends,proto3" json:"sends,omitempty"` // with the fields to, method, payload and traceparent
-	Members       []*MemberChange `protobuf:"bytes,17,rep,name=members,proto3" json:"members,omitempty"`
-	Close         bool            `protobuf:"varint,18,opt,name=close,proto3" json:"close,omitempty"` // sets SessionRow.closing
+	Seen          uint64              `protobuf:"varint,13,opt,name=seen,proto3" json:"seen,omitempty"`
+	Follows       bool                `protobuf:"varint,14,opt,name=follows,proto3" json:"follows,omitempty"`
+	Digest        uint64              `protobuf:"varint,12,opt,name=digest,proto3" json:"digest,omitempty"` // of the effects and the reply; see Digest
+	Reply         *Reply              `protobuf:"bytes,10,opt,name=reply,proto3" json:"reply,omitempty"`    // only for a client or a node
+	Changes       []*Change           `protobuf:"bytes,8,rep,name=changes,proto3" json:"changes,omitempty"`
+	Pushes        [][]byte            `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
+	Timers        []*TimerChange      `protobuf:"bytes,15,rep,name=timers,proto3" json:"timers,omitempty"`
+	Sends         []*Message          `protobuf:"bytes,16,rep,name=sends,proto3" json:"sends,omitempty"` // with the fields to, method, payload and traceparent
+	Members       []*MemberChange     `protobuf:"bytes,17,rep,name=members,proto3" json:"members,omitempty"`
+	Close         bool                `protobuf:"varint,18,opt,name=close,proto3" json:"close,omitempty"`            // sets SessionRow.closing
+	Collections   []*CollectionChange `protobuf:"bytes,30,rep,name=collections,proto3" json:"collections,omitempty"` // sorted by name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Write) Reset() {
 	*x = Write{}
-	mi := &file_wire_log_proto_msgTypes[20]
+	mi := &file_wire_log_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3511,7 +3928,7 @@ func (x *Write) String() string {
 func (*Write) ProtoMessage() {}
 
 func (x *Write) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[20]
+	mi := &file_wire_log_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3665,6 +4082,13 @@ func (x *Write) GetClose() bool {
 	return false
 }
 
+func (x *Write) GetCollections() []*CollectionChange {
+	if x != nil {
+		return x.Collections
+	}
+	return nil
+}
+
 type isWrite_Origin interface {
 	isWrite_Origin()
 }
@@ -3713,7 +4137,7 @@ type ClientOrigin struct {
 
 func (x *ClientOrigin) Reset() {
 	*x = ClientOrigin{}
-	mi := &file_wire_log_proto_msgTypes[21]
+	mi := &file_wire_log_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3725,7 +4149,7 @@ func (x *ClientOrigin) String() string {
 func (*ClientOrigin) ProtoMessage() {}
 
 func (x *ClientOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[21]
+	mi := &file_wire_log_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3794,7 +4218,7 @@ type NodeOrigin struct {
 
 func (x *NodeOrigin) Reset() {
 	*x = NodeOrigin{}
-	mi := &file_wire_log_proto_msgTypes[22]
+	mi := &file_wire_log_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3806,7 +4230,7 @@ func (x *NodeOrigin) String() string {
 func (*NodeOrigin) ProtoMessage() {}
 
 func (x *NodeOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[22]
+	mi := &file_wire_log_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3878,7 +4302,7 @@ type TimerOrigin struct {
 
 func (x *TimerOrigin) Reset() {
 	*x = TimerOrigin{}
-	mi := &file_wire_log_proto_msgTypes[23]
+	mi := &file_wire_log_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3890,7 +4314,7 @@ func (x *TimerOrigin) String() string {
 func (*TimerOrigin) ProtoMessage() {}
 
 func (x *TimerOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[23]
+	mi := &file_wire_log_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3928,7 +4352,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_wire_log_proto_msgTypes[24]
+	mi := &file_wire_log_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3940,7 +4364,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[24]
+	mi := &file_wire_log_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3983,7 +4407,7 @@ type HookOrigin struct {
 
 func (x *HookOrigin) Reset() {
 	*x = HookOrigin{}
-	mi := &file_wire_log_proto_msgTypes[25]
+	mi := &file_wire_log_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3995,7 +4419,7 @@ func (x *HookOrigin) String() string {
 func (*HookOrigin) ProtoMessage() {}
 
 func (x *HookOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[25]
+	mi := &file_wire_log_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4043,7 +4467,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_wire_log_proto_msgTypes[26]
+	mi := &file_wire_log_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4055,7 +4479,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[26]
+	mi := &file_wire_log_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4173,7 +4597,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_wire_log_proto_msgTypes[27]
+	mi := &file_wire_log_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4185,7 +4609,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[27]
+	mi := &file_wire_log_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4242,7 +4666,7 @@ type MemberChange struct {
 
 func (x *MemberChange) Reset() {
 	*x = MemberChange{}
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4254,7 +4678,7 @@ func (x *MemberChange) String() string {
 func (*MemberChange) ProtoMessage() {}
 
 func (x *MemberChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4291,7 +4715,7 @@ type TimerID struct {
 
 func (x *TimerID) Reset() {
 	*x = TimerID{}
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4303,7 +4727,7 @@ func (x *TimerID) String() string {
 func (*TimerID) ProtoMessage() {}
 
 func (x *TimerID) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4350,7 +4774,7 @@ type Timer struct {
 
 func (x *Timer) Reset() {
 	*x = Timer{}
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4362,7 +4786,7 @@ func (x *Timer) String() string {
 func (*Timer) ProtoMessage() {}
 
 func (x *Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4432,7 +4856,7 @@ type TimerChange struct {
 
 func (x *TimerChange) Reset() {
 	*x = TimerChange{}
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4444,7 +4868,7 @@ func (x *TimerChange) String() string {
 func (*TimerChange) ProtoMessage() {}
 
 func (x *TimerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4523,7 +4947,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4535,7 +4959,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4571,7 +4995,7 @@ type AttemptRef struct {
 
 func (x *AttemptRef) Reset() {
 	*x = AttemptRef{}
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4583,7 +5007,7 @@ func (x *AttemptRef) String() string {
 func (*AttemptRef) ProtoMessage() {}
 
 func (x *AttemptRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4631,7 +5055,7 @@ type TimerState struct {
 
 func (x *TimerState) Reset() {
 	*x = TimerState{}
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4643,7 +5067,7 @@ func (x *TimerState) String() string {
 func (*TimerState) ProtoMessage() {}
 
 func (x *TimerState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4747,7 +5171,7 @@ type KeptFailure struct {
 
 func (x *KeptFailure) Reset() {
 	*x = KeptFailure{}
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4759,7 +5183,7 @@ func (x *KeptFailure) String() string {
 func (*KeptFailure) ProtoMessage() {}
 
 func (x *KeptFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4824,7 +5248,7 @@ type ResolveFailure struct {
 
 func (x *ResolveFailure) Reset() {
 	*x = ResolveFailure{}
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4836,7 +5260,7 @@ func (x *ResolveFailure) String() string {
 func (*ResolveFailure) ProtoMessage() {}
 
 func (x *ResolveFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4884,7 +5308,7 @@ type TaskReport struct {
 
 func (x *TaskReport) Reset() {
 	*x = TaskReport{}
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4896,7 +5320,7 @@ func (x *TaskReport) String() string {
 func (*TaskReport) ProtoMessage() {}
 
 func (x *TaskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4973,7 +5397,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4985,7 +5409,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5060,7 +5484,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5072,7 +5496,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5136,7 +5560,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5148,7 +5572,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5193,7 +5617,7 @@ type BindClose struct {
 
 func (x *BindClose) Reset() {
 	*x = BindClose{}
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5205,7 +5629,7 @@ func (x *BindClose) String() string {
 func (*BindClose) ProtoMessage() {}
 
 func (x *BindClose) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5255,7 +5679,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5267,7 +5691,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5342,7 +5766,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5354,7 +5778,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5407,7 +5831,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5419,7 +5843,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5525,7 +5949,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5537,7 +5961,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5577,7 +6001,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5589,7 +6013,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5645,7 +6069,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5657,7 +6081,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5693,7 +6117,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5705,7 +6129,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5752,7 +6176,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5764,7 +6188,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5831,7 +6255,7 @@ type Sleep struct {
 
 func (x *Sleep) Reset() {
 	*x = Sleep{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5843,7 +6267,7 @@ func (x *Sleep) String() string {
 func (*Sleep) ProtoMessage() {}
 
 func (x *Sleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5892,7 +6316,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5904,7 +6328,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5931,7 +6355,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5943,7 +6367,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5969,7 +6393,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5981,7 +6405,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6011,7 +6435,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6023,7 +6447,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6081,7 +6505,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6093,7 +6517,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6138,7 +6562,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6150,7 +6574,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6205,7 +6629,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6217,7 +6641,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6326,7 +6750,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6338,7 +6762,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6400,7 +6824,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6412,7 +6836,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6480,7 +6904,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6492,7 +6916,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6555,7 +6979,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6567,7 +6991,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6635,7 +7059,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6647,7 +7071,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6697,7 +7121,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6709,7 +7133,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6748,7 +7172,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6760,7 +7184,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6843,7 +7267,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6855,7 +7279,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6947,7 +7371,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6959,7 +7383,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7015,7 +7439,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7027,7 +7451,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7073,7 +7497,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7085,7 +7509,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7185,7 +7609,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7197,7 +7621,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7239,7 +7663,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7251,7 +7675,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7290,7 +7714,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7302,7 +7726,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7358,7 +7782,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7370,7 +7794,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7404,14 +7828,15 @@ type SetLimits struct {
 	// The quotas per identity and per address; absent: unchanged.
 	IdentityQuota *Quota    `protobuf:"bytes,141,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
 	AddressQuota  *Quota    `protobuf:"bytes,142,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
-	KeyQuota      *KeyQuota `protobuf:"bytes,143,opt,name=key_quota,json=keyQuota,proto3" json:"key_quota,omitempty"` // changes or adds the quota of one prefix
+	KeyQuota      *KeyQuota `protobuf:"bytes,143,opt,name=key_quota,json=keyQuota,proto3" json:"key_quota,omitempty"`                // changes or adds the quota of one prefix
+	ItemBytesMax  uint64    `protobuf:"varint,160,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"` // as in ClusterRow; 0: unchanged
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7423,7 +7848,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7476,6 +7901,13 @@ func (x *SetLimits) GetKeyQuota() *KeyQuota {
 	return nil
 }
 
+func (x *SetLimits) GetItemBytesMax() uint64 {
+	if x != nil {
+		return x.ItemBytesMax
+	}
+	return 0
+}
+
 // Quota limits one identity or one client address. A zero field sets no limit.
 type Quota struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7488,7 +7920,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7500,7 +7932,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7546,7 +7978,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7558,7 +7990,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7604,7 +8036,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7616,7 +8048,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7673,7 +8105,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7685,7 +8117,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7755,7 +8187,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7767,7 +8199,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7846,7 +8278,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7858,7 +8290,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7893,7 +8325,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7905,7 +8337,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7937,7 +8369,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7949,7 +8381,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7996,7 +8428,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8008,7 +8440,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8062,7 +8494,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8074,7 +8506,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8130,7 +8562,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8142,7 +8574,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8171,7 +8603,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8183,7 +8615,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8216,14 +8648,15 @@ type ClusterRow struct {
 	Acts          []*OperatorAct         `protobuf:"bytes,120,rep,name=acts,proto3" json:"acts,omitempty"`                                          // audit records, oldest first, bounded
 	IdentityQuota *Quota                 `protobuf:"bytes,141,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
 	AddressQuota  *Quota                 `protobuf:"bytes,142,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
-	WallClock     *WallClock             `protobuf:"bytes,200,opt,name=wall_clock,json=wallClock,proto3" json:"wall_clock,omitempty"` // absent before the first SyncTime
+	WallClock     *WallClock             `protobuf:"bytes,200,opt,name=wall_clock,json=wallClock,proto3" json:"wall_clock,omitempty"`             // absent before the first SyncTime
+	ItemBytesMax  uint64                 `protobuf:"varint,220,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"` // bounds the items of one session; 0: ItemBytesDefault
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8235,7 +8668,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8337,6 +8770,13 @@ func (x *ClusterRow) GetWallClock() *WallClock {
 	return nil
 }
 
+func (x *ClusterRow) GetItemBytesMax() uint64 {
+	if x != nil {
+		return x.ItemBytesMax
+	}
+	return 0
+}
+
 // WallClock relates log time to the voters' wall clocks.
 type WallClock struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -8352,7 +8792,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8364,7 +8804,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8430,7 +8870,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8442,7 +8882,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8491,7 +8931,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8503,7 +8943,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8581,7 +9021,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8593,7 +9033,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8678,7 +9118,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8690,7 +9130,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8733,7 +9173,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8745,7 +9185,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8836,7 +9276,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8848,7 +9288,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8981,7 +9421,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8993,7 +9433,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9028,7 +9468,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9040,7 +9480,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9082,7 +9522,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9094,7 +9534,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9164,7 +9604,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9176,7 +9616,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9219,7 +9659,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9231,7 +9671,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9351,14 +9791,15 @@ type SessionRow struct {
 	StateBytes     uint64 `protobuf:"varint,20,opt,name=state_bytes,json=stateBytes,proto3" json:"state_bytes,omitempty"`       // of keys and timers, counted against StateBytesMax
 	OutboxPushes   uint32 `protobuf:"varint,21,opt,name=outbox_pushes,json=outboxPushes,proto3" json:"outbox_pushes,omitempty"` // the number of pushes in the outbox, which ends with the last push
 	// partial is set if state, outbox, timers, members and the replies of clients are left out.
-	Partial       bool `protobuf:"varint,22,opt,name=partial,proto3" json:"partial,omitempty"`
+	Partial       bool          `protobuf:"varint,22,opt,name=partial,proto3" json:"partial,omitempty"`
+	Collections   []*Collection `protobuf:"bytes,40,rep,name=collections,proto3" json:"collections,omitempty"` // sorted by name. No row has their items
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9370,7 +9811,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9626,6 +10067,13 @@ func (x *SessionRow) GetPartial() bool {
 	return false
 }
 
+func (x *SessionRow) GetCollections() []*Collection {
+	if x != nil {
+		return x.Collections
+	}
+	return nil
+}
+
 type Migration struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // position of its BeginMigration
@@ -9655,7 +10103,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9667,7 +10115,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9858,7 +10306,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9870,7 +10318,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10053,7 +10501,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10065,7 +10513,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10103,7 +10551,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10115,7 +10563,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10168,7 +10616,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10180,7 +10628,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10237,7 +10685,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10249,7 +10697,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10293,7 +10741,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10305,7 +10753,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10442,7 +10890,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10454,7 +10902,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10484,7 +10932,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10496,7 +10944,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10538,7 +10986,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10550,7 +10998,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10573,7 +11021,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10585,7 +11033,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10631,7 +11079,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10643,7 +11091,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10701,7 +11149,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10713,7 +11161,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10764,7 +11212,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10776,7 +11224,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10837,7 +11285,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10849,7 +11297,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10997,6 +11445,7 @@ type Settings struct {
 	AddressQuota   *Quota                 `protobuf:"bytes,6,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
 	KeyQuotas      []*KeyQuota            `protobuf:"bytes,7,rep,name=key_quotas,json=keyQuotas,proto3" json:"key_quotas,omitempty"`
 	RevocationsSum uint64                 `protobuf:"varint,8,opt,name=revocations_sum,json=revocationsSum,proto3" json:"revocations_sum,omitempty"` // digest of the revocations that name no session
+	ItemBytesMax   uint64                 `protobuf:"varint,20,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"`
 	DiskBudget     uint64                 `protobuf:"varint,9,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -11004,7 +11453,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11016,7 +11465,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11083,6 +11532,13 @@ func (x *Settings) GetRevocationsSum() uint64 {
 	return 0
 }
 
+func (x *Settings) GetItemBytesMax() uint64 {
+	if x != nil {
+		return x.ItemBytesMax
+	}
+	return 0
+}
+
 func (x *Settings) GetDiskBudget() uint64 {
 	if x != nil {
 		return x.DiskBudget
@@ -11102,7 +11558,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11114,7 +11570,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11168,7 +11624,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11180,7 +11636,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11280,7 +11736,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11292,7 +11748,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11343,7 +11799,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11355,7 +11811,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11440,7 +11896,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11452,7 +11908,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11490,7 +11946,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11502,7 +11958,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11549,7 +12005,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11561,7 +12017,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11662,13 +12118,14 @@ type ParcelPage struct {
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
 	Hash          uint64                 `protobuf:"varint,2,opt,name=hash,proto3" json:"hash,omitempty"` // of all rows of the space, so that the pages of different states of the session never mix
 	Rows          []*Row                 `protobuf:"bytes,3,rep,name=rows,proto3" json:"rows,omitempty"`
+	Space         uint32                 `protobuf:"varint,20,opt,name=space,proto3" json:"space,omitempty"` // the index of the space among those of the session: two collections may have the same hash
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11680,7 +12137,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11712,6 +12169,13 @@ func (x *ParcelPage) GetRows() []*Row {
 	return nil
 }
 
+func (x *ParcelPage) GetSpace() uint32 {
+	if x != nil {
+		return x.Space
+	}
+	return 0
+}
+
 // ItemPiece holds items of a session, or their removal, as the source's cell had them at one position. The key of an
 // item is the number of its space in that cell, and then the key of its row.
 type ItemPiece struct {
@@ -11728,7 +12192,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11740,7 +12204,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11810,7 +12274,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11822,7 +12286,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11893,7 +12357,7 @@ type ExportAsleep struct {
 
 func (x *ExportAsleep) Reset() {
 	*x = ExportAsleep{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11905,7 +12369,7 @@ func (x *ExportAsleep) String() string {
 func (*ExportAsleep) ProtoMessage() {}
 
 func (x *ExportAsleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11940,7 +12404,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11952,7 +12416,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11990,7 +12454,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12002,7 +12466,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12053,7 +12517,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12065,7 +12529,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12102,7 +12566,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12114,7 +12578,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12149,7 +12613,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12161,7 +12625,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12189,7 +12653,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12201,7 +12665,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12223,7 +12687,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12235,7 +12699,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12268,7 +12732,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12280,7 +12744,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12335,7 +12799,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12347,7 +12811,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12398,7 +12862,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12410,7 +12874,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12460,7 +12924,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12472,7 +12936,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12577,7 +13041,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12589,7 +13053,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12621,7 +13085,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12633,7 +13097,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12683,7 +13147,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12695,7 +13159,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12726,7 +13190,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12738,7 +13202,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12784,7 +13248,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12796,7 +13260,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12848,7 +13312,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12860,7 +13324,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12905,7 +13369,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12917,7 +13381,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12959,7 +13423,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12971,7 +13435,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13051,7 +13515,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13063,7 +13527,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13098,7 +13562,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13110,7 +13574,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13132,7 +13596,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13144,7 +13608,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13399,7 +13863,45 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06Change\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x16\n" +
-	"\x06delete\x18\x03 \x01(\bR\x06delete\"\x92\x01\n" +
+	"\x06delete\x18\x03 \x01(\bR\x06delete\"t\n" +
+	"\n" +
+	"Collection\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04list\x18\x02 \x01(\bR\x04list\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\x04R\x05count\x12\x12\n" +
+	"\x04last\x18\x04 \x01(\x04R\x04last\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\"\x95\x01\n" +
+	"\x10CollectionChange\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04list\x18\x02 \x01(\bR\x04list\x12\x14\n" +
+	"\x05clear\x18\x03 \x01(\bR\x05clear\x12\x12\n" +
+	"\x04last\x18\x04 \x01(\x04R\x04last\x12/\n" +
+	"\x05items\x18\x05 \x03(\v2\x19.baton.wire.v1.ItemChangeR\x05items\"\x81\x01\n" +
+	"\n" +
+	"ItemChange\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\x12\x16\n" +
+	"\x06delete\x18\x03 \x01(\bR\x06delete\x123\n" +
+	"\breplaced\x18\x04 \x01(\v2\x17.baton.wire.v1.ReplacedR\breplaced\"4\n" +
+	"\bReplaced\x12\x14\n" +
+	"\x05bytes\x18\x01 \x01(\rR\x05bytes\x12\x12\n" +
+	"\x04hash\x18\x02 \x01(\x06R\x04hash\"\xf7\x01\n" +
+	"\x04Read\x12\x1e\n" +
+	"\n" +
+	"collection\x18\x01 \x01(\tR\n" +
+	"collection\x12\x12\n" +
+	"\x04list\x18\x02 \x01(\bR\x04list\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\x12\x16\n" +
+	"\x06prefix\x18\x04 \x01(\tR\x06prefix\x12\x14\n" +
+	"\x05after\x18\x05 \x01(\tR\x05after\x12\x16\n" +
+	"\x06before\x18\x06 \x01(\tR\x06before\x12\x18\n" +
+	"\areverse\x18\a \x01(\bR\areverse\x12\x14\n" +
+	"\x05limit\x18\b \x01(\rR\x05limit\x123\n" +
+	"\aattempt\x18\t \x01(\v2\x19.baton.wire.v1.AttemptRefR\aattempt\"\x84\x01\n" +
+	"\x04Page\x12+\n" +
+	"\x05items\x18\x01 \x03(\v2\x15.baton.wire.v1.ChangeR\x05items\x12\x12\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\x12;\n" +
+	"\vcollections\x18\x03 \x03(\v2\x19.baton.wire.v1.CollectionR\vcollections\"\x92\x01\n" +
 	"\x05Reply\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12'\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
@@ -13411,7 +13913,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\akey_low\x18\x02 \x01(\x04R\x06keyLow\x12\x14\n" +
 	"\x05share\x18\x03 \x01(\x04R\x05share\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\x04R\x06digest\x12\x16\n" +
-	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\xdb\x05\n" +
+	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\x9e\x06\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -13431,7 +13933,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06timers\x18\x0f \x03(\v2\x1a.baton.wire.v1.TimerChangeR\x06timers\x12,\n" +
 	"\x05sends\x18\x10 \x03(\v2\x16.baton.wire.v1.MessageR\x05sends\x125\n" +
 	"\amembers\x18\x11 \x03(\v2\x1b.baton.wire.v1.MemberChangeR\amembers\x12\x14\n" +
-	"\x05close\x18\x12 \x01(\bR\x05closeB\b\n" +
+	"\x05close\x18\x12 \x01(\bR\x05close\x12A\n" +
+	"\vcollections\x18\x1e \x03(\v2\x1f.baton.wire.v1.CollectionChangeR\vcollectionsB\b\n" +
 	"\x06origin\"}\n" +
 	"\fClientOrigin\x12\x1a\n" +
 	"\binstance\x18\x01 \x01(\fR\binstance\x12\x10\n" +
@@ -13769,7 +14272,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04user\x18\x05 \x01(\fR\x04user\"Q\n" +
 	"\vKeyAnswered\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x120\n" +
-	"\x06answer\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\"\x8e\x02\n" +
+	"\x06answer\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\"\xb5\x02\n" +
 	"\tSetLimits\x12\x1f\n" +
 	"\vbyte_budget\x18\x01 \x01(\x04R\n" +
 	"byteBudget\x12\x0e\n" +
@@ -13778,7 +14281,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"diskBudget\x12<\n" +
 	"\x0eidentity_quota\x18\x8d\x01 \x01(\v2\x14.baton.wire.v1.QuotaR\ridentityQuota\x12:\n" +
 	"\raddress_quota\x18\x8e\x01 \x01(\v2\x14.baton.wire.v1.QuotaR\faddressQuota\x125\n" +
-	"\tkey_quota\x18\x8f\x01 \x01(\v2\x17.baton.wire.v1.KeyQuotaR\bkeyQuota\"O\n" +
+	"\tkey_quota\x18\x8f\x01 \x01(\v2\x17.baton.wire.v1.KeyQuotaR\bkeyQuota\x12%\n" +
+	"\x0eitem_bytes_max\x18\xa0\x01 \x01(\x04R\fitemBytesMax\"O\n" +
 	"\x05Quota\x12\x1a\n" +
 	"\bsessions\x18\x01 \x01(\x04R\bsessions\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x14\n" +
@@ -13842,7 +14346,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04last\x18\x03 \x01(\bR\x04last\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"\xa6\x04\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"\xcd\x04\n" +
 	"\n" +
 	"ClusterRow\x12\x1d\n" +
 	"\n" +
@@ -13862,7 +14366,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0eidentity_quota\x18\x8d\x01 \x01(\v2\x14.baton.wire.v1.QuotaR\ridentityQuota\x12:\n" +
 	"\raddress_quota\x18\x8e\x01 \x01(\v2\x14.baton.wire.v1.QuotaR\faddressQuota\x128\n" +
 	"\n" +
-	"wall_clock\x18\xc8\x01 \x01(\v2\x18.baton.wire.v1.WallClockR\twallClock\"\xd7\x01\n" +
+	"wall_clock\x18\xc8\x01 \x01(\v2\x18.baton.wire.v1.WallClockR\twallClock\x12%\n" +
+	"\x0eitem_bytes_max\x18\xdc\x01 \x01(\x04R\fitemBytesMax\"\xd7\x01\n" +
 	"\tWallClock\x12\x1b\n" +
 	"\toffset_us\x18\x01 \x01(\x03R\boffsetUs\x12\x18\n" +
 	"\aseveral\x18\x02 \x01(\bR\aseveral\x12\x1b\n" +
@@ -13958,7 +14463,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
 	"\bpause_us\x18\t \x01(\x04R\apauseUs\x12#\n" +
 	"\rprocess_ended\x18\n" +
-	" \x01(\bR\fprocessEnded\"\xd8\t\n" +
+	" \x01(\bR\fprocessEnded\"\x95\n" +
+	"\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -14003,7 +14509,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vstate_bytes\x18\x14 \x01(\x04R\n" +
 	"stateBytes\x12#\n" +
 	"\routbox_pushes\x18\x15 \x01(\rR\foutboxPushes\x12\x18\n" +
-	"\apartial\x18\x16 \x01(\bR\apartial\"\x8c\x05\n" +
+	"\apartial\x18\x16 \x01(\bR\apartial\x12;\n" +
+	"\vcollections\x18( \x03(\v2\x19.baton.wire.v1.CollectionR\vcollections\"\x8c\x05\n" +
 	"\tMigration\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +
@@ -14140,7 +14647,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rfeature_level\x18\x15 \x01(\rR\ffeatureLevel\x12\x1e\n" +
 	"\breleased\x18\x16 \x03(\rB\x02\x10\x00R\breleased\x12\x16\n" +
 	"\x06epochs\x18\x17 \x01(\x04R\x06epochs\x124\n" +
-	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\xaa\x03\n" +
+	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\xd0\x03\n" +
 	"\bSettings\x120\n" +
 	"\x04keys\x18\x01 \x03(\v2\x1c.baton.wire.v1.KeyGenerationR\x04keys\x126\n" +
 	"\n" +
@@ -14152,7 +14659,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\raddress_quota\x18\x06 \x01(\v2\x14.baton.wire.v1.QuotaR\faddressQuota\x126\n" +
 	"\n" +
 	"key_quotas\x18\a \x03(\v2\x17.baton.wire.v1.KeyQuotaR\tkeyQuotas\x12'\n" +
-	"\x0frevocations_sum\x18\b \x01(\x04R\x0erevocationsSum\x12\x1f\n" +
+	"\x0frevocations_sum\x18\b \x01(\x04R\x0erevocationsSum\x12$\n" +
+	"\x0eitem_bytes_max\x18\x14 \x01(\x04R\fitemBytesMax\x12\x1f\n" +
 	"\vdisk_budget\x18\t \x01(\x04R\n" +
 	"diskBudget\"x\n" +
 	"\x0fRevocationRange\x12\x14\n" +
@@ -14209,12 +14717,13 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\v \x01(\x04R\tmigration\x12,\n" +
 	"\x06target\x18\a \x01(\v2\x14.baton.wire.v1.OwnerR\x06target\x12\x12\n" +
 	"\x04idle\x18\b \x01(\bR\x04idle\x12/\n" +
-	"\x13target_recovered_us\x18\xd8\x04 \x01(\x04R\x11targetRecoveredUs\"b\n" +
+	"\x13target_recovered_us\x18\xd8\x04 \x01(\x04R\x11targetRecoveredUs\"x\n" +
 	"\n" +
 	"ParcelPage\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\x04R\x04hash\x12&\n" +
-	"\x04rows\x18\x03 \x03(\v2\x12.baton.wire.v1.RowR\x04rows\"\xb3\x01\n" +
+	"\x04rows\x18\x03 \x03(\v2\x12.baton.wire.v1.RowR\x04rows\x12\x14\n" +
+	"\x05space\x18\x14 \x01(\rR\x05space\"\xb3\x01\n" +
 	"\tItemPiece\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x12\n" +
 	"\x04copy\x18\x02 \x01(\x04R\x04copy\x12\x1a\n" +
@@ -14430,7 +14939,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 149)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 155)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
@@ -14463,139 +14972,145 @@ var file_wire_log_proto_goTypes = []any{
 	(*Detach)(nil),           // 28: baton.wire.v1.Detach
 	(*Claim)(nil),            // 29: baton.wire.v1.Claim
 	(*Change)(nil),           // 30: baton.wire.v1.Change
-	(*Reply)(nil),            // 31: baton.wire.v1.Reply
-	(*KeyedCall)(nil),        // 32: baton.wire.v1.KeyedCall
-	(*Write)(nil),            // 33: baton.wire.v1.Write
-	(*ClientOrigin)(nil),     // 34: baton.wire.v1.ClientOrigin
-	(*NodeOrigin)(nil),       // 35: baton.wire.v1.NodeOrigin
-	(*TimerOrigin)(nil),      // 36: baton.wire.v1.TimerOrigin
-	(*Delivery)(nil),         // 37: baton.wire.v1.Delivery
-	(*HookOrigin)(nil),       // 38: baton.wire.v1.HookOrigin
-	(*Message)(nil),          // 39: baton.wire.v1.Message
-	(*Member)(nil),           // 40: baton.wire.v1.Member
-	(*MemberChange)(nil),     // 41: baton.wire.v1.MemberChange
-	(*TimerID)(nil),          // 42: baton.wire.v1.TimerID
-	(*Timer)(nil),            // 43: baton.wire.v1.Timer
-	(*TimerChange)(nil),      // 44: baton.wire.v1.TimerChange
-	(*Attempt)(nil),          // 45: baton.wire.v1.Attempt
-	(*AttemptRef)(nil),       // 46: baton.wire.v1.AttemptRef
-	(*TimerState)(nil),       // 47: baton.wire.v1.TimerState
-	(*KeptFailure)(nil),      // 48: baton.wire.v1.KeptFailure
-	(*ResolveFailure)(nil),   // 49: baton.wire.v1.ResolveFailure
-	(*TaskReport)(nil),       // 50: baton.wire.v1.TaskReport
-	(*Cancel)(nil),           // 51: baton.wire.v1.Cancel
-	(*Ack)(nil),              // 52: baton.wire.v1.Ack
-	(*CloseSession)(nil),     // 53: baton.wire.v1.CloseSession
-	(*BindClose)(nil),        // 54: baton.wire.v1.BindClose
-	(*Assign)(nil),           // 55: baton.wire.v1.Assign
-	(*Expire)(nil),           // 56: baton.wire.v1.Expire
-	(*BeginMigration)(nil),   // 57: baton.wire.v1.BeginMigration
-	(*Label)(nil),            // 58: baton.wire.v1.Label
-	(*CommitPivot)(nil),      // 59: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),   // 60: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),     // 61: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),         // 62: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),            // 63: baton.wire.v1.Sleep
-	(*ReadMarker)(nil),       // 64: baton.wire.v1.ReadMarker
-	(*Locate)(nil),           // 65: baton.wire.v1.Locate
-	(*Tick)(nil),             // 66: baton.wire.v1.Tick
-	(*SyncTime)(nil),         // 67: baton.wire.v1.SyncTime
-	(*Pace)(nil),             // 68: baton.wire.v1.Pace
-	(*PlannedMove)(nil),      // 69: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),         // 70: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),        // 71: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),           // 72: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),       // 73: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),    // 74: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),     // 75: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),  // 76: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),         // 77: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),            // 78: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),         // 79: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),        // 80: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),           // 81: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),       // 82: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),       // 83: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),        // 84: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),      // 85: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),        // 86: baton.wire.v1.SetLimits
-	(*Quota)(nil),            // 87: baton.wire.v1.Quota
-	(*KeyQuota)(nil),         // 88: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),          // 89: baton.wire.v1.NoteAct
-	(*Revoke)(nil),           // 90: baton.wire.v1.Revoke
-	(*APIToken)(nil),         // 91: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),   // 92: baton.wire.v1.CreateAPIToken
-	(*RevokeAPIToken)(nil),   // 93: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),   // 94: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),    // 95: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),          // 96: baton.wire.v1.NoteRun
-	(*Suspects)(nil),         // 97: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),       // 98: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),       // 99: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),        // 100: baton.wire.v1.WallClock
-	(*TimeJump)(nil),         // 101: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),      // 102: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),        // 103: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),     // 104: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),    // 105: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),        // 106: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),       // 107: baton.wire.v1.Attachment
-	(*CachedReply)(nil),      // 108: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),     // 109: baton.wire.v1.ClientWindow
-	(*Push)(nil),             // 110: baton.wire.v1.Push
-	(*OwnerChange)(nil),      // 111: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),       // 112: baton.wire.v1.SessionRow
-	(*Migration)(nil),        // 113: baton.wire.v1.Migration
-	(*Job)(nil),              // 114: baton.wire.v1.Job
-	(*PauseBucket)(nil),      // 115: baton.wire.v1.PauseBucket
-	(*Closed)(nil),           // 116: baton.wire.v1.Closed
-	(*Revocation)(nil),       // 117: baton.wire.v1.Revocation
-	(*Row)(nil),              // 118: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),   // 119: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),    // 120: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),      // 121: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),       // 122: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),        // 123: baton.wire.v1.SlotRange
-	(*Handoff)(nil),          // 124: baton.wire.v1.Handoff
-	(*CellMember)(nil),       // 125: baton.wire.v1.CellMember
-	(*CellList)(nil),         // 126: baton.wire.v1.CellList
-	(*CellRecord)(nil),       // 127: baton.wire.v1.CellRecord
-	(*Settings)(nil),         // 128: baton.wire.v1.Settings
-	(*RevocationRange)(nil),  // 129: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),          // 130: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),     // 131: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),         // 132: baton.wire.v1.CellLink
-	(*MessageRef)(nil),       // 133: baton.wire.v1.MessageRef
-	(*Receipt)(nil),          // 134: baton.wire.v1.Receipt
-	(*Parcel)(nil),           // 135: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),       // 136: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),        // 137: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),        // 138: baton.wire.v1.CopyItems
-	(*ExportAsleep)(nil),     // 139: baton.wire.v1.ExportAsleep
-	(*CellVersion)(nil),      // 140: baton.wire.v1.CellVersion
-	(*NewCell)(nil),          // 141: baton.wire.v1.NewCell
-	(*AddCell)(nil),          // 142: baton.wire.v1.AddCell
-	(*SetCellState)(nil),     // 143: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),    // 144: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),       // 145: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),       // 146: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),       // 147: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),      // 148: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),       // 149: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),   // 150: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),        // 151: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),         // 152: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),      // 153: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil), // 154: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),  // 155: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),   // 156: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),        // 157: baton.wire.v1.FenceCell
-	(*CellReport)(nil),       // 158: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),    // 159: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),    // 160: baton.wire.v1.PurgeSessions
-	(*Suspects_Run)(nil),     // 161: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 162: baton.wire.v1.Code
-	(Permission)(0),          // 163: baton.wire.v1.Permission
+	(*Collection)(nil),       // 31: baton.wire.v1.Collection
+	(*CollectionChange)(nil), // 32: baton.wire.v1.CollectionChange
+	(*ItemChange)(nil),       // 33: baton.wire.v1.ItemChange
+	(*Replaced)(nil),         // 34: baton.wire.v1.Replaced
+	(*Read)(nil),             // 35: baton.wire.v1.Read
+	(*Page)(nil),             // 36: baton.wire.v1.Page
+	(*Reply)(nil),            // 37: baton.wire.v1.Reply
+	(*KeyedCall)(nil),        // 38: baton.wire.v1.KeyedCall
+	(*Write)(nil),            // 39: baton.wire.v1.Write
+	(*ClientOrigin)(nil),     // 40: baton.wire.v1.ClientOrigin
+	(*NodeOrigin)(nil),       // 41: baton.wire.v1.NodeOrigin
+	(*TimerOrigin)(nil),      // 42: baton.wire.v1.TimerOrigin
+	(*Delivery)(nil),         // 43: baton.wire.v1.Delivery
+	(*HookOrigin)(nil),       // 44: baton.wire.v1.HookOrigin
+	(*Message)(nil),          // 45: baton.wire.v1.Message
+	(*Member)(nil),           // 46: baton.wire.v1.Member
+	(*MemberChange)(nil),     // 47: baton.wire.v1.MemberChange
+	(*TimerID)(nil),          // 48: baton.wire.v1.TimerID
+	(*Timer)(nil),            // 49: baton.wire.v1.Timer
+	(*TimerChange)(nil),      // 50: baton.wire.v1.TimerChange
+	(*Attempt)(nil),          // 51: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),       // 52: baton.wire.v1.AttemptRef
+	(*TimerState)(nil),       // 53: baton.wire.v1.TimerState
+	(*KeptFailure)(nil),      // 54: baton.wire.v1.KeptFailure
+	(*ResolveFailure)(nil),   // 55: baton.wire.v1.ResolveFailure
+	(*TaskReport)(nil),       // 56: baton.wire.v1.TaskReport
+	(*Cancel)(nil),           // 57: baton.wire.v1.Cancel
+	(*Ack)(nil),              // 58: baton.wire.v1.Ack
+	(*CloseSession)(nil),     // 59: baton.wire.v1.CloseSession
+	(*BindClose)(nil),        // 60: baton.wire.v1.BindClose
+	(*Assign)(nil),           // 61: baton.wire.v1.Assign
+	(*Expire)(nil),           // 62: baton.wire.v1.Expire
+	(*BeginMigration)(nil),   // 63: baton.wire.v1.BeginMigration
+	(*Label)(nil),            // 64: baton.wire.v1.Label
+	(*CommitPivot)(nil),      // 65: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),   // 66: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),     // 67: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),         // 68: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),            // 69: baton.wire.v1.Sleep
+	(*ReadMarker)(nil),       // 70: baton.wire.v1.ReadMarker
+	(*Locate)(nil),           // 71: baton.wire.v1.Locate
+	(*Tick)(nil),             // 72: baton.wire.v1.Tick
+	(*SyncTime)(nil),         // 73: baton.wire.v1.SyncTime
+	(*Pace)(nil),             // 74: baton.wire.v1.Pace
+	(*PlannedMove)(nil),      // 75: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),         // 76: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),        // 77: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),           // 78: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),       // 79: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),    // 80: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),     // 81: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),  // 82: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),         // 83: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),            // 84: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),         // 85: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),        // 86: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),           // 87: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),       // 88: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),       // 89: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),        // 90: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),      // 91: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),        // 92: baton.wire.v1.SetLimits
+	(*Quota)(nil),            // 93: baton.wire.v1.Quota
+	(*KeyQuota)(nil),         // 94: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),          // 95: baton.wire.v1.NoteAct
+	(*Revoke)(nil),           // 96: baton.wire.v1.Revoke
+	(*APIToken)(nil),         // 97: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),   // 98: baton.wire.v1.CreateAPIToken
+	(*RevokeAPIToken)(nil),   // 99: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),   // 100: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),    // 101: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),          // 102: baton.wire.v1.NoteRun
+	(*Suspects)(nil),         // 103: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),       // 104: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),       // 105: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),        // 106: baton.wire.v1.WallClock
+	(*TimeJump)(nil),         // 107: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),      // 108: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),        // 109: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),     // 110: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),    // 111: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),        // 112: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),       // 113: baton.wire.v1.Attachment
+	(*CachedReply)(nil),      // 114: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),     // 115: baton.wire.v1.ClientWindow
+	(*Push)(nil),             // 116: baton.wire.v1.Push
+	(*OwnerChange)(nil),      // 117: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),       // 118: baton.wire.v1.SessionRow
+	(*Migration)(nil),        // 119: baton.wire.v1.Migration
+	(*Job)(nil),              // 120: baton.wire.v1.Job
+	(*PauseBucket)(nil),      // 121: baton.wire.v1.PauseBucket
+	(*Closed)(nil),           // 122: baton.wire.v1.Closed
+	(*Revocation)(nil),       // 123: baton.wire.v1.Revocation
+	(*Row)(nil),              // 124: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),   // 125: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),    // 126: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),      // 127: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),       // 128: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),        // 129: baton.wire.v1.SlotRange
+	(*Handoff)(nil),          // 130: baton.wire.v1.Handoff
+	(*CellMember)(nil),       // 131: baton.wire.v1.CellMember
+	(*CellList)(nil),         // 132: baton.wire.v1.CellList
+	(*CellRecord)(nil),       // 133: baton.wire.v1.CellRecord
+	(*Settings)(nil),         // 134: baton.wire.v1.Settings
+	(*RevocationRange)(nil),  // 135: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),          // 136: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),     // 137: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),         // 138: baton.wire.v1.CellLink
+	(*MessageRef)(nil),       // 139: baton.wire.v1.MessageRef
+	(*Receipt)(nil),          // 140: baton.wire.v1.Receipt
+	(*Parcel)(nil),           // 141: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),       // 142: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),        // 143: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),        // 144: baton.wire.v1.CopyItems
+	(*ExportAsleep)(nil),     // 145: baton.wire.v1.ExportAsleep
+	(*CellVersion)(nil),      // 146: baton.wire.v1.CellVersion
+	(*NewCell)(nil),          // 147: baton.wire.v1.NewCell
+	(*AddCell)(nil),          // 148: baton.wire.v1.AddCell
+	(*SetCellState)(nil),     // 149: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),    // 150: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),       // 151: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),       // 152: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),       // 153: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),      // 154: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),       // 155: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),   // 156: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),        // 157: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),         // 158: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),      // 159: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil), // 160: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),  // 161: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),   // 162: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),        // 163: baton.wire.v1.FenceCell
+	(*CellReport)(nil),       // 164: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),    // 165: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),    // 166: baton.wire.v1.PurgeSessions
+	(*Suspects_Run)(nil),     // 167: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 168: baton.wire.v1.Code
+	(Permission)(0),          // 169: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -14607,75 +15122,75 @@ var file_wire_log_proto_depIdxs = []int32{
 	27,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
 	28,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
 	29,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
-	33,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	51,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	52,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	53,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	55,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	56,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	57,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	59,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	60,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	61,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	64,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	65,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	66,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	70,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	71,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	72,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	73,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	39,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
+	57,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	58,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	59,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	61,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	62,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	63,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	65,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	66,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	67,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	70,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	71,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	72,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	76,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	77,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	78,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	79,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	20,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	25,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	74,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	75,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	76,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	77,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	86,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	89,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	98,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	96,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	90,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	94,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	95,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	62,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	67,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	92,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	93,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	122, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	142, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	143, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	144, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	145, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	146, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	147, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	148, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	149, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	150, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	151, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	152, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	153, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	154, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	155, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	156, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	157, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	159, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	160, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	54,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	63,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	139, // 64: baton.wire.v1.Command.export_asleep:type_name -> baton.wire.v1.ExportAsleep
-	138, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	162, // 66: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	31,  // 67: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	112, // 68: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	113, // 69: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	80,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	81,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	82,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	83,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	92,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	95,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	104, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	102, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	96,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	100, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	101, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	68,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	73,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	98,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	99,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	128, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	148, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	149, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	150, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	151, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	152, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	153, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	154, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	155, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	156, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	157, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	158, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	159, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	160, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	161, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	162, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	163, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	165, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	166, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	60,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	69,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	145, // 64: baton.wire.v1.Command.export_asleep:type_name -> baton.wire.v1.ExportAsleep
+	144, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	168, // 66: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	37,  // 67: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	118, // 68: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	119, // 69: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	16,  // 70: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	114, // 71: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	80,  // 72: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	134, // 73: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	120, // 71: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	86,  // 72: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	140, // 73: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	17,  // 74: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	18,  // 75: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	162, // 76: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	141, // 77: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	168, // 76: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	147, // 77: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
 	18,  // 78: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	22,  // 79: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 80: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
@@ -14683,180 +15198,187 @@ var file_wire_log_proto_depIdxs = []int32{
 	17,  // 82: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
 	17,  // 83: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	17,  // 84: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	162, // 85: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	17,  // 86: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	34,  // 87: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	35,  // 88: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	36,  // 89: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	37,  // 90: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	38,  // 91: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	31,  // 92: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	30,  // 93: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	44,  // 94: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	39,  // 95: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	41,  // 96: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	17,  // 97: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	32,  // 98: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	46,  // 99: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	42,  // 100: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	162, // 101: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	162, // 102: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	40,  // 103: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 104: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	42,  // 105: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	47,  // 106: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	45,  // 107: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	42,  // 108: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	47,  // 109: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	45,  // 110: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	17,  // 111: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	42,  // 112: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	31,  // 113: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	48,  // 114: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	31,  // 115: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	31,  // 116: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	42,  // 117: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 118: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	46,  // 119: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	31,  // 120: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	17,  // 121: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	17,  // 122: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	17,  // 123: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	32,  // 124: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	17,  // 125: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	17,  // 126: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	17,  // 127: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 128: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	58,  // 129: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	17,  // 130: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	69,  // 131: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	17,  // 132: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	17,  // 133: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	17,  // 134: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 135: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 136: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	69,  // 137: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	17,  // 138: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	68,  // 139: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 140: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 141: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	68,  // 142: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 143: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	162, // 144: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	78,  // 145: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 146: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	162, // 147: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	79,  // 148: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	79,  // 149: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	83,  // 150: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	85,  // 151: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	80,  // 152: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	87,  // 153: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	87,  // 154: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	88,  // 155: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 156: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	163, // 157: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	91,  // 158: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	17,  // 159: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	161, // 160: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	105, // 161: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	102, // 162: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	87,  // 163: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	87,  // 164: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	100, // 165: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	101, // 166: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	104, // 167: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	18,  // 168: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 169: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	22,  // 170: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	31,  // 171: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	108, // 172: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	17,  // 173: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	17,  // 174: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	107, // 175: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	30,  // 176: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	109, // 177: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	110, // 178: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	111, // 179: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	43,  // 180: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	40,  // 181: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 182: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	17,  // 183: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 184: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 185: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	58,  // 186: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 187: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 188: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	68,  // 189: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 190: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	162, // 191: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	115, // 192: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	69,  // 193: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	17,  // 194: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	162, // 195: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	120, // 196: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	118, // 197: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	88,  // 198: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	84,  // 199: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	82,  // 200: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	81,  // 201: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	121, // 202: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 203: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	125, // 204: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	123, // 205: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	124, // 206: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	124, // 207: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	126, // 208: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	123, // 209: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	132, // 210: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	106, // 211: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	128, // 212: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	105, // 213: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	91,  // 214: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	87,  // 215: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	87,  // 216: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	88,  // 217: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	117, // 218: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	127, // 219: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	152, // 220: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	131, // 221: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	133, // 222: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	134, // 223: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	162, // 224: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	39,  // 225: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	39,  // 226: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	117, // 227: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	17,  // 228: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	118, // 229: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	118, // 230: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	124, // 231: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	124, // 232: baton.wire.v1.ExportAsleep.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 233: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	127, // 234: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	129, // 235: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	124, // 236: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	124, // 237: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	124, // 238: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	140, // 239: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	135, // 240: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	136, // 241: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	118, // 242: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	117, // 243: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	137, // 244: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	124, // 245: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	124, // 246: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	124, // 247: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	39,  // 248: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	134, // 249: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	127, // 250: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	132, // 251: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	158, // 252: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	127, // 253: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	254, // [254:254] is the sub-list for method output_type
-	254, // [254:254] is the sub-list for method input_type
-	254, // [254:254] is the sub-list for extension type_name
-	254, // [254:254] is the sub-list for extension extendee
-	0,   // [0:254] is the sub-list for field type_name
+	33,  // 85: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	34,  // 86: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	52,  // 87: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	30,  // 88: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	31,  // 89: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	168, // 90: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	17,  // 91: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	40,  // 92: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	41,  // 93: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	42,  // 94: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	43,  // 95: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	44,  // 96: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	37,  // 97: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	30,  // 98: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	50,  // 99: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	45,  // 100: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	47,  // 101: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	32,  // 102: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	17,  // 103: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	38,  // 104: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	52,  // 105: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	48,  // 106: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	168, // 107: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	168, // 108: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	46,  // 109: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 110: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	48,  // 111: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	53,  // 112: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	51,  // 113: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	48,  // 114: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	53,  // 115: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	51,  // 116: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	17,  // 117: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	48,  // 118: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	37,  // 119: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	54,  // 120: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	37,  // 121: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	37,  // 122: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	48,  // 123: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 124: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	52,  // 125: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	37,  // 126: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	17,  // 127: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	17,  // 128: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	17,  // 129: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	38,  // 130: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	17,  // 131: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	17,  // 132: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	17,  // 133: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 134: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	64,  // 135: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	17,  // 136: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	75,  // 137: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	17,  // 138: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	17,  // 139: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	17,  // 140: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 141: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 142: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	75,  // 143: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	17,  // 144: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	74,  // 145: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 146: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 147: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	74,  // 148: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 149: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	168, // 150: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	84,  // 151: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 152: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	168, // 153: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	85,  // 154: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	85,  // 155: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	89,  // 156: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	91,  // 157: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	86,  // 158: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	93,  // 159: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	93,  // 160: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	94,  // 161: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 162: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	169, // 163: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	97,  // 164: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	17,  // 165: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	167, // 166: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	111, // 167: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	108, // 168: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	93,  // 169: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	93,  // 170: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	106, // 171: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	107, // 172: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	110, // 173: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	18,  // 174: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 175: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	22,  // 176: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	37,  // 177: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	114, // 178: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	17,  // 179: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	17,  // 180: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	113, // 181: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	30,  // 182: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	115, // 183: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	116, // 184: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	117, // 185: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	49,  // 186: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	46,  // 187: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	31,  // 188: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	17,  // 189: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	17,  // 190: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 191: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 192: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	64,  // 193: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 194: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 195: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	74,  // 196: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 197: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	168, // 198: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	121, // 199: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	75,  // 200: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	17,  // 201: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	168, // 202: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	126, // 203: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	124, // 204: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	94,  // 205: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	90,  // 206: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	88,  // 207: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	87,  // 208: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	127, // 209: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 210: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	131, // 211: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	129, // 212: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	130, // 213: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	130, // 214: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	132, // 215: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	129, // 216: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	138, // 217: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	112, // 218: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	134, // 219: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	111, // 220: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	97,  // 221: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	93,  // 222: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	93,  // 223: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	94,  // 224: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	123, // 225: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	133, // 226: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	158, // 227: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	137, // 228: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	139, // 229: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	140, // 230: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	168, // 231: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	45,  // 232: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	45,  // 233: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	123, // 234: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	17,  // 235: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	124, // 236: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	124, // 237: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	130, // 238: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	130, // 239: baton.wire.v1.ExportAsleep.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 240: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	133, // 241: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	135, // 242: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	130, // 243: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	130, // 244: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	130, // 245: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	146, // 246: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	141, // 247: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	142, // 248: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	124, // 249: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	123, // 250: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	143, // 251: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	130, // 252: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	130, // 253: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	130, // 254: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	45,  // 255: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	140, // 256: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	133, // 257: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	138, // 258: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	164, // 259: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	133, // 260: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	261, // [261:261] is the sub-list for method output_type
+	261, // [261:261] is the sub-list for method input_type
+	261, // [261:261] is the sub-list for extension type_name
+	261, // [261:261] is the sub-list for extension extendee
+	0,   // [0:261] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -14933,14 +15455,14 @@ func file_wire_log_proto_init() {
 		(*Command_ExportAsleep)(nil),
 		(*Command_CopyItems)(nil),
 	}
-	file_wire_log_proto_msgTypes[20].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[26].OneofWrappers = []any{
 		(*Write_Client)(nil),
 		(*Write_Node)(nil),
 		(*Write_Timer)(nil),
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[106].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[112].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -14955,7 +15477,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   149,
+			NumMessages:   155,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -95,7 +95,7 @@ func describeHeader(r table.Readable, s *Session) *wire.SessionRow {
 		SlotGeneration: s.Opened.Generation, SlotRecord: s.Opened.Record, StateVersion: s.StateVersion,
 		Owner: s.Owner.Proto(), Epoch: s.Epoch, Migration: s.Migration, Change: s.Change, ExpiresUs: s.ExpiresUS, Closing: s.Closing,
 		AttachHigh: s.AttachHigh, Suspects: s.Suspects, SuspectsNumber: s.SuspectsNumber, Bytes: uint64(s.Bytes()), StateBytes: uint64(s.stateBytes),
-		PushNext: s.Pushes.Last + 1, OutboxPushes: uint32(s.Pushes.Outbox.Count), History: historyOf(r, s), Partial: true,
+		PushNext: s.Pushes.Last + 1, OutboxPushes: uint32(s.Pushes.Outbox.Count), History: historyOf(r, s), Collections: s.Collections(), Partial: true,
 	}
 	for _, a := range s.Attachments {
 		p.Attachments = append(p.Attachments, &wire.Attachment{Number: a.Number, Client: []byte(a.Client)})

@@ -5,7 +5,7 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// entry is one key and value of a session's state.
+// entry is one key and value of a session's state, or one item of a collection.
 type entry struct {
 	key   string
 	value []byte

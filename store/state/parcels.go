@@ -50,6 +50,7 @@ type exportedSession struct {
 // stagedSpace holds the pages of one space of a session that has not arrived yet.
 type stagedSpace struct {
 	handoffKey
+	index uint64 // in Session.Spaces
 	hash  uint64 // of the complete space
 	space table.Space
 }
@@ -90,9 +91,10 @@ var (
 
 	staged = table.Declare(&table.Table[stagedSpace]{
 		ID: 87, Name: "staged spaces", Suspended: true,
-		Key: func(k table.Key, s *stagedSpace) table.Key { return s.key(k).Uint(s.hash) },
+		Key: func(k table.Key, s *stagedSpace) table.Key { return s.key(k).Uint(s.index).Uint(s.hash) },
 		Code: func(s *stagedSpace, c *table.Coder) {
 			if rest := s.handoffKey.code(c); rest != nil {
+				s.index, rest = rest.CutUint()
 				s.hash, _ = rest.CutUint()
 			}
 			s.space.Code(c, s.id)
@@ -207,7 +209,7 @@ func (r *Reader) ShiftFrom(timeUS, entryTimeUS uint64) table.Shift {
 
 // Stage keeps the rows of a page until their parcel arrives, or the handoff ends. The rows have passed table.Row.Check.
 func (tx *Tx) Stage(page *wire.ParcelPage) {
-	s := &stagedSpace{handoffKey: tx.Cells().arriving(page.GetSession()), hash: page.GetHash()}
+	s := &stagedSpace{handoffKey: tx.Cells().arriving(page.GetSession()), index: uint64(page.GetSpace()), hash: page.GetHash()}
 	if old := staged.Get(tx, staged.Key(table.NewKey(), s)); old != nil {
 		s = old
 	}
@@ -223,7 +225,7 @@ func (tx *Tx) Import(s *Session, p *wire.Parcel) bool {
 	key, spaces := tx.Cells().arriving(s.ID), s.Spaces()
 	found := make([]*stagedSpace, len(spaces))
 	for i, want := range spaces {
-		found[i] = &stagedSpace{handoffKey: key, hash: want.Hash()}
+		found[i] = &stagedSpace{handoffKey: key, index: uint64(i), hash: want.Hash()}
 		if arrived := staged.Get(tx, staged.Key(table.NewKey(), found[i])); arrived != nil {
 			found[i] = arrived
 		}

@@ -35,7 +35,7 @@ func CutSessionKey(k table.Key) (id string, rest table.Key) {
 }
 
 // Session is the header of a session: the part that each of its commands needs. Its size is bounded by the number of
-// its clients.
+// its clients and collections.
 type Session struct {
 	ID             string
 	SecretHash     []byte
@@ -70,6 +70,8 @@ type Session struct {
 	// budget and the session's quotas, move with the session, and are removed with it.
 	Rows   table.Space
 	Pushes PushLog
+	// collections is sorted by name.
+	collections []collection
 
 	// These describe rows in Rows.
 	stateBytes            int // of keys and timers
@@ -111,6 +113,7 @@ func (s *Session) code(c *table.Coder) {
 	})
 	s.Rows.Code(c, s.ID)
 	s.Pushes.code(c)
+	table.List(c, &s.collections, func(l *collection, c *table.Coder) { l.code(c, s.ID) })
 }
 
 // isValid checks the invariants on which the rules rely.
@@ -120,7 +123,7 @@ func (s *Session) isValid() bool {
 			return false
 		}
 	}
-	return CheckSessionID(s.ID) == wire.Code_OK && s.IsInUse() == (s.ExpiresUS == 0) && s.Pushes.isValid() &&
+	return CheckSessionID(s.ID) == wire.Code_OK && s.IsInUse() == (s.ExpiresUS == 0) && s.Pushes.isValid() && s.hasValidCollections() &&
 		slices.IsSortedFunc(s.Windows, func(a, b Window) int { return strings.Compare(a.Client, b.Client) })
 }
 
@@ -138,8 +141,14 @@ func CheckSessionID(id string) wire.Code {
 	return wire.Code_OK
 }
 
-// Spaces returns the session's spaces.
-func (s *Session) Spaces() []*table.Space { return []*table.Space{&s.Rows, &s.Pushes.rows} }
+// Spaces returns the session's spaces: Rows, that of its pushes, and then those of its collections by name.
+func (s *Session) Spaces() []*table.Space {
+	spaces := []*table.Space{&s.Rows, &s.Pushes.rows}
+	for i := range s.collections {
+		spaces = append(spaces, &s.collections[i].items)
+	}
+	return spaces
+}
 
 // Bytes returns the session's charge against the byte budget and the quotas.
 func (s *Session) Bytes() int {
@@ -147,7 +156,10 @@ func (s *Session) Bytes() int {
 	for i := range s.Windows {
 		n += s.Windows[i].Charge()
 	}
-	return n
+	for i := range s.collections {
+		n += CollectionCharge(s.collections[i].name)
+	}
+	return n + s.ItemBytes()
 }
 
 // StateBytes returns the bytes of keys and timers, which wire.StateBytesMax bounds.

@@ -40,24 +40,12 @@ type SessionView struct {
 }
 
 // Get returns the value of a key, and whether there is one.
-func (v *SessionView) Get(key string) ([]byte, bool) {
-	e := entries.In(&v.Rows).Get(v.tables, table.Key(key))
-	if e == nil {
-		return nil, false
-	}
-	return e.value, true
-}
+func (v *SessionView) Get(key string) ([]byte, bool) { return v.keys().Get(key) }
 
 // Keys returns the keys at or after from, in order, with their values.
-func (v *SessionView) Keys(from string) iter.Seq2[string, []byte] {
-	return func(yield func(string, []byte) bool) {
-		for e := range entries.In(&v.Rows).Scan(v.tables, table.Range{From: table.Key(from)}) {
-			if !yield(e.key, e.value) {
-				return
-			}
-		}
-	}
-}
+func (v *SessionView) Keys(from string) iter.Seq2[string, []byte] { return v.keys().Keys(from) }
+
+func (v *SessionView) keys() storedEntries { return storedEntries{entries.In(&v.Rows), v.tables} }
 
 // PushesAfter is like Reader.PushesAfter.
 func (v *SessionView) PushesAfter(after uint64, maxBytes int) []*wire.Push {

@@ -111,6 +111,16 @@ func (c *Coder) Bytes(p *[]byte) {
 	}
 }
 
+// Rest codes a byte slice that takes all remaining bytes of the row.
+func (c *Coder) Rest(p *[]byte) {
+	if c.decoding {
+		*p = c.buf[c.at:len(c.buf):len(c.buf)]
+	} else {
+		c.buf = append(c.buf, *p...)
+	}
+	c.at = len(c.buf)
+}
+
 // String codes a string.
 func (c *Coder) String(p *string) {
 	if !c.decoding {

@@ -48,6 +48,14 @@ func (s *Space) HasSameRows(other *Space) bool { return s.tally == other.tally }
 // TakeOver gives s the rows of from, whose holder the caller deletes. It does not drop the rows of s.
 func (s *Space) TakeOver(from *Space) { s.id, s.tally = from.id, from.tally }
 
+// allocate gives the space a number, if it has none.
+func (s *Space) allocate(tx *Tx) {
+	if s.id == 0 {
+		tx.r.totals.lastSpace++
+		s.id = tx.r.totals.lastSpace
+	}
+}
+
 // prefix appends to k the bytes with which the space's keys begin. s may be nil.
 func (s *Space) prefix(k Key) Key {
 	if s == nil {

@@ -224,9 +224,8 @@ func (p Rows[V]) Delete(w Writable, v *V) *V {
 func (p Rows[V]) change(tx *Tx, key Key, v *V, value []byte, indexed bool) (old *V) {
 	t, totals := p.t, &tx.r.totals.tally
 	if p.space != nil {
-		if p.space.id == 0 && v != nil {
-			tx.r.totals.lastSpace++
-			p.space.id = tx.r.totals.lastSpace
+		if v != nil {
+			p.space.allocate(tx)
 		}
 		totals = &p.space.tally
 	}

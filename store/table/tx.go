@@ -14,10 +14,12 @@ const scratchBytesMax = 64 << 10
 type tally struct{ hash, bytes uint64 }
 
 // add adds a row to the set, or removes it if it is there. The charge of a removal is negative.
-func (t *tally) add(key, value []byte, charge int) {
+func (t *tally) add(key, value []byte, charge int) { t.addHashed(key, HashValue(value), charge) }
+
+func (t *tally) addHashed(key []byte, valueHash uint64, charge int) {
 	var pair [16]byte
 	binary.LittleEndian.PutUint64(pair[:], xxhash.Sum64(key))
-	binary.LittleEndian.PutUint64(pair[8:], xxhash.Sum64(value))
+	binary.LittleEndian.PutUint64(pair[8:], valueHash)
 	t.hash ^= xxhash.Sum64(pair[:])
 	t.bytes += uint64(charge)
 }

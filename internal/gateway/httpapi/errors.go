@@ -40,7 +40,8 @@ func statusOf(code wire.Code) int {
 		return http.StatusRequestTimeout
 	case wire.Code_APPLICATION_ERROR, wire.Code_TASK_RUNNING, wire.Code_SESSION_EXISTS, wire.Code_INBOX_FULL:
 		return http.StatusConflict
-	case wire.Code_REQUEST_TOO_LARGE, wire.Code_VALUE_TOO_LARGE, wire.Code_STATE_TOO_LARGE, wire.Code_FRAME_TOO_LARGE:
+	case wire.Code_REQUEST_TOO_LARGE, wire.Code_VALUE_TOO_LARGE, wire.Code_STATE_TOO_LARGE, wire.Code_FRAME_TOO_LARGE,
+		wire.Code_COLLECTIONS_FULL, wire.Code_TOO_MANY_ITEMS:
 		return http.StatusRequestEntityTooLarge
 	case wire.Code_IDEMPOTENCY_KEY_REUSED:
 		return http.StatusUnprocessableEntity

@@ -76,7 +76,7 @@ _CLASS_BY_CODE = {
         AccessError: "not_authorised permission_denied bad_secret revoked key_unknown token_unknown token_used"
         " token_expired token_revoked token_wrong_session token_wrong_cluster",
         InvalidRequestError: "bad_request bad_payload bad_session_id bad_key not_read_only unknown_method"
-        " request_too_large value_too_large state_too_large frame_too_large",
+        " request_too_large value_too_large state_too_large frame_too_large collections_full too_many_items",
         KeyReusedError: "idempotency_key_reused",
     }.items()
     for code in codes.split()

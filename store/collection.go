@@ -1,0 +1,105 @@
+package store
+
+import (
+	"math"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
+)
+
+// planCollections checks a Write's changes of collections, and adds their growth to the plan.
+func (p *writePlan) planCollections(tx *state.Tx, s *state.Session, changes []*wire.CollectionChange) wire.Code {
+	count, changed := s.CollectionCount(), 0
+	for i, c := range changes {
+		old := s.Collection(c.GetName())
+		if changed += len(c.GetItems()); changed > wire.ItemChangesMax || len(changes) > 2*wire.CollectionsMax {
+			return wire.Code_TOO_MANY_ITEMS
+		}
+		if code := checkItems(c.GetItems()); code != wire.Code_OK {
+			return code
+		}
+		after := state.CollectionAfter(old, c)
+		if i > 0 && c.GetName() <= changes[i-1].GetName() || !isValidChange(old, after, c) {
+			return wire.Code_BAD_REQUEST
+		}
+		p.itemBytes += int(after.GetBytes()) - int(old.GetBytes())
+		switch {
+		case old == nil && after != nil:
+			count, p.grown = count+1, p.grown+state.CollectionCharge(c.GetName())
+		case old != nil && after == nil:
+			count, p.grown = count-1, p.grown-state.CollectionCharge(c.GetName())
+		}
+	}
+	if count > wire.CollectionsMax || p.itemBytes > 0 && uint64(s.ItemBytes()+p.itemBytes) > tx.ItemBytesMax() {
+		return wire.Code_COLLECTIONS_FULL
+	}
+	p.grown += p.itemBytes
+	return wire.Code_OK
+}
+
+// checkItems validates the changes of one collection's items without reference to the state.
+func checkItems(items []*wire.ItemChange) wire.Code {
+	for i, c := range items {
+		switch {
+		case c.GetKey() == "" || len(c.GetKey()) > wire.KeyBytesMax:
+			return wire.Code_BAD_KEY
+		case max(len(c.GetValue()), int(c.GetReplaced().GetBytes())) > wire.ValueBytesMax:
+			return wire.Code_VALUE_TOO_LARGE
+		case i > 0 && c.GetKey() <= items[i-1].GetKey(), c.GetDelete() && c.GetReplaced() == nil:
+			return wire.Code_BAD_REQUEST
+		}
+	}
+	return wire.Code_OK
+}
+
+// isValidChange reports whether c agrees with all that the header knows of a collection. old and after may be nil.
+func isValidChange(old, after *wire.Collection, c *wire.CollectionChange) bool {
+	if c.GetClear() {
+		old = nil
+	}
+	var replaced uint64
+	for _, item := range c.GetItems() {
+		if item.GetReplaced() != nil {
+			replaced++
+		}
+	}
+	switch {
+	case !wire.IsCollectionName(c.GetName()), old != nil && old.GetList() != c.GetList():
+		return false
+	case replaced > old.GetCount(), after.GetBytes() > math.MaxInt64, after.GetCount() == 0 && after.GetBytes() != 0:
+		return false
+	case c.GetList():
+		return keepsListWhole(old, after, c)
+	}
+	return c.GetLast() == 0
+}
+
+// keepsListWhole reports whether a list still has no gaps after c: it loses its first items, and gains items at its end.
+func keepsListWhole(old, after *wire.Collection, c *wire.CollectionChange) bool {
+	if after.GetLast() < old.GetLast() || after.GetLast() > wire.ListNumberMax || after.GetCount() > after.GetLast() || after.First() < old.First() {
+		return false
+	}
+	toDelete := min(after.First(), old.GetLast()+1) - old.First()
+	for _, item := range c.GetItems() {
+		n := wire.ListNumber(item.GetKey())
+		if n < old.First() || n > after.GetLast() || item.GetDelete() != (n < after.First()) || (item.GetReplaced() != nil) != (n <= old.GetLast()) {
+			return false
+		}
+		if item.GetDelete() {
+			toDelete--
+		}
+	}
+	return toDelete == 0
+}
+
+// setsItems reports whether any of the changes adds or replaces an item.
+func setsItems(changes []*wire.CollectionChange) bool {
+	for _, c := range changes {
+		for _, item := range c.GetItems() {
+			if !item.GetDelete() {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,199 @@
+package state
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/table"
+)
+
+// A collection is a list or a map of a session. The header describes it, and holds the space with its items. No command
+// reads an item: each change describes the value that it replaces, which the owner has read in the state that its Write
+// names (R1).
+
+// ItemsID is the id of the table of items.
+const ItemsID = 120
+
+// items holds the items of all collections. The encoding of an item is its value.
+var items = table.Declare(&table.Table[entry]{
+	ID: ItemsID, Name: "items", InSpace: true,
+	Key: func(k table.Key, e *entry) table.Key { return k.Tail(e.key) },
+	Code: func(e *entry, c *table.Coder) {
+		if key, ok := c.Decoding(); ok {
+			e.key = string(key)
+		}
+		c.Rest(&e.value)
+	},
+	Charge: (*entry).size,
+})
+
+// collection is the part of a header that describes one collection; see wire.Collection.
+type collection struct {
+	name        string
+	isList      bool
+	count, last uint64
+	items       table.Space
+}
+
+func (l *collection) code(c *table.Coder, session string) {
+	c.String(&l.name)
+	c.Bool(&l.isList)
+	c.Uint(&l.count)
+	c.Uint(&l.last)
+	l.items.Code(c, session)
+}
+
+func (l *collection) describe() *wire.Collection {
+	return &wire.Collection{Name: l.name, List: l.isList, Count: l.count, Last: l.last, Bytes: uint64(l.items.Bytes())}
+}
+
+func (s *Session) findCollection(name string) (int, bool) {
+	return slices.BinarySearchFunc(s.collections, name, func(l collection, name string) int { return strings.Compare(l.name, name) })
+}
+
+func (s *Session) hasValidCollections() bool {
+	for i, l := range s.collections {
+		if !wire.IsCollectionName(l.name) || i > 0 && l.name <= s.collections[i-1].name || l.isList && l.count > l.last {
+			return false
+		}
+	}
+	return len(s.collections) <= wire.CollectionsMax
+}
+
+// Collection describes the collection with a name, or returns nil.
+func (s *Session) Collection(name string) *wire.Collection {
+	if i, ok := s.findCollection(name); ok {
+		return s.collections[i].describe()
+	}
+	return nil
+}
+
+// Collections describes the session's collections, sorted by name.
+func (s *Session) Collections() (list []*wire.Collection) {
+	for i := range s.collections {
+		list = append(list, s.collections[i].describe())
+	}
+	return list
+}
+
+// CollectionCount returns the number of the session's collections.
+func (s *Session) CollectionCount() int { return len(s.collections) }
+
+// ItemBytes returns the charge of the items of all collections: the EntryBytes of each. It is part of Bytes.
+func (s *Session) ItemBytes() (n int) {
+	for i := range s.collections {
+		n += s.collections[i].items.Bytes()
+	}
+	return n
+}
+
+// CollectionCharge returns the bytes that a collection counts besides its items.
+func CollectionCharge(name string) int { return len(name) + wire.EntryOverheadBytes }
+
+// ItemBytesMax returns the limit on the ItemBytes of each session.
+func (r *Reader) ItemBytesMax() uint64 {
+	return cmp.Or(r.cluster.GetItemBytesMax(), wire.ItemBytesDefault)
+}
+
+// Replacing returns the description of an item's value for the change that replaces it.
+func Replacing(value []byte) *wire.Replaced {
+	return &wire.Replaced{Bytes: uint32(len(value)), Hash: table.HashValue(value)}
+}
+
+func replacedCharge(c *wire.ItemChange) int {
+	return EntryBytes(c.GetKey(), nil) + int(c.GetReplaced().GetBytes())
+}
+
+// CountItemChange adds a change of an item to the count and the bytes of its collection.
+func CountItemChange(l *wire.Collection, c *wire.ItemChange) {
+	if c.GetReplaced() != nil {
+		l.Count, l.Bytes = l.Count-1, l.Bytes-uint64(replacedCharge(c))
+	}
+	if !c.GetDelete() {
+		l.Count, l.Bytes = l.Count+1, l.Bytes+uint64(EntryBytes(c.GetKey(), c.GetValue()))
+	}
+}
+
+// Exists reports whether a session keeps the collection that l describes. A map exists while it has items. A list
+// also exists without items, so that its numbers continue.
+func Exists(l *wire.Collection) bool { return l.GetCount() > 0 || l.GetLast() > 0 }
+
+// CollectionAfter describes a collection after a change, or returns nil if it no longer exists. old may be nil.
+func CollectionAfter(old *wire.Collection, c *wire.CollectionChange) *wire.Collection {
+	l := &wire.Collection{Name: c.GetName(), List: c.GetList(), Last: c.GetLast()}
+	if !c.GetClear() {
+		l.Count, l.Bytes = old.GetCount(), old.GetBytes()
+	}
+	for _, item := range c.GetItems() {
+		CountItemChange(l, item)
+	}
+	if !Exists(l) {
+		return nil
+	}
+	return l
+}
+
+// ChangeCollection applies a valid change. Its cost does not depend on the size of the collection.
+func (tx *Tx) ChangeCollection(s *Session, c *wire.CollectionChange) {
+	after := CollectionAfter(s.Collection(c.GetName()), c)
+	i, found := s.findCollection(c.GetName())
+	if !found {
+		s.collections = slices.Insert(s.collections, i, collection{name: c.GetName()})
+	}
+	l := &s.collections[i]
+	if c.GetClear() || after == nil {
+		l.items.Drop(tx)
+	}
+	if after == nil {
+		s.collections = slices.Delete(s.collections, i, i+1)
+		return
+	}
+	l.isList, l.count, l.last = after.List, after.Count, after.Last
+	for _, item := range c.GetItems() {
+		var former *table.Former
+		if r := item.GetReplaced(); r != nil {
+			former = &table.Former{ValueHash: r.GetHash(), Charge: replacedCharge(item)}
+		}
+		if e := (&entry{item.GetKey(), item.GetValue()}); item.GetDelete() {
+			items.In(&l.items).DeleteBlind(tx, e, former)
+		} else {
+			items.In(&l.items).PutBlind(tx, e, former)
+		}
+	}
+}
+
+// Items returns the items of a collection. There are none if the session has no collection of that name.
+func (v *SessionView) Items(name string) Ordered {
+	i, ok := v.findCollection(name)
+	if !ok {
+		return Empty{}
+	}
+	return storedEntries{items.In(&v.collections[i].items), v.tables}
+}
+
+// storedEntries reads the keys of a session, or the items of a collection. It implements Ordered.
+type storedEntries struct {
+	rows table.Rows[entry]
+	from table.Readable
+}
+
+func (s storedEntries) Get(key string) ([]byte, bool) {
+	e := s.rows.Get(s.from, table.Key(key))
+	if e == nil {
+		return nil, false
+	}
+	return e.value, true
+}
+
+func (s storedEntries) Keys(from string) iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		for e := range s.rows.Scan(s.from, table.Range{From: table.Key(from)}) {
+			if !yield(e.key, e.value) {
+				return
+			}
+		}
+	}
+}
