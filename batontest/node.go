@@ -69,6 +69,9 @@ func newNode(w *world, index int, parts muxparts.Parts) (*node, error) {
 	log := w.logger.With("node", name)
 	n.tasks = task.NewRunner(task.Config{
 		Tasks: parts.Tasks, View: n.replica.View, Clock: w.clock, Log: log,
+		Query: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
+			return n.backend.Query(ctx, session, method, payload)
+		},
 		Call: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 			return n.backend.Call(ctx, session, method, payload)
 		},

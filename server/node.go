@@ -367,6 +367,9 @@ func (n *Node) openWorker(context.Context) error {
 	handlers, appTasks := n.openApps()
 	n.tasks = task.NewRunner(task.Config{
 		Tasks: n.cfg.Mux.taskDefinitions(), Apps: appTasks, Meter: n.meter, Tracer: n.cfg.tracer(), View: n.cluster.FSM().View, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		Query: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
+			return n.backend.Query(ctx, session, method, payload)
+		},
 		Call: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 			return n.backend.Call(ctx, session, method, payload) // the back end needs the worker, so it is constructed below
 		},

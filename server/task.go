@@ -24,7 +24,7 @@ type TypedTask[In any] struct {
 // Task registers a task. A handler starts it with [TypedTask.Start].
 //
 // run does the work, on its own goroutine. It blocks neither the session's calls nor its moves, and
-// cannot read the session's state. It runs at least once: again after an error, a panic, a timeout,
+// reads the session's keys and items through t. It runs at least once: again after an error, a panic, a timeout,
 // or the loss of its node, until an attempt succeeds or the attempts are used up. A node that shuts
 // down lets its attempts finish for Config.TaskGrace.
 //
@@ -168,10 +168,25 @@ func decodeCheckpoint(data []byte, v any, task string) (ok bool, err error) {
 // TaskCtx is the context of one attempt of a task. It ends when the attempt times out, when the task
 // is cancelled or taken over by another node, and when this node stops; [context.Cause] has the
 // reason. Its methods are safe for concurrent use.
+//
+// It is a [Source]. Each read through it is a query of its own, so the session may change between two reads.
 type TaskCtx struct {
 	context.Context
 	attempt *task.Attempt
 }
+
+func (t *TaskCtx) reader() handler.Reader { return t.attempt }
+
+// Get returns the value at a key of the session, and whether the key exists. After an error the attempt is over, and
+// the task should return.
+func (t *TaskCtx) Get(key string) ([]byte, bool, error) {
+	if !handler.IsKey(key) {
+		return nil, false, nil
+	}
+	return readOne(t, &wire.Read{Key: key})
+}
+
+func (t *TaskCtx) lookup(key string) ([]byte, bool, error) { return t.Get(key) }
 
 // Session returns the id of the session that started the task.
 func (t *TaskCtx) Session() string { return t.attempt.Session }

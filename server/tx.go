@@ -37,7 +37,13 @@ type Tx struct {
 	task            *handler.EndedTask
 }
 
-func (tx *Tx) view() *handler.View { return tx.tx.View() }
+func (tx *Tx) view() *handler.View    { return tx.tx.View() }
+func (tx *Tx) reader() handler.Reader { return tx.view() }
+
+func (tx *Tx) lookup(key string) ([]byte, bool, error) {
+	value, ok := tx.Get(key)
+	return value, ok, nil
+}
 
 // Session returns the session's id.
 func (tx *Tx) Session() string { return tx.tx.Session() }
@@ -152,7 +158,13 @@ func (tx *Tx) CancelAlarm(name string) { tx.tx.CancelAlarm(name) }
 // View is a [ReadHandler]'s view of its session: one version of the state.
 type View struct{ v *handler.View }
 
-func (v *View) view() *handler.View { return v.v }
+func (v *View) view() *handler.View    { return v.v }
+func (v *View) reader() handler.Reader { return v.v }
+
+func (v *View) lookup(key string) ([]byte, bool, error) {
+	value, ok := v.Get(key)
+	return value, ok, nil
+}
 
 // Members is like [Tx.Members].
 func (v *View) Members() []Member { return membersOf(v.v) }

@@ -36,8 +36,15 @@ func untypedHandler[State, Req, Res any](m baton.TypedMethod[Req, Res], h func(S
 	}
 }
 
-// Reader reads a session: it is a [*Tx] or a [*View].
+// Source is where typed keys and collections are read: it is a [*Tx], a [*View] or a [*TaskCtx].
+type Source interface {
+	lookup(key string) ([]byte, bool, error)
+	reader() handler.Reader
+}
+
+// Reader reads one version of a session: it is a [*Tx] or a [*View].
 type Reader interface {
+	Source
 	Get(key string) ([]byte, bool)
 	view() *handler.View
 }
@@ -56,14 +63,14 @@ func Key[T any](name string) TypedKey[T] { return TypedKey[T]{name, baton.JSON} 
 func (k TypedKey[T]) WithCodec(c baton.Codec) TypedKey[T] { return TypedKey[T]{k.name, c} }
 
 // Get returns the key's value, or the zero value if the session does not have the key.
-func (k TypedKey[T]) Get(r Reader) (T, error) {
+func (k TypedKey[T]) Get(r Source) (T, error) {
 	v, _, err := k.Lookup(r)
 	return v, err
 }
 
 // Lookup is Get that also reports whether the session has the key.
-func (k TypedKey[T]) Lookup(r Reader) (v T, ok bool, err error) {
-	value, ok := r.Get(k.name)
+func (k TypedKey[T]) Lookup(r Source) (v T, ok bool, err error) {
+	value, ok, err := r.lookup(k.name)
 	if ok {
 		v, err = codec.Decode[T](k.codec, value, "value", k.name)
 	}

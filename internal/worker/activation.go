@@ -15,12 +15,13 @@ type activation struct {
 	epoch uint64
 	owner *wire.Owner // this worker, with the incarnation that serves the session
 
-	// Invariant: keys, timers, members, windows and outbox are those at change position change; nothing uncommitted is
+	// Invariant: keys, items, timers, members, windows and outbox are those at change position change; nothing uncommitted is
 	// ever in them.
 	change uint64
 	committed
-	allKeys       *allKeys    // nil if the activation was built from a partial row
-	recentKeys    *recentKeys // nil unless it was
+	allKeys       *allKeys       // nil if the activation was built from a partial row
+	recentKeys    *recentChanges // nil unless it was
+	recentItems   recentItems
 	windows       map[string]*window
 	outbox        outbox
 	offered       uint64            // the value of outbox.next when pushes were last sent to all listeners
@@ -53,6 +54,11 @@ type activation struct {
 
 func (a *activation) isShared() bool { return a.ttlUS == 0 }
 
+// isFarAheadOfReplica reports whether the activation holds as many changes as it may that its replica lacks.
+func (a *activation) isFarAheadOfReplica() bool {
+	return a.recentKeys != nil && a.recentKeys.bytes >= recentKeysBytesMax || a.recentItems.isFull()
+}
+
 // pushFrame returns the frame that delivers p to a client.
 func (a *activation) pushFrame(p *wire.Push) *wire.ServerFrame {
 	if a.sent.GetPush().GetSeq() != p.GetSeq() {
@@ -77,14 +83,14 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 		epoch: row.GetEpoch(), owner: row.GetOwner(), life: row.Life(), first: position,
 		opener: row.GetIdentity(), opening: xxhash.Sum64(row.GetOpenNonce()) + row.GetFirstEpoch(),
 		stateVersion: row.GetStateVersion(), label: handler.NewLabel(), closing: row.GetClosing(),
-		committed: committed{bytes: int(row.GetStateBytes()), timers: row.GetTimers(), members: row.GetMembers()},
+		committed: committed{bytes: int(row.GetStateBytes()), timers: row.GetTimers(), members: row.GetMembers(), collections: row.GetCollections()},
 		outbox:    outbox{next: row.GetPushNext(), last: row.GetOutbox()},
 	}
 	if !row.GetShared() {
 		a.ttlUS = row.GetTtlUs()
 	}
 	if row.GetPartial() {
-		a.recentKeys = &recentKeys{}
+		a.recentKeys = &recentChanges{}
 	} else {
 		a.allKeys = newAllKeys(row.GetState())
 	}
@@ -136,7 +142,11 @@ func (a *activation) applyWrite(w *wire.Write, res *wire.Result) {
 	if a.allKeys != nil {
 		a.allKeys.apply(w.GetChanges())
 	} else {
-		a.recentKeys.add(w.GetChanges(), res.GetPosition())
+		a.recentKeys.addKeys(w.GetChanges(), res.GetPosition())
+	}
+	if changes := w.GetCollections(); len(changes) > 0 {
+		a.collections = state.CollectionsAfter(a.collections, changes)
+		a.recentItems.add(changes, res.GetPosition())
 	}
 	if w.GetTimer() != nil || len(w.GetTimers()) > 0 {
 		a.applyTimerChanges(w, res)

@@ -10,14 +10,16 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// committed is the part of a session that handlers read, besides its keys and its attached members.
+// committed is the part of a session that handlers read, besides its contents and its attached members.
 type committed struct {
-	bytes   int            // total size of keys and timers
-	timers  []*wire.Timer  // in no order; copied on change, because queries share it
-	members []*wire.Member // sorted by id; likewise
+	bytes       int                // total size of keys and timers
+	timers      []*wire.Timer      // in no order; copied on change, because queries share it
+	members     []*wire.Member     // sorted by id; likewise
+	collections []*wire.Collection // sorted by name; likewise
 }
 
 func (c *committed) Bytes() int                              { return c.bytes }
+func (c *committed) Collections() []*wire.Collection         { return c.collections }
 func (c *committed) Timers() iter.Seq[*wire.Timer]           { return slices.Values(c.timers) }
 func (c *committed) RecordedMembers() iter.Seq[*wire.Member] { return slices.Values(c.members) }
 
@@ -76,20 +78,20 @@ func (c *committed) applyMemberChanges(changes []*wire.MemberChange, position ui
 // version is an immutable copy of an activation's state, on which a query runs. It implements handler.State.
 type version struct {
 	committed
-	keyReader
+	contents
 	attached []handler.Member
 }
 
 func (v *version) AttachedMembers() []handler.Member { return v.attached }
 
-// versionWith returns the activation's present state, given its keys. The session's mutex is held.
-func (a *activation) versionWith(keys keyReader) version {
-	return version{a.committed, keys, a.cachedMembers()}
+// versionWith returns the activation's present state, given its contents. The session's mutex is held.
+func (a *activation) versionWith(c contents) version {
+	return version{a.committed, c, a.cachedMembers()}
 }
 
 // batchState is the state on which a batch runs. It implements handler.State, and needs no copy, because nothing changes
 // the activation while handlers run.
 type batchState struct {
 	*activation
-	keyReader
+	contents
 }

@@ -3,6 +3,8 @@ package worker
 import (
 	"bytes"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
@@ -66,6 +68,9 @@ func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte,
 
 func (w *Worker) runQuery(v *handler.View, r *request) (_ []byte, err error) {
 	defer w.app.RecoverPanic(r.method, &err)
+	if r.isNodesRead() {
+		return serveRead(v, r.payload)
+	}
 	m, err := w.checkMethod(r)
 	switch {
 	case err != nil:
@@ -74,4 +79,25 @@ func (w *Worker) runQuery(v *handler.View, r *request) (_ []byte, err error) {
 		return nil, wire.Errorf(wire.Code_NOT_READ_ONLY, "method %q may write: call it instead of querying it", r.method)
 	}
 	return w.app.Query(v, r.method, r.payload)
+}
+
+// isNodesRead reports whether a query is a node's wire.ReadMethod.
+func (r *request) isNodesRead() bool {
+	return r.origin == handler.FromNode && r.method == wire.ReadMethod
+}
+
+// serveRead is the handler of wire.ReadMethod.
+func serveRead(v *handler.View, payload []byte) ([]byte, error) {
+	r := &wire.Read{}
+	switch {
+	case proto.Unmarshal(payload, r) != nil:
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "invalid read")
+	case r.GetAttempt() != nil && !v.IsCurrentAttempt(r.GetAttempt()): // so it never reads a later session of the same id
+		return nil, wire.Errorf(wire.Code_TASK_SUPERSEDED, "%s", refusalMessage(wire.Code_TASK_SUPERSEDED))
+	}
+	page, err := v.Read(r)
+	if err != nil {
+		return nil, err
+	}
+	return proto.Marshal(page)
 }

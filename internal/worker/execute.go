@@ -96,14 +96,15 @@ func (b *batch) add(r *request) bool {
 // bindState gives the batch the state on which it runs. If the replica is ahead or far behind, it settles the batch
 // instead, and reports false. s.mu is held.
 func (b *batch) bindState() bool {
-	switch keys, ok := b.s.readKeys(false); {
+	switch c, ok := b.s.readContents(false); {
 	case !ok:
 		b.s.stale = true
 		b.settle(nil, nil)
-	case b.act.recentKeys != nil && b.act.recentKeys.isFull():
+	case b.act.isFarAheadOfReplica():
+		c.close()
 		b.settle(nil, errReplicaLags)
 	default:
-		b.state = batchState{b.act, keys}
+		b.state = batchState{b.act, c}
 		return true
 	}
 	return false

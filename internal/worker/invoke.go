@@ -65,6 +65,9 @@ func (r *request) failWith(err error) *wire.Write {
 func (run *handlerRun) runHandler() (*wire.Write, error) {
 	r, tx := run.req, run.batch.over.Begin(run.handlerRequest())
 	payload, err := run.runUnlessAbandoned(tx)
+	if why := run.batch.state.failure(); why != nil {
+		err = handler.NotRunError{Err: why}
+	}
 	if err == nil && len(payload) > wire.SharedReplyBytesMax {
 		err = wire.Errorf(wire.Code_REPLY_TOO_LARGE, "the reply has %d bytes, at most %d fit the reply cache: read it with a query instead", len(payload), wire.SharedReplyBytesMax)
 	}

@@ -6,19 +6,14 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store/state"
 )
 
 // An activation that was built from a whole row holds all keys of its session. One that was built from a partial row
 // holds only its own changes that the local replica lacks, and reads all other keys from a view of the replica.
 
-// keyReader reads the keys of a session at one change position. Its methods are those of handler.State.
-type keyReader interface {
-	Get(key string) ([]byte, bool)
-	Keys(from string) iter.Seq2[string, []byte]
-}
-
-// allKeys holds all keys of a session. It implements keyReader.
+// allKeys holds all keys of a session. It implements state.Ordered.
 type allKeys struct {
 	values btree.Map[string, []byte]
 	copied *allKeys // nil until the first snapshot after a change
@@ -56,97 +51,62 @@ func (k *allKeys) snapshot() *allKeys {
 	return k.copied
 }
 
-// recentKeysBytesMax bounds the changes in recentKeys. Their values need no bound, because they are part of the state.
+// recentKeysBytesMax bounds the recent changes of keys. Their values need no bound, because they are part of the state.
 const recentKeysBytesMax = 4 << 20
 
 var errReplicaLags = wire.Errorf(wire.Code_OVERLOADED, "the session's owner is behind with the log: retry")
 
-// recentKeys holds an activation's committed changes to keys until the local replica has applied them.
-type recentKeys struct {
+// recentChanges holds an activation's committed changes to its keys, or to the items of one collection, until the local
+// replica has applied them.
+type recentChanges struct {
 	latest  btree.Map[string, recentChange] // by key
 	changes []changedKey                    // by rising position
 	bytes   int                             // of changes
 }
 
 type recentChange struct {
-	*wire.Change
+	handler.Change
 	position uint64
 }
 
 type changedKey struct {
 	key      string
 	position uint64
+	bytes    int
 }
 
-// add adds the changes of a Write that was committed at a position.
-func (k *recentKeys) add(changes []*wire.Change, position uint64) {
+// add adds a change that was committed at a position, and counts as many bytes.
+func (k *recentChanges) add(key string, c handler.Change, position uint64, bytes int) {
+	k.latest.Set(key, recentChange{c, position})
+	k.changes, k.bytes = append(k.changes, changedKey{key, position, bytes}), k.bytes+bytes
+}
+
+// addKeys adds the changes of keys of a Write that was committed at a position.
+func (k *recentChanges) addKeys(changes []*wire.Change, position uint64) {
 	for _, c := range changes {
-		k.latest.Set(c.GetKey(), recentChange{c, position})
-		k.changes = append(k.changes, changedKey{c.GetKey(), position})
-		k.bytes += state.EntryBytes(c.GetKey(), nil)
+		k.add(c.GetKey(), c, position, state.EntryBytes(c.GetKey(), nil))
 	}
 }
 
-// isFull reports whether no handler may run until the replica has applied more.
-func (k *recentKeys) isFull() bool { return k.bytes >= recentKeysBytesMax }
-
 // dropUpTo drops the changes up to a position.
-func (k *recentKeys) dropUpTo(position uint64) {
+func (k *recentChanges) dropUpTo(position uint64) {
 	for ; len(k.changes) > 0 && k.changes[0].position <= position; k.changes = k.changes[1:] {
 		key := k.changes[0].key
 		if c, _ := k.latest.Get(key); c.position <= position {
 			k.latest.Delete(key)
 		}
-		k.bytes -= state.EntryBytes(key, nil)
+		k.bytes -= k.changes[0].bytes
 	}
 	if len(k.changes) == 0 {
 		k.changes = nil
 	}
 }
 
-// over returns the activation's keys, given a view that is not ahead of it. It drops the changes that the view has,
-// because no later view lacks them. The result is immutable.
-func (k *recentKeys) over(view *state.SessionView) keyReader {
-	if k.dropUpTo(view.Change); k.latest.Len() == 0 {
-		return view
+// over returns the activation's keys, given those of a view that has the change position and is not ahead of the
+// activation. It drops the changes that the view has, because no later view lacks them. The result is immutable.
+func (k *recentChanges) over(keys state.Ordered, change uint64) state.Ordered {
+	if k.dropUpTo(change); k.latest.Len() == 0 {
+		return keys
 	}
-	return &layeredKeys{k.latest.Copy(), view}
-}
-
-// layeredKeys shows changes on top of older keys. It implements keyReader.
-type layeredKeys struct {
-	changes *btree.Map[string, recentChange]
-	older   keyReader
-}
-
-func (k *layeredKeys) Get(key string) ([]byte, bool) {
-	if c, ok := k.changes.Get(key); ok {
-		return c.GetValue(), !c.GetDelete()
-	}
-	return k.older.Get(key)
-}
-
-func (k *layeredKeys) Keys(from string) iter.Seq2[string, []byte] {
-	return func(yield func(string, []byte) bool) {
-		changes := k.changes.Iter()
-		more := changes.Seek(from)
-		yieldChange := func() bool {
-			c := changes.Value()
-			more = changes.Next()
-			return c.GetDelete() || yield(c.GetKey(), c.GetValue())
-		}
-		for key, value := range k.older.Keys(from) {
-			changed := false
-			for more && changes.Key() <= key {
-				if changed = changes.Key() == key; !yieldChange() {
-					return
-				}
-			}
-			if !changed && !yield(key, value) {
-				return
-			}
-		}
-		for more && yieldChange() {
-		}
-	}
+	return handler.Layered[recentChange]{Changes: k.latest.Copy(), Older: keys}
 }

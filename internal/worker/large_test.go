@@ -37,6 +37,13 @@ type largeWorld struct {
 // newLargeWorld passes onRead to all engines.
 func newLargeWorld(t *testing.T, onRead func(key []byte)) *largeWorld {
 	x := &largeWorld{}
+	t.Cleanup(func() { // after the workers have stopped
+		for i, e := range x.engines {
+			if e.OpenViews() != 0 {
+				t.Errorf("engine %d has %d open views", i, e.OpenViews())
+			}
+		}
+	})
 	log := newTestLogOn(func() table.Engine {
 		x.engines = append(x.engines, storetest.NewEngine(onRead))
 		return x.engines[len(x.engines)-1]
@@ -48,6 +55,7 @@ func newLargeWorld(t *testing.T, onRead func(key []byte)) *largeWorld {
 			}
 			return list, nil
 		})
+		handleItems(app)
 		app.Handle("delete", func(tx *handler.Tx, key []byte) ([]byte, error) { return fmt.Append(nil, tx.Delete(string(key))), nil })
 		app.Handle("churn", func(tx *handler.Tx, _ []byte) ([]byte, error) {
 			for i := range 500 {
@@ -185,8 +193,18 @@ func TestNoRequestCostsTheSizeOfItsSession(t *testing.T) {
 			return uint64(n)
 		}
 	}
+	withItems := func(n int) func(*largeWorld) uint64 {
+		return func(x *largeWorld) uint64 {
+			x.fill(10)
+			for range 10 {
+				x.appendItems(slices.Repeat([]string{strings.Repeat("x", 100)}, n/10)...)
+			}
+			return 0
+		}
+	}
 	for name, sizes := range map[string][2]func(*largeWorld) (pushes uint64){
 		"keys":   {withKeys(1000), withKeys(100_000)},
+		"items":  {withItems(200), withItems(16_000)},
 		"pushes": {withPushes(5), withPushes(250)},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -386,15 +404,15 @@ func TestLayeredKeys(t *testing.T) {
 		changes := rapid.SliceOfN(change, 0, 40).Draw(t, "changes")
 		applied := rapid.IntRange(0, len(changes)).Draw(t, "applied")
 		var all, replica allKeys
-		var recent recentKeys
+		var recent recentChanges
 		all.apply(changes)
 		replica.apply(changes[:applied])
 		for i := range changes {
-			recent.add(changes[i:i+1], uint64(i+1))
+			recent.addKeys(changes[i:i+1], uint64(i+1))
 		}
 		recent.dropUpTo(uint64(rapid.IntRange(0, applied).Draw(t, "dropped")))
 		from, limit := "k"+key.Draw(t, "from"), rapid.IntRange(1, 20).Draw(t, "limit")
-		read := func(keys keyReader) (list []string) {
+		read := func(keys state.Ordered) (list []string) {
 			if value, ok := keys.Get(from); ok {
 				list = append(list, string(value))
 			}
@@ -405,7 +423,7 @@ func TestLayeredKeys(t *testing.T) {
 			}
 			return list
 		}
-		if got, want := read(&layeredKeys{&recent.latest, &replica}), read(&all); !slices.Equal(got, want) {
+		if got, want := read(handler.Layered[recentChange]{Changes: &recent.latest, Older: &replica}), read(&all); !slices.Equal(got, want) {
 			t.Fatalf("%q, want %q", got, want)
 		}
 		if recent.dropUpTo(uint64(len(changes))); recent.bytes != 0 || recent.latest.Len() != 0 {

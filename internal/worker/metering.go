@@ -33,7 +33,7 @@ func (r *request) meterName() (meter.Kind, string) {
 // worker's own, and not an invention of the caller.
 func isKnownMethod(r *request) bool {
 	switch r.method {
-	case wire.StreamCommitMethod, wire.PushMethod, wire.TaskReportMethod, wire.ResolveMethod:
+	case wire.StreamCommitMethod, wire.PushMethod, wire.TaskReportMethod, wire.ResolveMethod, wire.ReadMethod:
 		return true
 	}
 	return r.origin >= handler.FromAlarm || r.caller.methodExists

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"hash/maphash"
+	"math"
+	"sync/atomic"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
@@ -28,18 +30,18 @@ func (q nodeQuery) serve(ctx context.Context) (*wire.CallResp, error) {
 			return nil, err
 		}
 		if rd != nil {
-			return q.run(rd), nil
+			return q.run(rd)
 		}
 	}
 	rd, err := q.bindToActivation(ctx)
 	if err != nil {
 		return nil, err
 	}
-	resp := q.run(rd)
-	if !q.confirm(ctx, rd) {
+	resp, err := q.run(rd)
+	if err == nil && !q.confirm(ctx, rd) {
 		return nil, errNotOwner
 	}
-	return resp, nil
+	return resp, err
 }
 
 func (q nodeQuery) isActive() bool {
@@ -55,24 +57,28 @@ func (q nodeQuery) bindToReplica(ctx context.Context) (*read, error) {
 	if !ok || q.w.cfg.WaitApplied(ctx, position>>store.PositionBits) != nil {
 		return nil, errNotOwner
 	}
-	view := q.w.viewSession(q.sum.ID)
+	replica := &replicaView{w: q.w, id: q.sum.ID, change: math.MaxUint64}
+	err := replica.take()
+	view := replica.session
 	switch {
-	case view == nil || !q.w.isOwner(view.Owner.Proto()):
+	case err != nil || !q.w.isOwner(view.Owner.Proto()):
+		replica.close()
 		return nil, errNotOwner
 	case q.isActive(), view.StateVersion < q.w.stateVersion:
+		replica.close()
 		return nil, nil
 	}
 	row := view.Describe()
 	view.AddWork(row)
 	act := newActivation(row, row.GetChange())
 	act.label, act.guard, act.since = labelOfRow(row), q.w.newCrashGuard(row), q.w.cfg.LogTime()
-	return q.bind(act, view), nil
+	return q.bind(act, contents{Ordered: replica.keys(), replica: replica}), nil
 }
 
 // bind binds the query to the current version of an activation's state.
-func (q nodeQuery) bind(act *activation, keys keyReader) *read {
+func (q nodeQuery) bind(act *activation, c contents) *read {
 	rd := &read{act: act, req: q.req, lastPush: wire.PushCursor{Life: act.life, Seq: act.outbox.next - 1}}
-	rd.bind(q.w, keys, handler.Fence{Session: q.sum.ID, Epoch: act.epoch, Client: q.client, Seq: q.req.seq, Identity: act.opener})
+	rd.bind(q.w, c, handler.Fence{Session: q.sum.ID, Epoch: act.epoch, Client: q.client, Seq: q.req.seq, Identity: act.opener})
 	return rd
 }
 
@@ -81,17 +87,20 @@ func (q nodeQuery) bind(act *activation, keys keyReader) *read {
 func (q nodeQuery) bindToActivation(ctx context.Context) (*read, error) {
 	var rd *read
 	done := make(chan struct{})
+	var isDecided atomic.Bool // the query is bound, or its caller has given up: whichever comes second closes the contents
 	// tryBind reports false, and does nothing, if the replica is ahead of the activation.
 	tryBind := func(s *session) bool {
 		if s.service() == serviceServing && !s.upgrade.isPending(s) {
-			keys, ok := s.readKeys(true)
+			c, ok := s.readContents(true)
 			if !ok {
 				return false
 			}
-			rd = q.bind(s.act, keys)
+			rd = q.bind(s.act, c)
 			rd.refusal = s.upgrade.refusal(s)
 		}
-		close(done)
+		if close(done); rd != nil && isDecided.Swap(true) {
+			rd.state.close()
+		}
 		return true
 	}
 	bind := func(s *session) { // no command is in flight
@@ -121,6 +130,9 @@ func (q nodeQuery) bindToActivation(ctx context.Context) (*read, error) {
 		})
 	})
 	if err := q.w.Backend().await(ctx, done); err != nil {
+		if isDecided.Swap(true) {
+			rd.state.close()
+		}
 		return nil, err
 	}
 	if rd == nil {
@@ -129,18 +141,21 @@ func (q nodeQuery) bindToActivation(ctx context.Context) (*read, error) {
 	return rd, nil
 }
 
-func (q nodeQuery) run(rd *read) *wire.CallResp {
+func (q nodeQuery) run(rd *read) (*wire.CallResp, error) {
 	reply := &wire.Reply{Seq: q.req.seq}
 	if x := q.req.external; x != nil {
 		x.adjustFence(&rd.run.fence, rd.act)
 		rd.refusal = cmp.Or(q.w.access.checkExternalCaller(q.sum.ID, rd.act, q.req, wire.Permission_PERMISSION_LISTEN), rd.refusal)
 	}
 	began := q.w.cfg.Clock.Now()
-	reply.Payload, reply.Code, reply.Message = queryOutcome(rd.runHandler())
+	reply.Payload, reply.Code, reply.Message = rd.outcome(rd.runHandler())
 	rd.recordRun(q.w.cfg.Clock.Now()-began, reply.Payload, reply.Code)
 	q.req.caller.markHandlerReturned(0)
+	if err := rd.state.failure(); err != nil {
+		return nil, err
+	}
 	last := rd.lastPush
-	return &wire.CallResp{Replies: []*wire.Reply{reply}, LastSeq: last.Seq, FirstEpoch: last.Life.FirstEpoch, Recovery: last.Life.Recovery}
+	return &wire.CallResp{Replies: []*wire.Reply{reply}, LastSeq: last.Seq, FirstEpoch: last.Life.FirstEpoch, Recovery: last.Life.Recovery}, nil
 }
 
 // confirm reports whether the query's version was the session's latest when it was bound. At

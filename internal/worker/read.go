@@ -81,14 +81,14 @@ func (s *session) isBehindWrite(q *queue, r *request) bool {
 // newRead binds a query to the current version of the state. It returns nil if the replica is ahead; the caller then keeps
 // the query in q.reads. s.mu is held.
 func (s *session) newRead(q *queue, r *request) *read {
-	keys, ok := s.readKeys(true)
+	c, ok := s.readContents(true)
 	if !ok {
 		s.startQueriesAfterResult(q)
 		return nil
 	}
 	att := q.att
 	rd := &read{s: s, act: s.act, att: att, req: r, refusal: s.upgrade.refusal(s)}
-	rd.bind(s.w, keys, handler.Fence{Session: s.id, Epoch: s.act.epoch, Client: att.name[:len(att.client)], Seq: r.seq, Identity: att.grant.GetIdentity()})
+	rd.bind(s.w, c, handler.Fence{Session: s.id, Epoch: s.act.epoch, Client: att.name[:len(att.client)], Seq: r.seq, Identity: att.grant.GetIdentity()})
 	rd.resp.Seq, rd.resp.Attempt, rd.resp.Epoch = r.seq, r.attempt, s.act.epoch
 	rd.resp.Change, rd.resp.Settled = s.act.change, true
 	if !s.w.app.Method(r.method).Quick {
@@ -115,9 +115,9 @@ func (s *session) startQueriesAfterResult(q *queue) {
 	}})
 }
 
-// bind takes the version of the activation on which the query runs.
-func (rd *read) bind(w *Worker, keys keyReader, fence handler.Fence) {
-	rd.run, rd.state, rd.label = handlerRun{w: w, req: rd.req, fence: fence}, rd.act.versionWith(keys), rd.act.label
+// bind takes the version of the activation on which the query runs. runHandler closes c.
+func (rd *read) bind(w *Worker, c contents, fence handler.Fence) {
+	rd.run, rd.state, rd.label = handlerRun{w: w, req: rd.req, fence: fence}, rd.act.versionWith(c), rd.act.label
 }
 
 // removeFromPending removes the query from its attachment's pending queries. s.mu is
@@ -155,7 +155,11 @@ func (rd *read) runAndRespond() {
 	began := clock.Now()
 	payload, err := rd.runHandler()
 	rd.req.caller.markHandlerReturned(0)
-	rd.resp.Payload, rd.resp.Code, rd.resp.Message = queryOutcome(payload, err)
+	if rd.state.failure() != nil {
+		rd.askToRetry()
+		return
+	}
+	rd.resp.Payload, rd.resp.Code, rd.resp.Message = rd.outcome(payload, err)
 	took := clock.Now() - began
 	rd.recordRun(took, rd.resp.Payload, rd.resp.Code)
 	if !rd.respondUnderLease(took) {
@@ -163,13 +167,23 @@ func (rd *read) runAndRespond() {
 	}
 }
 
-// queryOutcome converts the results of a query's handler to the fields of its response.
-func queryOutcome(payload []byte, err error) (_ []byte, code wire.Code, message string) {
+// askToRetry ends a query that has no outcome.
+func (rd *read) askToRetry() {
+	rd.s.mu.Lock()
+	defer rd.s.mu.Unlock()
+	if rd.checkCurrentOrRelease() {
+		rd.removeFromPending()
+		rd.sendRetry()
+	}
+}
+
+// outcome converts the results of the query's handler to the fields of its response.
+func (rd *read) outcome(payload []byte, err error) (_ []byte, code wire.Code, message string) {
 	switch {
 	case err != nil:
 		code, message = handler.ClassifyError(err)
 		return nil, code, message
-	case len(payload) > wire.QueryReplyBytesMax:
+	case len(payload) > wire.QueryReplyBytesMax && !rd.req.isNodesRead(): // all keys together fit a frame between nodes
 		return nil, wire.Code_REPLY_TOO_LARGE,
 			fmt.Sprintf("the reply has %d bytes, at most %d fit a frame: request less at a time", len(payload), wire.QueryReplyBytesMax)
 	}
@@ -180,6 +194,7 @@ func queryOutcome(payload []byte, err error) (_ []byte, code wire.Code, message 
 // (see rerun.go).
 func (rd *read) runHandler() (_ []byte, err error) {
 	w, r := rd.run.w, rd.req
+	defer rd.state.close()
 	rd.view = handler.NewView(w.app, &rd.state, rd.label, rd.run.handlerRequest())
 	if span := w.startSpan("query", r, &rd.run.fence); span != nil {
 		defer func() { span.endQuery(err) }()

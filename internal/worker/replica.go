@@ -13,7 +13,7 @@ import (
 )
 
 // Results come from the leader, so the local replica may be behind an activation, or ahead of it. The owner reads from the
-// replica what results do not carry: the rows of a large session, earlier pushes, and idempotency records.
+// replica what results do not carry: the rows of a large session, items, earlier pushes, and idempotency records.
 //
 // An activation from a partial row begins only when the replica has reached that row, and keeps its own changes until the
 // replica has them. So it never waits for a replica that is behind. A replica that is ahead has applied a command whose
@@ -22,10 +22,15 @@ import (
 // catchUpTime bounds the waits for the replica that the worker can do without.
 const catchUpTime = time.Second
 
+// appliedIndex returns the last log index that the local replica has applied.
+func (w *Worker) appliedIndex() (index uint64) {
+	w.cfg.View(func(st *store.Reader) { index = st.Index() })
+	return index
+}
+
 // awaitReplica returns when the local replica has applied a log index, or ctx has ended.
 func (w *Worker) awaitReplica(ctx context.Context, index uint64) error {
-	var applied uint64
-	if w.cfg.View(func(st *store.Reader) { applied = st.Index() }); applied >= index {
+	if w.appliedIndex() >= index {
 		return nil
 	}
 	if w.cfg.CatchUp != nil { // a follower otherwise learns of a commit only with the next entry, or after a timeout
@@ -47,11 +52,10 @@ func (w *Worker) awaitBriefly(wait func(context.Context) error) bool {
 	return wait(ctx) == nil
 }
 
-// viewSession returns a session of the local replica, or nil. Reading it holds no lock.
-func (w *Worker) viewSession(id string) *state.SessionView {
-	var view state.View
+// viewReplica returns a view of the local replica, which the caller closes. Reading it holds no lock.
+func (w *Worker) viewReplica() (view state.View) {
 	w.cfg.View(func(st *store.Reader) { view = st.View() })
-	return view.Session(id)
+	return view
 }
 
 // baseIndex returns the log index from which the replica has all that the row in res leaves out. A command that returns
@@ -72,7 +76,9 @@ func (w *Worker) completeRow(res *wire.Result) (*wire.Result, error) {
 		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, shutdownMessage)
 	}
 	res = proto.CloneOf(res)
-	switch view := w.viewSession(res.Row.GetId()); {
+	replica := w.viewReplica()
+	defer replica.Close()
+	switch view := replica.Session(res.Row.GetId()); {
 	case view == nil || view.Epoch > res.Row.GetEpoch():
 		w.cfg.View(func(st *store.Reader) {
 			res.Code = cmp.Or(st.Location(res.Row.GetId()).GetGone(), wire.Code_STALE_EPOCH)
@@ -87,27 +93,11 @@ func (w *Worker) completeRow(res *wire.Result) (*wire.Result, error) {
 	return res, nil
 }
 
-// readKeys returns the keys of the activation's present state. Those of a batch are valid until its Writes are applied, and
-// those of a query are immutable. ok is false if the replica is ahead of the activation. s.mu is held.
-func (s *session) readKeys(forQuery bool) (keys keyReader, ok bool) {
-	switch act := s.act; {
-	case act.allKeys == nil:
-		view := s.w.viewSession(s.id)
-		if view == nil || view.Change > act.change {
-			return nil, false
-		}
-		return act.recentKeys.over(view), true
-	case forQuery:
-		return act.allKeys.snapshot(), true
-	default:
-		return act.allKeys, true
-	}
-}
-
 // markStaleIfReplicaIsAhead must be called only while no command is in flight. s.mu is held.
 func (s *session) markStaleIfReplicaIsAhead() {
 	if s.act != nil {
-		_, ok := s.readKeys(false)
+		c, ok := s.readContents(true)
+		c.close()
 		s.stale = s.stale || !ok
 	}
 }

@@ -262,7 +262,11 @@ func (s *session) runNextBatch() {
 	s.running = b
 	s.mu.Unlock()
 	b.runHandlers() // nothing changes the activation meanwhile, because this actor proposes nothing
+	b.state.close()
 	s.mu.Lock()
+	if b.state.failure() == error(errReplicaIsAhead) && s.act == b.act {
+		s.stale = true
+	}
 	if s.running = nil; len(b.cmds) > 0 {
 		s.commitBatch(b)
 		return
@@ -437,6 +441,7 @@ func (s *session) replaceActivation(res *wire.Result) {
 		s.w.streams.EndEarlierEpochs(s.id, act.epoch)
 	}
 	act.records.base = baseIndex(res)
+	act.recentItems.base = baseIndex(res)
 	act.first, act.streamsSince = first, since
 	s.act, s.stale = act, false
 }

@@ -48,6 +48,7 @@ func (b *batch) settle(res []*wire.Result, err error) {
 	}
 	if s.act == b.act && !s.stale {
 		s.sendAllPushes()
+		s.watchRecentItems()
 		for q := range b.queues {
 			s.requestAckOfLargeReplies(q)
 			s.startReadyQueries(q)
@@ -141,6 +142,8 @@ func refusalMessage(code wire.Code) string {
 	switch code {
 	case wire.Code_STATE_TOO_LARGE:
 		return handler.ErrStateTooLarge.Message
+	case wire.Code_COLLECTIONS_FULL:
+		return "the session's collections have as many bytes as they may: trim, delete or clear items, or raise the limit session-items"
 	case wire.Code_VALUE_TOO_LARGE:
 		return handler.ErrValueTooLarge.Message
 	case wire.Code_BAD_KEY:

@@ -72,7 +72,10 @@ func (t *requestSpan) endHandler(b *batch, reply *wire.Reply) {
 
 // endQuery ends the span of a query.
 func (t *requestSpan) endQuery(err error) {
-	_, code, text := queryOutcome(nil, err)
+	code, text := wire.Code_OK, ""
+	if err != nil {
+		code, text = handler.ClassifyError(err)
+	}
 	endSpan(t.span, code, text)
 }
 

@@ -16,10 +16,11 @@ import (
 type todoSource struct{}
 
 func (todoSource) hasWork(s *session) bool {
-	keys, ok := s.readKeys(false)
+	keys, ok := s.readContents(false)
 	if !ok {
 		return true // the batch finds the activation stale
 	}
+	defer keys.close()
 	_, has := keys.Get("todo")
 	return has
 }

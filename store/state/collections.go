@@ -136,6 +136,23 @@ func CollectionAfter(old *wire.Collection, c *wire.CollectionChange) *wire.Colle
 	return l
 }
 
+// CollectionsAfter is CollectionAfter for all collections of a session, sorted by name. It does not modify all.
+func CollectionsAfter(all []*wire.Collection, changes []*wire.CollectionChange) []*wire.Collection {
+	all = slices.Clone(all)
+	for _, c := range changes {
+		var old *wire.Collection
+		i, found := slices.BinarySearchFunc(all, c.GetName(), func(l *wire.Collection, name string) int { return strings.Compare(l.GetName(), name) })
+		if found {
+			old = all[i]
+			all = slices.Delete(all, i, i+1)
+		}
+		if l := CollectionAfter(old, c); l != nil {
+			all = slices.Insert(all, i, l)
+		}
+	}
+	return all
+}
+
 // ChangeCollection applies a valid change. Its cost does not depend on the size of the collection.
 func (tx *Tx) ChangeCollection(s *Session, c *wire.CollectionChange) {
 	after := CollectionAfter(s.Collection(c.GetName()), c)

@@ -10,7 +10,7 @@ var backend = []Mutant{
 	},
 	{
 		Name: "node-query-unconfirmed", Fault: "a fenced owner answers a node's query", Package: "internal/worker", Tests: "TestNodeQueryOfFencedOwner",
-		Edits: []Edit{{"internal/worker/node_query.go", "if !q.confirm(ctx, rd) {", "if false {"}},
+		Edits: []Edit{{"internal/worker/node_query.go", "if err == nil && !q.confirm(ctx, rd) {", "if false {"}},
 	},
 	{
 		Name: "node-call-waits-for-dead", Fault: "a node's call waits for a fenced owner", Package: "batontest", Tests: "TestBackEndFollowsFailover",

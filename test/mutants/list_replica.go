@@ -6,11 +6,11 @@ func init() { All = append(All, replica...) }
 var replica = []Mutant{
 	{
 		Name: "replica-ahead-is-read", Fault: "a query reads the keys of a Write whose result has not arrived", Package: "internal/worker", Tests: "TestReplicaIsAhead",
-		Edits: []Edit{{"internal/worker/replica.go", "if view == nil || view.Change > act.change {", "if view == nil {"}},
+		Edits: []Edit{{"internal/worker/contents.go", "session == nil || session.Change > r.change {", "session == nil {"}},
 	},
 	{
 		Name: "own-changes-forgotten", Fault: "an owner drops its changes before its replica has them", Package: "internal/worker", Tests: "TestReplicaIsBehind",
-		Edits: []Edit{{"internal/worker/keys.go", "k.dropUpTo(view.Change);", "k.dropUpTo(1 << 63);"}},
+		Edits: []Edit{{"internal/worker/keys.go", "k.dropUpTo(change);", "k.dropUpTo(1 << 63);"}},
 	},
 	{
 		Name: "activation-before-replica", Fault: "a new owner serves a large session from a replica that lacks its last writes", Package: "internal/worker", Tests: "TestReplicaIsBehind",
@@ -18,7 +18,7 @@ var replica = []Mutant{
 	},
 	{
 		Name: "own-changes-unbounded", Fault: "an owner whose replica is stuck keeps its changes without a limit", Package: "internal/worker", Tests: "TestReplicaIsFarBehind",
-		Edits: []Edit{{"internal/worker/keys.go", "return k.bytes >= recentKeysBytesMax", "return false"}},
+		Edits: []Edit{{"internal/worker/activation.go", "a.recentKeys.bytes >= recentKeysBytesMax", "false"}},
 	},
 	{
 		Name: "outbox-left-in-replica", Fault: "a member does not get the pushes that a partial row has left out", Package: "internal/worker", Tests: "TestMemberGetsTheOutboxOfALargeSession",

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The methods in this file are for the code that runs a handler, not for the handler.
@@ -15,11 +16,19 @@ import (
 // EffectBytesMax bounds the effects of one handler, so that they fit a proposal of the log.
 const EffectBytesMax = 3 << 20
 
+var errEffectsTooLarge = wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a handler's changes, pushes, alarms and messages have at most %d bytes together", EffectBytesMax)
+
 // EffectBytes returns an upper bound for the encoded size of a Write's effects.
 func EffectBytes(w *wire.Write) int {
 	n := wire.EntryOverheadBytes * (len(w.Changes) + len(w.Pushes) + len(w.Timers) + len(w.Sends))
 	for _, c := range w.Changes {
 		n += len(c.GetKey()) + len(c.GetValue())
+	}
+	for _, c := range w.Collections {
+		n += state.CollectionCharge(c.GetName())
+		for _, item := range c.GetItems() {
+			n += state.EntryBytes(item.GetKey(), item.GetValue())
+		}
 	}
 	for _, p := range w.Pushes {
 		n += len(p)
@@ -44,16 +53,17 @@ func (tx *Tx) End() {
 // EffectBytesMax, it discards them and fails with VALUE_TOO_LARGE.
 func (tx *Tx) Keep() (*wire.Write, error) {
 	o := tx.over
-	w := &wire.Write{Pushes: tx.pushes, Timers: tx.timers, Sends: tx.sends, Close: tx.closes}
+	w := &wire.Write{Pushes: tx.pushes, Timers: tx.timers, Sends: tx.sends, Close: tx.closes, Collections: o.drafts.ownChanges()}
 	for key, b := range o.own {
 		w.Changes = append(w.Changes, &wire.Change{Key: key, Value: b.value, Delete: b.delete})
 	}
 	if EffectBytes(w) > EffectBytesMax {
 		tx.Discard()
-		return nil, wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a handler's changes, pushes, alarms and messages have at most %d bytes together", EffectBytesMax)
+		return nil, errEffectsTooLarge
 	}
 	slices.SortFunc(w.Changes, func(a, b *wire.Change) int { return strings.Compare(a.Key, b.Key) })
 	clear(o.own)
+	o.drafts.keep()
 	o.last, o.keptBytes, o.timers, o.closing = w.Changes, o.bytes, append(o.timers, tx.timers...), o.closing || tx.closes
 	if len(w.Changes) > 0 {
 		o.label = cmp.Or(tx.label, NewLabel())
@@ -64,7 +74,7 @@ func (tx *Tx) Keep() (*wire.Write, error) {
 // Discard drops the effects of a handler that has failed.
 func (tx *Tx) Discard() {
 	clear(tx.over.own)
-	tx.over.bytes = tx.over.keptBytes
+	tx.over.bytes, tx.over.drafts.own = tx.over.keptBytes, nil
 }
 
 // SetCause replaces the Client and Seq of the Fence, before a handler runs for another cause than the request's.

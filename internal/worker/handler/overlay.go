@@ -25,6 +25,7 @@ type Overlay struct {
 	timers  []*wire.TimerChange // of the finished handlers
 	member  *wire.MemberChange
 	closing bool
+	drafts  drafts
 }
 
 type buffered struct {

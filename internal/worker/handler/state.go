@@ -5,17 +5,21 @@ import (
 	"iter"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // State is one committed version of a session. A Tx and a View read their session through nothing else. It does not
 // change while a handler uses it, and its callers do not modify the values and messages that it returns.
 type State interface {
-	// Get returns the value at key, and whether there is one.
-	Get(key string) ([]byte, bool)
-	// Keys yields the keys that are not below from, in order, with their values.
-	Keys(from string) iter.Seq2[string, []byte]
+	// Ordered reads the session's keys.
+	state.Ordered
 	// Bytes returns the size of keys and timers, as it counts towards wire.StateBytesMax.
 	Bytes() int
+	// Collections describes the session's collections, sorted by name.
+	Collections() []*wire.Collection
+	// Items returns the items of one of these collections. It may wait briefly. If it fails, whoever runs the handler
+	// drops the outcome of the run.
+	Items(collection string) (state.Ordered, error)
 	// Timer returns the timer with an id, or nil.
 	Timer(id *wire.TimerID) *wire.Timer
 	// Timers yields all timers, in any order.

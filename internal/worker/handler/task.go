@@ -88,12 +88,7 @@ func (tx *Tx) CancelTask(name, key string) bool {
 
 // Task returns the progress of a task, and whether the session has it.
 func (v *View) Task(name, key string) (TaskProgress, bool) {
-	var a *wire.Timer
-	if v.tx != nil {
-		a = v.tx.Timer(wire.TaskTimer(name, key))
-	} else {
-		a = v.state.Timer(wire.TaskTimer(name, key))
-	}
+	a := v.timer(wire.TaskTimer(name, key))
 	state := a.GetState()
 	return TaskProgress{Attempts: state.GetAttempts(), Checkpoint: bytes.Clone(state.GetCheckpoint()), Outputs: state.GetCheckpointOutputs()}, a != nil
 }

@@ -32,6 +32,9 @@ type Tx struct {
 	sent   int // bytes of sends
 	closes bool
 	label  uint64 // the last result of NextLabel, or 0
+
+	itemChanges, itemBytes int // of all changes of items, also of those that later ones have replaced
+	reads                  readBudget
 }
 
 // Session is the session's id.
@@ -110,7 +113,7 @@ func (tx *Tx) put(key string, value []byte) error {
 	if tx.ended {
 		return errEnded
 	}
-	if len(key) == 0 || len(key) > wire.KeyBytesMax || !utf8.ValidString(key) {
+	if !IsKey(key) {
 		return ErrBadKey
 	}
 	if len(value) > wire.ValueBytesMax {

@@ -13,6 +13,7 @@ type View struct {
 	state State
 	label uint64
 	req   Request
+	reads readBudget
 }
 
 // NewView returns a view of state, which has the given label.

@@ -59,6 +59,26 @@ func (a *Attempt) SaveCheckpoint(value []byte) error {
 	return a.reporter.sendAfterOutputs(&wire.TaskReport{HasCheckpoint: true, Checkpoint: value})
 }
 
+// Read implements handler.Reader. Each read is a query of the session's current owner. It fails with TASK_SUPERSEDED
+// once the attempt has been replaced.
+func (a *Attempt) Read(r *wire.Read) (*wire.Page, error) {
+	r = proto.CloneOf(r)
+	r.Attempt = a.Ref
+	payload, err := proto.Marshal(r)
+	if err != nil {
+		return nil, handler.ErrBadKey // a string is not UTF-8
+	}
+	payload, err = a.reporter.cfg.Query(a, a.Session, wire.ReadMethod, payload)
+	switch page := new(wire.Page); {
+	case a.Err() != nil:
+		return nil, context.Cause(a)
+	case err != nil:
+		return nil, err
+	default:
+		return page, proto.Unmarshal(payload, page)
+	}
+}
+
 // reporter sends an attempt's reports, one at a time and in order.
 type reporter struct {
 	ctx    context.Context // ends when the attempt can report no more

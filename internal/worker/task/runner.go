@@ -54,6 +54,8 @@ type Config struct {
 	Meter  *meter.Meter
 	// Call runs a method on a session once, with retries, at its current owner.
 	Call func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
+	// Query is like Call for a query.
+	Query func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
 	// HasEnded is locate.Router.HasAttemptEnded. It is called only if there are several cells.
 	HasEnded func(ctx context.Context, session string, epoch uint64, attempt *wire.AttemptRef) bool
 	View     func(func(*store.Reader))

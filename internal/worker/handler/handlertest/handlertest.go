@@ -14,29 +14,50 @@ import (
 
 // Session is a handler.State in memory. The zero value is an empty session. It is not safe for concurrent use.
 type Session struct {
-	keys   map[string][]byte
-	timers []*wire.Timer
+	keys        values
+	collections []*wire.Collection
+	items       map[string]values // by collection
+	timers      []*wire.Timer
 	// Recorded and Attached are sorted by id.
 	Recorded []*wire.Member
 	Attached []handler.Member
 }
 
-// Get implements handler.State.
-func (s *Session) Get(key string) ([]byte, bool) {
-	value, ok := s.keys[key]
+// values implements state.Ordered.
+type values map[string][]byte
+
+func (v values) Get(key string) ([]byte, bool) {
+	value, ok := v[key]
 	return value, ok
 }
 
-// Keys implements handler.State.
-func (s *Session) Keys(from string) iter.Seq2[string, []byte] {
+func (v values) Keys(from string) iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
-		for _, key := range slices.Sorted(maps.Keys(s.keys)) {
-			if key >= from && !yield(key, s.keys[key]) {
+		for _, key := range slices.Sorted(maps.Keys(v)) {
+			if key >= from && !yield(key, v[key]) {
 				return
 			}
 		}
 	}
 }
+
+func (v values) change(key string, c handler.Change) {
+	if v[key] = c.GetValue(); c.GetDelete() {
+		delete(v, key)
+	}
+}
+
+// Get implements handler.State.
+func (s *Session) Get(key string) ([]byte, bool) { return s.keys.Get(key) }
+
+// Keys implements handler.State.
+func (s *Session) Keys(from string) iter.Seq2[string, []byte] { return s.keys.Keys(from) }
+
+// Collections implements handler.State.
+func (s *Session) Collections() []*wire.Collection { return s.collections }
+
+// Items implements handler.State.
+func (s *Session) Items(collection string) (state.Ordered, error) { return s.items[collection], nil }
 
 // Bytes implements handler.State.
 func (s *Session) Bytes() (n int) {
@@ -68,14 +89,21 @@ func (s *Session) RecordedMembers() iter.Seq[*wire.Member] { return slices.Value
 // AttachedMembers implements handler.State.
 func (s *Session) AttachedMembers() []handler.Member { return s.Attached }
 
-// Apply applies a Write's changes of keys and timers, at log time 0.
+// Apply applies a Write's changes of keys, items and timers, at log time 0.
 func (s *Session) Apply(w *wire.Write) {
 	if s.keys == nil {
-		s.keys = map[string][]byte{}
+		s.keys, s.items = values{}, map[string]values{}
 	}
 	for _, c := range w.GetChanges() {
-		if s.keys[c.GetKey()] = c.GetValue(); c.GetDelete() {
-			delete(s.keys, c.GetKey())
+		s.keys.change(c.GetKey(), c)
+	}
+	s.collections = state.CollectionsAfter(s.collections, w.GetCollections())
+	for _, c := range w.GetCollections() {
+		if c.GetClear() || s.items[c.GetName()] == nil {
+			s.items[c.GetName()] = values{}
+		}
+		for _, item := range c.GetItems() {
+			s.items[c.GetName()].change(item.GetKey(), item)
 		}
 	}
 	for _, c := range w.GetTimers() {

@@ -1,0 +1,121 @@
+package handler
+
+import (
+	"sync/atomic"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
+)
+
+// ReadItemsMax and ReadBytesMax bound the items that one run of a handler reads (D9). The read that passes a bound is
+// its last. A read that finds nothing counts as an item.
+const (
+	ReadItemsMax = 16_384
+	ReadBytesMax = 16 << 20
+)
+
+var errTooManyReads = wire.Errorf(wire.Code_TOO_MANY_ITEMS,
+	"a handler reads at most %d items, and %d bytes of them: continue in another call, or read in a task", ReadItemsMax, ReadBytesMax)
+
+// Reader reads keys and items of one session: it is a View, or the attempt of a task.
+type Reader interface {
+	// Read returns what r selects. The caller must not modify the values.
+	Read(r *wire.Read) (*wire.Page, error)
+}
+
+// readBudget counts the items that one run of a handler has read.
+type readBudget struct{ items, bytes atomic.Int64 }
+
+// readPage is state.ReadPage within the budget.
+func (b *readBudget) readPage(l *wire.Collection, from state.Ordered, r *wire.Read) (*wire.Page, error) {
+	if b.items.Load() >= ReadItemsMax || b.bytes.Load() >= ReadBytesMax {
+		return nil, errTooManyReads
+	}
+	page := state.ReadPage(l, from, r)
+	b.items.Add(int64(max(len(page.Items), 1)))
+	for _, item := range page.Items {
+		b.bytes.Add(int64(len(item.Key) + len(item.Value)))
+	}
+	return page, nil
+}
+
+// Read implements Reader. A read of items may wait briefly for the node's replica. It fails with BAD_KEY, BAD_REQUEST
+// or TOO_MANY_ITEMS. After any other error the run has no outcome, and the handler runs again.
+//
+// Keys are not paged, because all of them are no larger than wire.StateBytesMax.
+func (v *View) Read(r *wire.Read) (page *wire.Page, err error) {
+	id := CollectionID{r.GetCollection(), r.GetList()}
+	switch {
+	case r.GetKey() == "" && r.GetLimit() == 0:
+		return v.describeCollections(id)
+	case id.Name == "":
+		return v.readKeys(r), nil
+	case r.GetReverse() && !id.IsList:
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "only a list is read in reverse")
+	case v.tx != nil:
+		err = v.tx.withItems(id, func(l *wire.Collection, items state.Ordered) error {
+			page, err = v.tx.reads.readPage(l, items, r)
+			return err
+		})
+		return page, err
+	}
+	l, items := findCollection(v.state.Collections(), id.Name), state.Ordered(state.Empty{})
+	if err = id.check(l); err == nil && l != nil {
+		items, err = v.state.Items(id.Name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return v.reads.readPage(l, items, r)
+}
+
+// describeCollections describes all collections, and checks id if it has a name.
+func (v *View) describeCollections(id CollectionID) (*wire.Page, error) {
+	page := &wire.Page{Collections: v.Collections()}
+	if id.Name == "" {
+		return page, nil
+	}
+	return page, id.check(findCollection(page.Collections, id.Name))
+}
+
+// Collections describes the session's collections, sorted by name. The caller must not modify them.
+func (v *View) Collections() (all []*wire.Collection) {
+	tx := v.tx
+	if tx == nil {
+		return v.state.Collections()
+	}
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.ended {
+		return nil
+	}
+	for _, l := range tx.over.drafts.describeAll(tx.over.base) {
+		all = append(all, cloneCollection(l))
+	}
+	return all
+}
+
+func (v *View) readKeys(r *wire.Read) *wire.Page {
+	page := &wire.Page{}
+	if r.GetKey() == "" {
+		for key, value := range v.Scan(r.GetPrefix(), r.GetAfter()) {
+			page.Items = append(page.Items, &wire.Change{Key: key, Value: value})
+		}
+	} else if value, ok := v.Get(r.GetKey()); ok {
+		page.Items = []*wire.Change{{Key: r.GetKey(), Value: value}}
+	}
+	return page
+}
+
+// IsCurrentAttempt reports whether the session has the task of ref, and no other attempt has replaced that one.
+func (v *View) IsCurrentAttempt(ref *wire.AttemptRef) bool {
+	attempt := v.timer(ref.GetTask()).GetAttempt()
+	return attempt != nil && attempt.GetToken() == ref.GetToken()
+}
+
+func (v *View) timer(id *wire.TimerID) *wire.Timer {
+	if v.tx != nil {
+		return v.tx.Timer(id)
+	}
+	return v.state.Timer(id)
+}

@@ -1,0 +1,123 @@
+package worker
+
+import (
+	"time"
+
+	"github.com/tidwall/btree"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
+)
+
+// No row has the items of collections, so neither a move nor a failover depends on their size. An activation holds its own
+// changes that the local replica may lack, and reads all other items from a view of the replica; see contents.go.
+
+const (
+	// recentItemsBytesMax bounds the changes in recentItems (D5). It has room for several of the largest batches.
+	recentItemsBytesMax = 16 << 20
+	// recentItemsTime is how often an activation without calls drops the changes that its replica has.
+	recentItemsTime = time.Second
+)
+
+// recentItems holds an activation's committed changes to items until the local replica has applied them.
+type recentItems struct {
+	// base is the log index from which the replica has all items that byName lacks.
+	base   uint64
+	byName map[string]*recentCollection
+	copied map[string]itemLayer // nil until the first call of layers after a change
+	// isWatched is set while a timer will drop changes.
+	isWatched bool
+}
+
+type recentCollection struct {
+	recentChanges
+	cleared uint64 // the position of a clear that the replica may lack, or 0
+}
+
+// itemLayer is an immutable copy of a recentCollection.
+type itemLayer struct {
+	changes   *btree.Map[string, recentChange]
+	isCleared bool
+}
+
+// add adds the changes of a Write that was committed at a position.
+func (r *recentItems) add(changes []*wire.CollectionChange, position uint64) {
+	if r.copied = nil; r.byName == nil {
+		r.byName = map[string]*recentCollection{}
+	}
+	for _, c := range changes {
+		recent := r.byName[c.GetName()]
+		if c.GetClear() {
+			recent = &recentCollection{cleared: position}
+		} else if recent == nil {
+			recent = &recentCollection{}
+		}
+		r.byName[c.GetName()] = recent
+		for _, item := range c.GetItems() {
+			recent.add(item.GetKey(), item, position, state.EntryBytes(item.GetKey(), item.GetValue()))
+		}
+	}
+}
+
+// dropUpTo drops the changes up to a log index that the replica has applied.
+func (r *recentItems) dropUpTo(index uint64) {
+	r.base = max(r.base, index)
+	position := (index+1)<<store.PositionBits - 1
+	for name, recent := range r.byName {
+		before := len(recent.changes)
+		if recent.dropUpTo(position); len(recent.changes) < before {
+			r.copied = nil
+		}
+		if recent.cleared != 0 && recent.cleared <= position {
+			recent.cleared, r.copied = 0, nil
+		}
+		if len(recent.changes) == 0 && recent.cleared == 0 {
+			delete(r.byName, name)
+		}
+	}
+}
+
+// isFull reports whether no handler may run until the replica has applied more.
+func (r *recentItems) isFull() bool {
+	bytes := 0
+	for name, recent := range r.byName {
+		bytes += state.CollectionCharge(name) + recent.bytes
+	}
+	return bytes >= recentItemsBytesMax
+}
+
+// layers returns an immutable copy of the changes, by the name of their collection.
+func (r *recentItems) layers() map[string]itemLayer {
+	if r.copied == nil && len(r.byName) > 0 {
+		r.copied = make(map[string]itemLayer, len(r.byName))
+		for name, recent := range r.byName {
+			r.copied[name] = itemLayer{recent.latest.Copy(), recent.cleared != 0}
+		}
+	}
+	return r.copied
+}
+
+// dropAppliedItems drops the recent changes of items that the replica has. s.mu is held.
+func (s *session) dropAppliedItems() {
+	if r := &s.act.recentItems; len(r.byName) > 0 {
+		r.dropUpTo(s.w.appliedIndex())
+	}
+}
+
+// watchRecentItems frees the activation's recent changes of items even if no further call arrives. s.mu is held.
+func (s *session) watchRecentItems() {
+	act := s.act
+	if r := &act.recentItems; r.isWatched || len(r.byName) == 0 {
+		return
+	}
+	act.recentItems.isWatched = true
+	s.w.cfg.Clock.AfterFunc(recentItemsTime, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if act.recentItems.isWatched = false; s.act == act && s.w.ctx.Err() == nil {
+			s.dropAppliedItems()
+			s.watchRecentItems()
+		}
+	})
+}
