@@ -1,6 +1,13 @@
 package baton
 
-import "time"
+import (
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// TTLNever is the TTL of a session that lives until it is closed.
+const TTLNever = wire.TTLNever
 
 // OpenOptions describe a new session. The zero value is valid.
 type OpenOptions struct {
@@ -9,7 +16,7 @@ type OpenOptions struct {
 	ID string
 	// Secret is 32 bytes. By default it is random.
 	Secret []byte
-	// TTL is how long the session lives without a client: a second to 90 days, by default an hour.
+	// TTL is how long the session lives without a client: a second to 90 days, or [TTLNever]. The default is an hour.
 	TTL time.Duration
 	// Shared lets several clients attach at once.
 	Shared bool

@@ -6,6 +6,7 @@ import "context"
 // runs.
 type Limits struct {
 	ByteBudget ByteBudget `json:"byte_budget"`
+	DiskBudget ByteBudget `json:"disk_budget"`
 	LeaseUS    int64      `json:"lease_us"` // how long a lease lasts
 	// Identity bounds each user, by the name that the authorization returned, and Address each
 	// client address: an IPv4 address, or the first 64 bits of an IPv6 address.
@@ -34,6 +35,7 @@ type KeyQuota struct {
 // unchanged.
 type LimitsChange struct {
 	ByteBudget uint64 `json:"byte_budget,omitempty"` // in bytes
+	DiskBudget uint64 `json:"disk_budget,omitempty"` // in bytes
 	LeaseUS    int64  `json:"lease_us,omitempty"`    // 200 ms to 5 s
 	// Identity and Address replace quotas; nil: unchanged.
 	Identity *Quota `json:"identity,omitempty"`
@@ -48,7 +50,7 @@ func (a *Client) Limits(ctx context.Context) (Limits, error) {
 	return call(ctx, a, MethodLimits, struct{}{})
 }
 
-// SetLimits changes the cluster's limits, and returns all of them. The byte budget may be set
+// SetLimits changes the cluster's limits, and returns all of them. A budget may be set
 // below the current usage; sessions can then only shrink. It returns BAD_REQUEST if a value is
 // out of range.
 func (a *Client) SetLimits(ctx context.Context, c LimitsChange) (Limits, error) {

@@ -40,6 +40,7 @@ type Status struct {
 	Sessions   SessionTotal `json:"sessions"`
 	Keys       int          `json:"keys"` // of the Redis protocol
 	ByteBudget ByteBudget   `json:"byte_budget"`
+	DiskBudget ByteBudget   `json:"disk_budget"`
 	TimeJump   TimeJump     `json:"time_jump"`
 	Backup     BackupStatus `json:"backup,omitzero"` // zero if no node has a schedule
 	Nodes      []NodeStatus `json:"nodes"`
@@ -61,11 +62,13 @@ type SessionTotal struct {
 	Total     int `json:"total"`
 	Attached  int `json:"attached"`
 	Migrating int `json:"migrating"`
+	Asleep    int `json:"asleep"` // idle, and without an owner until they are needed
 	// Unreadable sessions have no owner, because their state version is above that of all active nodes.
 	Unreadable int `json:"unreadable"`
 }
 
-// ByteBudget holds the total size of all sessions and keys, and its limit, in bytes.
+// ByteBudget holds the use and the limit of a budget, in bytes. The disk budget counts all sessions, their items and
+// the Redis keys. The byte budget leaves out sleeping sessions and items.
 type ByteBudget struct {
 	Used  uint64 `json:"used"`
 	Limit uint64 `json:"limit"`
@@ -185,13 +188,14 @@ type Member struct {
 type SessionInfo struct {
 	ID           string `json:"id"`
 	Cell         string `json:"cell,omitempty"`
-	Owner        string `json:"owner"` // node name, empty: none that is valid
+	Owner        string `json:"owner"`  // node name, empty: none that is valid
+	Asleep       bool   `json:"asleep"` // it is idle, and gets an owner when it is needed
 	Incarnation  uint64 `json:"incarnation"`
 	Epoch        uint64 `json:"epoch"`
 	Identity     string `json:"identity"` // of the client that opened it, empty: not known
 	Attached     int    `json:"attached"`
-	TTLS         int64  `json:"ttl_s"`
-	ExpiresInS   int64  `json:"expires_in_s"` // -1 while a client is attached or an alarm is set
+	TTLS         int64  `json:"ttl_s"`        // -1: never
+	ExpiresInS   int64  `json:"expires_in_s"` // -1 while a client is attached or an alarm is set, or if TTLS is -1
 	Bytes        uint64 `json:"bytes"`
 	NextSeq      uint64 `json:"next_seq"`  // of the client instance attached last
 	AckedSeq     uint64 `json:"acked_seq"` // the highest acknowledged one

@@ -28,7 +28,9 @@ func newLimitsCmd(con *console) *cobra.Command {
 
 func printLimits(con *console, l admin.Limits) {
 	con.print(l, func(w io.Writer) {
-		fmt.Fprintf(w, "%-18s %s, %s used\n%-18s %s\n", "byte-budget", formatSize(l.ByteBudget.Limit), formatSize(l.ByteBudget.Used), "lease", formatMicros(l.LeaseUS))
+		fmt.Fprintf(w, "%-18s %s, %s used\n", "byte-budget", formatSize(l.ByteBudget.Limit), formatSize(l.ByteBudget.Used))
+		fmt.Fprintf(w, "%-18s %s, %s used\n", "disk-budget", formatSize(l.DiskBudget.Limit), formatSize(l.DiskBudget.Used))
+		fmt.Fprintf(w, "%-18s %s\n", "lease", formatMicros(l.LeaseUS))
 		for _, q := range quotas {
 			fmt.Fprintf(w, "%-18s %s\n", q.name, q.format(*q.field(&l)))
 		}
@@ -45,9 +47,10 @@ func newLimitsSetCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set NAME VALUE",
 		Short: "Change a limit while the cluster runs",
-		Long: "byte-budget is the total size of all sessions, in bytes or with a unit (MB, GiB). If it is set below their\n" +
-			"current size, they may only shrink. lease is how long leases last, 200ms to 5s: a shorter one makes\n" +
-			"failover faster, and bears shorter pauses and elections.\n\n" +
+		Long: "disk-budget is the total size of all sessions, their items and the Redis keys, in bytes or with a unit (MB,\n" +
+			"GiB). byte-budget bounds the part that takes memory: it leaves out sleeping sessions and items. If a budget\n" +
+			"is set below the current size, sessions may only shrink. lease is how long leases last, 200ms to 5s: a\n" +
+			"shorter one makes failover faster, and bears shorter pauses and elections.\n\n" +
 			"identity-sessions, identity-bytes and identity-opens bound each user, by the name that the\n" +
 			"authorization returned: the sessions that it has opened, the bytes in them, and how many it may open or\n" +
 			"resume within a second at each node. address-sessions, address-bytes and address-opens do so for each\n" +
@@ -125,6 +128,8 @@ func parseLimitsChange(name, value string, now admin.Limits) (c admin.LimitsChan
 	switch name {
 	case "byte-budget":
 		c.ByteBudget, err = parseSize(value)
+	case "disk-budget":
+		c.DiskBudget, err = parseSize(value)
 	case "lease":
 		var d time.Duration
 		if d, err = time.ParseDuration(value); err != nil || d < time.Microsecond {

@@ -48,7 +48,7 @@ func newSessionOpenCmd(con *console) *cobra.Command {
 	var (
 		u        clientFlags
 		id, node string
-		ttl      time.Duration
+		ttl      = ttlFlag(time.Hour)
 		shared   bool
 	)
 	cmd := &cobra.Command{
@@ -60,7 +60,7 @@ func newSessionOpenCmd(con *console) *cobra.Command {
 	u.addFlags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&id, "id", "", "the session's id (default: random)")
-	f.DurationVar(&ttl, "ttl", time.Hour, "how long it lives while nobody is attached")
+	f.Var(&ttl, "ttl", "how long it lives while nobody is attached, or never")
 	f.StringVar(&node, "node", "", "open it on this node")
 	f.BoolVar(&shared, "shared", false, "let several clients attach at once")
 	f.StringVar(&u.secretFile, "secret-file", "", "file with a secret of your own; - is standard input (default: BATON_SECRET, else a random one)")
@@ -73,7 +73,7 @@ func newSessionOpenCmd(con *console) *cobra.Command {
 			}
 		}
 		if ttl <= 0 {
-			return usageError{fmt.Errorf("--ttl must be positive, not %v", ttl), "baton session open"}
+			return usageError{fmt.Errorf("--ttl must be positive, not %v", &ttl), "baton session open"}
 		}
 		if id == "" {
 			id = newRandomID()
@@ -85,7 +85,7 @@ func newSessionOpenCmd(con *console) *cobra.Command {
 		defer c.Close()
 		ctx, cancel := context.WithTimeout(ctx, u.timeout)
 		defer cancel()
-		s, err := c.Open(ctx, baton.OpenOptions{ID: id, Secret: secret, TTL: ttl, Shared: shared, Node: node})
+		s, err := c.Open(ctx, baton.OpenOptions{ID: id, Secret: secret, TTL: time.Duration(ttl), Shared: shared, Node: node})
 		if err != nil {
 			return err
 		}
@@ -348,4 +348,20 @@ func newSessionCloseCmd(con *console) *cobra.Command {
 		printClosed(con, s.ID())
 		return nil
 	})
+}
+
+// ttlFlag is a flag value that is a duration, or "never".
+type ttlFlag time.Duration
+
+func (f *ttlFlag) String() string { return time.Duration(*f).String() }
+
+func (f *ttlFlag) Type() string { return "duration" }
+
+func (f *ttlFlag) Set(text string) (err error) {
+	d := baton.TTLNever
+	if text != "never" {
+		d, err = time.ParseDuration(text)
+	}
+	*f = ttlFlag(d)
+	return err
 }

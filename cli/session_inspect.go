@@ -166,7 +166,7 @@ func listSessions(ctx context.Context, con *console, a *admin.Client, timeout ti
 		if con.global.json {
 			con.printJSON(s)
 		} else {
-			rows = append(rows, []string{s.Cell, s.ID, s.Owner, formatInt(s.Epoch), formatInt(s.Attached), formatExpiry(s), formatSize(s.Bytes)})
+			rows = append(rows, []string{s.Cell, s.ID, formatOwner(s, ""), formatInt(s.Epoch), formatInt(s.Attached), formatSeconds(s.ExpiresInS), formatSize(s.Bytes)})
 		}
 	}
 	if !con.global.json {
@@ -178,11 +178,19 @@ func listSessions(ctx context.Context, con *console, a *admin.Client, timeout ti
 	return nil
 }
 
-func formatExpiry(s admin.SessionInfo) string {
-	if s.ExpiresInS < 0 {
+// formatOwner returns the name of a session's owner, or lost if the session waits for one.
+func formatOwner(s admin.SessionInfo, lost string) string {
+	if s.Asleep {
+		return "(asleep)"
+	}
+	return cmp.Or(s.Owner, lost)
+}
+
+func formatSeconds(n int64) string {
+	if n < 0 {
 		return "never"
 	}
-	return (time.Duration(s.ExpiresInS) * time.Second).String()
+	return (time.Duration(n) * time.Second).String()
 }
 
 func newSessionShowCmd(con *console) *cobra.Command {
@@ -200,7 +208,7 @@ func newSessionShowCmd(con *console) *cobra.Command {
 
 func printSessionText(w io.Writer, s admin.SessionInfo) {
 	fmt.Fprintf(w, "session %s\nowner %s (incarnation %d), epoch %d\nattached %d, ttl %s, expires in %s\n",
-		s.ID, cmp.Or(s.Owner, "none"), s.Incarnation, s.Epoch, s.Attached, time.Duration(s.TTLS)*time.Second, formatExpiry(s))
+		s.ID, formatOwner(s, "none"), s.Incarnation, s.Epoch, s.Attached, formatSeconds(s.TTLS), formatSeconds(s.ExpiresInS))
 	fmt.Fprintf(w, "%s, next seq %d, acknowledged %d, migration %d, state %s\n", formatSize(s.Bytes), s.NextSeq, s.AckedSeq, s.Migration, s.StateHash)
 	if s.Cell != "" {
 		fmt.Fprintf(w, "in cell %s\n", s.Cell)

@@ -47,7 +47,7 @@ func printSnapshotText(w io.Writer, i server.SnapshotInfo) {
 		fmt.Fprintf(w, "cell         %s\nslots        %s\n", i.Cell, cmp.Or(strings.Join(i.Slots, ", "), "none"))
 	}
 	fmt.Fprintf(w, "cluster      %s\nindex        %d\nepoch        %d\nsessions     %d, %d attached, %d migrating\nRedis keys   %d\nstate        %s of %s\nworkers      %s\nhash         %s\n",
-		i.ClusterID, i.Index, i.Epoch, i.Sessions, i.Attached, i.Migrations, i.Keys, formatSize(i.ByteBudget.Used), formatSize(i.ByteBudget.Limit), strings.Join(i.Workers, ", "), i.StateHash)
+		i.ClusterID, i.Index, i.Epoch, i.Sessions, i.Attached, i.Migrations, i.Keys, formatSize(i.DiskBudget.Used), formatSize(i.DiskBudget.Limit), strings.Join(i.Workers, ", "), i.StateHash)
 	if i.Bytes > 0 {
 		fmt.Fprintf(w, "file         %s\n", formatSize(uint64(i.Bytes)))
 	}
@@ -138,7 +138,8 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 	f.BoolVar(&c.InitPKI, "init", false, "create a new CA, by default in --data, as start --init does; then start the node with --init")
 	f.StringVar(&c.Name, "name", "", "the first node's name; PKI holds NAME.crt and NAME.key")
 	f.StringVar(&c.MgmtAddr, "mgmt-addr", "", "HOST:PORT at which other nodes will reach its management port")
-	f.Var((*sizeFlag)(&c.ByteBudget), "byte-budget", "total size of all sessions of the new cluster, for example 8GiB (0: as in the backup)")
+	f.Var((*sizeFlag)(&c.ByteBudget), "byte-budget", "total size of the new cluster's awake sessions and Redis keys, for example 8GiB (0: as in the backup)")
+	f.Var((*sizeFlag)(&c.DiskBudget), "disk-budget", "total size of all its sessions, items and Redis keys, for example 100GiB (0: as in the backup)")
 	f.StringVar(&c.Cell, "cell", "", "the cell to restore, if the cluster has several (default: that of the file, or first)")
 	f.StringVar(&c.ClusterID, "cluster-id", "", "restore a cell into this cluster: the backup's own, in which it replaces the cell, or the new cluster of the first cell")
 	f.BoolVar(&c.Empty, "empty", false, "restore --cell without its sessions, from the backup of another cell")

@@ -24,29 +24,29 @@ import (
 
 // startFlags are the settings of a node.
 type startFlags struct {
-	name, cell, data, userAddr, mgmtAddr        string
-	advertiseHost, advertiseUser, advertiseMgmt string
-	http, pki, zone, profile, app, logLevel     string
-	join, voterNames                            []string
-	init                                        bool
-	expect, targetVoters                        int
-	replaceAfter                                time.Duration
-	roles                                       []string
-	capacity, byteBudget                        uint64
-	confirmedReads, spread                      bool
-	lease, handlerTimeout, taskGrace            time.Duration
-	joinTokenFile                               string
-	tuneScheduler, supervise                    bool
-	web                                         bool
-	webCert, webKey, webPage, webURL            string
-	trace                                       traceFlags
-	backup                                      backupFlags
-	webOrigins                                  []string
-	redis                                       redisFlags
-	auth, authIssuer, authAudience              string
-	authSessions                                []string
-	userRate                                    rateFlag
-	authExpire                                  bool
+	name, cell, data, userAddr, mgmtAddr         string
+	advertiseHost, advertiseUser, advertiseMgmt  string
+	http, pki, zone, profile, app, logLevel      string
+	join, voterNames                             []string
+	init                                         bool
+	expect, targetVoters                         int
+	replaceAfter                                 time.Duration
+	roles                                        []string
+	capacity, byteBudget, diskBudget             uint64
+	confirmedReads, spread                       bool
+	lease, handlerTimeout, taskGrace, sleepAfter time.Duration
+	joinTokenFile                                string
+	tuneScheduler, supervise                     bool
+	web                                          bool
+	webCert, webKey, webPage, webURL             string
+	trace                                        traceFlags
+	backup                                       backupFlags
+	webOrigins                                   []string
+	redis                                        redisFlags
+	auth, authIssuer, authAudience               string
+	authSessions                                 []string
+	userRate                                     rateFlag
+	authExpire                                   bool
 }
 
 const (
@@ -145,7 +145,9 @@ func (s *startFlags) addWebFlags(f *pflag.FlagSet) {
 func (s *startFlags) addTuningFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.profile, "profile", defaultProfile, "timing: local, lan or wan")
 	f.DurationVar(&s.lease, "lease", 0, "how long leases last, 200ms to 5s, set by the first leader; then see baton limits set (0: as the profile has it)")
-	f.Var((*sizeFlag)(&s.byteBudget), "byte-budget", "total size of all sessions, for example 8GiB, set by the first leader (0: the default)")
+	f.Var((*sizeFlag)(&s.byteBudget), "byte-budget", "total size of the awake sessions and Redis keys, for example 8GiB, set by the first leader (0: the default)")
+	f.Var((*sizeFlag)(&s.diskBudget), "disk-budget", "total size of all sessions, items and Redis keys, for example 100GiB, set by the first leader (0: the default)")
+	f.DurationVar(&s.sleepAfter, "sleep-after", server.SleepAfterDefault, "how long a session is idle before it sleeps without an owner (negative: never)")
 	f.BoolVar(&s.confirmedReads, "confirmed-reads", false, "have every read confirmed by a majority of the voters: where a hypervisor stops machines without their noticing, on every node")
 	f.BoolVar(&s.spread, "spread", true, "while this node leads, move sessions gradually to nodes that have less than their share; set it alike on all nodes")
 	f.BoolVar(&s.tuneScheduler, "tune-scheduler", true, "restart this process once with GODEBUG=schedtrace, which saves a sixth of its processor time")
@@ -352,7 +354,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 		AdvertiseHost: s.advertiseHost, AdvertiseUser: s.advertiseUser, AdvertiseMgmt: s.advertiseMgmt, PKI: s.pki, Zone: s.zone, Profile: s.profile,
 		HTTPAddr: s.http, TargetVoters: s.targetVoters, ReplaceDeadAfter: s.replaceAfter, NoSpreading: !s.spread,
 		Join: s.join, Expect: s.expect, Mux: mux, ByteBudget: s.byteBudget, ConfirmedReads: s.confirmedReads, UserRate: int64(s.userRate),
-		Lease: s.lease, HandlerTimeout: s.handlerTimeout, TaskGrace: s.taskGrace,
+		Lease: s.lease, HandlerTimeout: s.handlerTimeout, TaskGrace: s.taskGrace, SleepAfter: s.sleepAfter, DiskBudget: s.diskBudget,
 		Web:      s.webConfig(p.page),
 		OnKill:   func() { os.Exit(killedCode) },
 		NonVoter: !slices.Contains(s.roles, "server"), Capacity: s.capacity, Version: p.version(),

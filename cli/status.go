@@ -134,8 +134,10 @@ func printStatus(con *console, st admin.Status) {
 		} else {
 			fmt.Fprintln(w, formatRaftStatus(st))
 		}
-		fmt.Fprintf(w, "sessions %d (%d attached, %d moving), Redis keys %d, %s of %s\n",
-			st.Sessions.Total, st.Sessions.Attached, st.Sessions.Migrating, st.Keys, formatSize(st.ByteBudget.Used), formatSize(st.ByteBudget.Limit))
+		fmt.Fprintf(w, "sessions %d (%d attached, %d moving, %d asleep), Redis keys %d\n",
+			st.Sessions.Total, st.Sessions.Attached, st.Sessions.Migrating, st.Sessions.Asleep, st.Keys)
+		fmt.Fprintf(w, "byte budget %s of %s, disk budget %s of %s\n",
+			formatSize(st.ByteBudget.Used), formatSize(st.ByteBudget.Limit), formatSize(st.DiskBudget.Used), formatSize(st.DiskBudget.Limit))
 		if st.Backup.Target != "" {
 			fmt.Fprintln(w, formatBackupStatus(st.Backup, time.Now()))
 		}

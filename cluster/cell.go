@@ -268,6 +268,7 @@ func (f *cellFinder) serveAddCell(ctx context.Context, req *wire.AddCell) (*wire
 	c.fsm.View(func(st *store.Reader) {
 		row, cells := st.Cluster(), st.Cells()
 		begin.ClusterId, begin.ByteBudget, begin.FeatureLevel = row.GetClusterId(), row.GetByteBudget(), st.FeatureLevel()
+		begin.DiskBudget = row.GetDiskBudget()
 		begin.LeaseUs = uint64(st.LeaseDuration().Microseconds())
 		roster.ClockUs += cells.OpenClockOffsetUS()
 		roster.Records = append([]*wire.CellRecord{cells.Record(wire.FirstCell)}, cells.Others()...)

@@ -237,7 +237,7 @@ func (c *Config) newClusterEntry() ([]*wire.Command, error) {
 		return nil, err
 	}
 	cmds := []*wire.Command{{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
-		ClusterId: id, ByteBudget: c.ByteBudget, FeatureLevel: wire.FeatureLevel,
+		ClusterId: id, ByteBudget: c.ByteBudget, DiskBudget: c.DiskBudget, FeatureLevel: wire.FeatureLevel,
 		LeaseUs: uint64(c.Lease / time.Microsecond),
 	}}}}
 	if c.Birth == nil {

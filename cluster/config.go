@@ -65,9 +65,9 @@ type Config struct {
 	// nil without gossip.
 	Where func(id string) string
 	Disk  raftlog.Disk // nil: raftlog.WALDisk{}
-	// ByteBudget bounds the total size of all sessions. The first leader commits
-	// it to the replicated state. The default is wire.ByteBudgetDefault.
-	ByteBudget uint64
+	// ByteBudget and DiskBudget are the budgets of a new cluster, which its first leader commits.
+	// The defaults are wire.ByteBudgetDefault and wire.DiskBudgetDefault.
+	ByteBudget, DiskBudget uint64
 	// Birth, if set, returns further commands to commit together with a new
 	// cluster's id. A further cell does not call it.
 	Birth func(clusterID []byte) ([]*wire.Command, error)

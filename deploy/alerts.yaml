@@ -46,6 +46,9 @@ groups:
       - alert: BatonIsFull
         expr: max by (job, cell) (baton_byte_budget_bytes{what="used"}) / max by (job, cell) (baton_byte_budget_bytes{what="limit"}) > 0.8
         annotations: { summary: "Over 80 % of the byte budget is used. Past it writes are refused: see baton limits set --help." }
+      - alert: BatonDiskBudgetIsFull
+        expr: max by (job, cell) (baton_disk_budget_bytes{what="used"}) / max by (job, cell) (baton_disk_budget_bytes{what="limit"}) > 0.8
+        annotations: { summary: "Over 80 % of the disk budget is used. Past it writes are refused: see baton limits set --help." }
       - alert: BatonKeysAreFull
         expr: max by (job, cell, prefix) (baton_key_quota_bytes{what="used"}) / max by (job, cell, prefix) (baton_key_quota_bytes{what="limit"}) > 0.8
         annotations: { summary: "The Redis keys {{ $labels.prefix }}* use over 80 % of their limit. Past it writes are refused: see baton limits set --help." }

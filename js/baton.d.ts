@@ -33,8 +33,8 @@ export interface Options {
 export interface OpenOptions extends Options {
   /** Default: a generated one, which every user with a JSON Web Token may open. Pages of insecure origins get a random one instead. */
   id?: string
-  /** Seconds that the session outlives its last client. Default: an hour. */
-  ttl?: number
+  /** Seconds that the session outlives its last client: up to 90 days, or 'never'. Default: an hour. */
+  ttl?: number | 'never'
   /** Several clients may attach at the same time, each with the ticket. */
   shared?: boolean
 }

@@ -306,7 +306,7 @@ class Session {
 
   constructor(nodes, opt, known) {
     expect('id', opt.id, 'string')
-    expect('ttl', opt.ttl, 'number')
+    if (opt.ttl !== 'never') expect('ttl', opt.ttl, 'number')
     expect('timeout', opt.timeout, 'number')
     this.#opt = { ...opt, shared: !!opt.shared }
     if (opt.credentials && typeof opt.credentials !== 'function') this.#credentials = bytesOf(opt.credentials)
@@ -797,7 +797,7 @@ class Session {
     return new Promise(done => {
       const opening = this.#nonce && !this.#attached && !relayTo, relay = this.#far || !!relayTo
       const r = new Route(url, this.#opt, opening
-        ? { [OPEN]: { 1: 1, 3: this.#id, 4: this.#secret, 5: this.#nonce, 6: this.#instance, 7: Math.min(Math.ceil((this.#opt.ttl ?? 0) * 1e6), 1e15), 8: this.#opt.shared, 9: this.#openCopies++ > 0, 60: this.#credentials } }
+        ? { [OPEN]: { 1: 1, 3: this.#id, 4: this.#secret, 5: this.#nonce, 6: this.#instance, 7: this.#opt.ttl === 'never' ? 7884e12 : Math.min(Math.ceil((this.#opt.ttl ?? 0) * 1e6), 1e15), 8: this.#opt.shared, 9: this.#openCopies++ > 0, 60: this.#credentials } }
         : this.#attach({ 11: relay, 12: relayTo, 15: stand && !relay }), this.#on)
       r.relay = relay
       r.done = got => {

@@ -50,7 +50,8 @@ type AuthRequest struct {
 	// The client sends the same credentials again; if they are refused, it
 	// fetches new credentials once.
 	Previous *Identity
-	// TTL and Shared are the options of a session to be opened. A TTL of 0 is the default.
+	// TTL and Shared are the options of a session to be opened. A TTL of 0 is the default, and
+	// [baton.TTLNever] is the longest.
 	TTL    time.Duration
 	Shared bool
 	// GeneratedID reports that the client library chose the id of a session to be
@@ -148,7 +149,7 @@ func (a *authorizer) admit(st *rpcnet.Stream, first *wire.ClientFrame) (who work
 	case open != nil:
 		r.Credentials, r.Session, r.Permission = open.GetCredentials(), open.GetSession(), baton.PermitClose
 		r.Shared, r.GeneratedID = open.GetShared(), r.Session == wire.GeneratedID(open.GetNonce())
-		r.TTL = time.Duration(min(open.GetTtlUs(), uint64(wire.TTLMax/time.Microsecond))) * time.Microsecond
+		r.TTL = time.Duration(min(open.GetTtlUs(), wire.TTLNeverUS)) * time.Microsecond
 		open.Credentials = nil // the frame stays in memory as long as the stream
 		who, err = a.admitNew(st.Context(), r)
 	case attach != nil:

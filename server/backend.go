@@ -16,7 +16,8 @@ type SessionOptions struct {
 	ID string
 	// Secret is 32 bytes. By default it is random.
 	Secret []byte
-	// TTL is how long the session lives without a client: a second to 90 days, by default an hour.
+	// TTL is how long the session lives without a client: a second to 90 days, or [baton.TTLNever]. The default
+	// is an hour.
 	TTL time.Duration
 	// Shared lets several clients attach at once.
 	Shared bool

@@ -168,9 +168,15 @@ type Config struct {
 	// whole cluster: a node that restarts with another value changes it, as
 	// admin.Client.SetLimits does.
 	Lease time.Duration
-	// ByteBudget bounds the total size of all sessions, in bytes. Like Lease, it
-	// applies to the whole cluster.
+	// ByteBudget bounds the total size of the awake sessions, without the items of their collections, and of the
+	// Redis keys, in bytes. Like Lease, it applies to the whole cluster.
 	ByteBudget uint64
+	// DiskBudget is like ByteBudget, but also counts sleeping sessions and items.
+	DiskBudget uint64
+	// SleepAfter is how long a session of this node is idle before it sleeps. It then has no owner and takes no memory,
+	// until a client, a call, a message or an alarm wakes it. A session with live state stays awake; see [Mux.OnFreeze].
+	// Near ByteBudget sessions sleep sooner. 0: a minute; negative: never.
+	SleepAfter time.Duration
 	// Backups, if set, makes the cluster write backups on a schedule.
 	Backups *Backups
 	// Mux holds the application's handlers. The default is KV().
@@ -197,8 +203,9 @@ type Config struct {
 	Disk Disk
 }
 
-// The defaults of Config.HandlerTimeout and Config.TaskGrace.
+// The defaults of Config.SleepAfter, Config.HandlerTimeout and Config.TaskGrace.
 const (
+	SleepAfterDefault     = time.Minute
 	HandlerTimeoutDefault = 10 * time.Second
 	TaskGraceDefault      = 90 * time.Second
 )
@@ -264,6 +271,7 @@ func (c *Config) setDefaults() {
 		c.Authorize = noAuthorize
 	}
 	c.HandlerTimeout = max(cmp.Or(c.HandlerTimeout, HandlerTimeoutDefault), 0)
+	c.SleepAfter = cmp.Or(c.SleepAfter, SleepAfterDefault)
 	c.TaskGrace = cmp.Or(c.TaskGrace, TaskGraceDefault)
 	c.ReplaceDeadAfter = cmp.Or(c.ReplaceDeadAfter, cluster.ReplaceAfterDefault)
 	if c.UserRate == 0 {

@@ -23,12 +23,19 @@ type clusterLimit struct {
 	readable   func(uint64) string
 }
 
-func clusterLimits(leaseUS, byteBudget, initialLeaseUS uint64) []clusterLimit {
+func clusterLimits(leaseUS, byteBudget, diskBudget, initialLeaseUS uint64) []clusterLimit {
 	return []clusterLimit{{
 		name: "byte-budget", configured: byteBudget, initial: wire.ByteBudgetDefault,
 		inForce: func(st *store.Reader) uint64 { return st.Cluster().GetByteBudget() },
 		command: func(by string) *wire.Command {
 			return &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: byteBudget, By: by}}}
+		},
+		readable: func(v uint64) string { return fmt.Sprint(v) },
+	}, {
+		name: "disk-budget", configured: diskBudget, initial: wire.DiskBudgetDefault,
+		inForce: func(st *store.Reader) uint64 { return st.Cluster().GetDiskBudget() },
+		command: func(by string) *wire.Command {
+			return &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{DiskBudget: diskBudget, By: by}}}
 		},
 		readable: func(v uint64) string { return fmt.Sprint(v) },
 	}, {
@@ -49,7 +56,7 @@ const limitsFile = "limits.json"
 // configured with them, so that a different value in that node's configuration changes them.
 func rememberLimits(lock *cluster.DirLock, st *store.Reader) error {
 	configured := map[string]uint64{}
-	for _, l := range clusterLimits(0, 0, 0) {
+	for _, l := range clusterLimits(0, 0, 0, 0) {
 		configured[l.name] = l.inForce(st)
 	}
 	return lock.WriteFile(limitsFile, configured)
@@ -90,7 +97,7 @@ func (n *Node) applyLimits(ctx context.Context) error {
 	}
 	initial := n.cfg
 	initial.Lease = 0
-	for _, l := range clusterLimits(uint64(n.cfg.Lease.Microseconds()), n.cfg.ByteBudget, uint64(initial.leaseDuration().Microseconds())) {
+	for _, l := range clusterLimits(uint64(n.cfg.Lease.Microseconds()), n.cfg.ByteBudget, n.cfg.DiskBudget, uint64(initial.leaseDuration().Microseconds())) {
 		var inForce uint64
 		var isNew bool
 		n.cluster.FSM().View(func(st *store.Reader) { inForce, isNew = l.inForce(st), st.Worker(n.id) == nil })

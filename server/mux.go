@@ -165,11 +165,12 @@ func (m *Mux) OnAlarm(h func(tx *Tx, name string, payload []byte) error) {
 //
 //   - [EndClosed] and [EndExpired]: the session is over.
 //   - [EndMoved]: the session moved to another node as planned, after OnFreeze.
+//   - [EndAsleep]: the session was idle, and sleeps; see [Config.SleepAfter].
 //   - [EndLost]: the cluster took the session from this node, because the node seemed dead
 //     or was cut off. A handler whose Context has ended may still run.
 //   - [EndStopped]: this node stops, and no other node had taken the session.
 //
-// It does not run when a client leaves a session that lives on, nor when the process is
+// It does not run at once when a client leaves a session that lives on, nor when the process is
 // killed. It runs soon after the node has learned of the end. If the same node becomes the
 // owner again, the hook returns before the session is served, or after five seconds.
 func (m *Mux) OnEnd(hook func(session string, why EndReason)) {
@@ -185,6 +186,7 @@ const (
 	EndClosed  = EndReason(handler.EndClosed)
 	EndExpired = EndReason(handler.EndExpired)
 	EndMoved   = EndReason(handler.EndMoved)
+	EndAsleep  = EndReason(handler.EndAsleep)
 	EndLost    = EndReason(handler.EndLost)
 	EndStopped = EndReason(handler.EndStopped)
 )

@@ -327,7 +327,7 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 		Voter: !n.cfg.NonVoter, Profile: cluster.Profile(n.cfg.profile()), Network: n.cfg.Network, Clock: n.cfg.Clock,
 		Mgmt: n.mgmt, Peers: n.peers, Services: n.services, RaftDial: tlsDialer(n.cfg.Network, n.identity, rpcnet.ALPNRaft),
 		Alive: n.members.Alive, Where: n.members.AddrIfAlive,
-		Disk: n.cfg.Disk, ByteBudget: n.cfg.ByteBudget, Lease: n.cfg.leaseDuration(), ConfirmedReads: n.cfg.ConfirmedReads,
+		Disk: n.cfg.Disk, ByteBudget: n.cfg.ByteBudget, DiskBudget: n.cfg.DiskBudget, Lease: n.cfg.leaseDuration(), ConfirmedReads: n.cfg.ConfirmedReads,
 		Birth: func(id []byte) ([]*wire.Command, error) { return keyring.FirstGeneration(n.identity, id) },
 		Log:   n.cfg.Log, OnFatal: n.fail, OnIsolated: n.onIsolated,
 	})
@@ -379,7 +379,7 @@ func (n *Node) openWorker(context.Context) error {
 	})
 	n.onClose.add(n.tasks.Close)
 	n.worker = worker.New(worker.Config{
-		Tasks: n.tasks, SourceCells: n.cells, HandlerTimeout: n.cfg.HandlerTimeout, Meter: n.meter, Tracer: n.cfg.tracer(),
+		Tasks: n.tasks, SourceCells: n.cells, HandlerTimeout: n.cfg.HandlerTimeout, SleepAfter: n.cfg.SleepAfter, Meter: n.meter, Tracer: n.cfg.tracer(),
 		ID: n.id, Self: n.nodeInfo, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
 		Cells: n.cells, App: handlers, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, Alive: n.liveness.alive,

@@ -34,6 +34,7 @@ type SnapshotInfo struct {
 	Keys         int              `json:"keys"`       // Redis keys
 	Workers      []string         `json:"workers"`
 	ByteBudget   admin.ByteBudget `json:"byte_budget"`
+	DiskBudget   admin.ByteBudget `json:"disk_budget"`
 	Bytes        int64            `json:"bytes,omitempty"` // the size of the backup file
 	// Cell is the name of the cell whose state this is, and Slots its slots, as ranges such as "0-2047". Both are
 	// empty if the cluster has never had a second cell.
@@ -48,7 +49,7 @@ func snapshotInfo(s *store.Store) SnapshotInfo {
 	info := SnapshotInfo{
 		ClusterID: hex.EncodeToString(row.GetClusterId()), Index: s.Index(), LogTimeUS: s.TimeUS(), Epoch: s.Epochs(),
 		FeatureLevel: row.GetFeatureLevel(), StateHash: fmt.Sprintf("%016x", s.Hash()), Sessions: counts.Sessions, Attached: counts.Attached,
-		Migrations: counts.Migrating, Workers: []string{}, ByteBudget: budgetOf(s),
+		Migrations: counts.Migrating, Workers: []string{}, ByteBudget: budgetOf(s.ByteBudget()), DiskBudget: budgetOf(s.DiskBudget()),
 	}
 	info.Keys, _ = s.KeyCount()
 	record := s.Cells().Own()
@@ -119,8 +120,8 @@ type NewCluster struct {
 	// address, for Restore. Recover reads them from the data directory.
 	Name, MgmtAddr string
 	By             string // the operator's name, which is recorded
-	// ByteBudget is the new cluster's byte budget; 0 keeps the former value.
-	ByteBudget uint64
+	// ByteBudget and DiskBudget are the new cluster's budgets; 0 keeps the former value.
+	ByteBudget, DiskBudget uint64
 
 	// The remaining fields are for Restore in a cluster of several cells.
 
@@ -305,7 +306,7 @@ func (c NewCluster) recovery() store.Recovery {
 		by = "an operator"
 	}
 	now := env.OSClock{}.Wall().UnixMicro()
-	return store.Recovery{Floor: max(c.EpochFloor, uint64(max(now, 0))), WallUS: now, By: by, ByteBudget: c.ByteBudget}
+	return store.Recovery{Floor: max(c.EpochFloor, uint64(max(now, 0))), WallUS: now, By: by, ByteBudget: c.ByteBudget, DiskBudget: c.DiskBudget}
 }
 
 // newRoot returns the function that generates the root key of a new cluster;
@@ -318,7 +319,4 @@ func newRoot(id interface {
 	}
 }
 
-func budgetOf(st *store.Store) (b admin.ByteBudget) {
-	b.Used, b.Limit = st.ByteBudget()
-	return b
-}
+func budgetOf(used, limit uint64) admin.ByteBudget { return admin.ByteBudget{Used: used, Limit: limit} }

@@ -2,7 +2,6 @@ package store
 
 import (
 	"cmp"
-	"math"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -38,7 +37,7 @@ func (s *Store) EmptyCell(name string) (*Store, error) {
 	tx.AdvanceTime(s.TimeUS())
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
 		row.ClusterId, row.ByteBudget, row.FeatureLevel, row.LeaseUs = from.ClusterId, from.ByteBudget, from.FeatureLevel, from.LeaseUs
-		row.Keys, row.WallClock = from.Keys, from.WallClock
+		row.DiskBudget, row.Keys, row.WallClock = from.DiskBudget, from.Keys, from.WallClock
 	})
 	if own.Id == wire.FirstCell {
 		own.Cells = list
@@ -54,15 +53,22 @@ func (s *Store) EmptyCell(name string) (*Store, error) {
 	return empty, nil
 }
 
-// beginCellRecovery is the part of RecoverAsNewCluster that concerns a cell. It ends the outgoing handoff, whose parcels
-// become sessions again: the target may have lost them, and otherwise they are purged.
+// takeParcelsBack turns the parcels of a recovered cell into sessions again: the target may have lost them, and otherwise
+// they are purged.
+func (s *Store) takeParcelsBack(tx *state.Tx) {
+	for ids := tx.Cells().ExportedAfter("", purgeMax); len(ids) > 0; ids = tx.Cells().ExportedAfter(ids[len(ids)-1], purgeMax) {
+		for _, id := range ids {
+			header, p := tx.TakeBack(id)
+			addParcelContent(tx, header, p, nil)
+			tx.Flush()
+		}
+		s.machine.CommitPart()
+	}
+}
+
+// beginCellRecovery is the part of RecoverAsNewCluster that concerns a cell. It ends the outgoing handoff.
 func beginCellRecovery(tx *state.Tx, b Recovery, newCluster bool) {
 	cells := tx.Cells()
-	for _, id := range cells.ExportedAfter("", math.MaxInt) {
-		s, p := tx.TakeBack(id)
-		addParcelContent(tx, s, p, nil)
-		tx.Flush()
-	}
 	if old := cells.Copy(wire.FirstCell); old != nil && newCluster { // its keys are the former cluster's
 		now := proto.CloneOf(old)
 		now.Settings = nil

@@ -199,7 +199,8 @@ func (w *world) auditDeparture(c *testCell, id string, cmd *wire.Command) error 
 			w.seen["expiry"]++
 		}
 		return nil
-	case pivot != nil && (e.ownerValid && pivot.Attested == 0 || pivot.Change != e.row.Change), pivot == nil && len(e.row.Attachments) > 0:
+	case pivot != nil && (e.ownerValid && pivot.Attested == 0 || pivot.Change != e.row.Change), pivot == nil && len(e.row.Attachments) > 0,
+		cmd.GetExportAsleep() != nil && e.row.Owner.Worker != "":
 		return errors.New("C2: it is exported while its owner may serve it")
 	}
 	e.parcelIn, e.versionsAtExport = c, c.s.Cells().Versions()
@@ -212,6 +213,11 @@ func (w *world) auditImport(c *testCell, before, now *sessionEntry, cmd *wire.Im
 		return errors.New("C4: it is imported again")
 	}
 	w.seen[fmt.Sprintf("import, live %v, with an owner %v", cmd.GetLive(), now.ownerValid)]++
+	if asleep := before.row.Owner.Worker == ""; asleep != (now.row.Owner.Worker == "") {
+		return fmt.Errorf("D6: it was asleep: %v, and its owner is %v", asleep, now.row.Owner)
+	} else if asleep {
+		w.seen["sleeping import"]++
+	}
 	content := func(r *wire.SessionRow) *wire.SessionRow {
 		p := proto.CloneOf(r)
 		if !c.s.Header(r.Id).Pushes.Held { // they may have expired

@@ -44,7 +44,7 @@ func TestRandomCells(t *testing.T) {
 	}
 	t.Log(seen)
 	for _, name := range []string{
-		"handoff", "removed cell", "jump", "expiry", "alarm", "replayed key", "message", "failed message, returned true", "failed message, returned false",
+		"handoff", "sleeping import", "removed cell", "jump", "expiry", "alarm", "replayed key", "message", "failed message, returned true", "failed message, returned false",
 		"import, live true, with an owner true", "import, live false, with an owner true", "import, live false, with an owner false",
 	} {
 		if seen[name] == 0 && len(seeds) > 1 {
@@ -244,6 +244,7 @@ func (a *actors) serve(id string) {
 	}
 	r, inbox := c.s.Header(id), c.s.Inbox(id, 0, 1)
 	switch owner := r.Owner.Proto(); {
+	case r.IsAsleep() && len(inbox) == 0 && !a.oneIn(4):
 	case !c.s.IsValid(r.Owner):
 		a.send(c, &wire.Assign{Session: id, Replaces: r.Epoch, Owner: a.workerOf(c)}, nil)
 	case r.ExpiresUS != 0 && r.ExpiresUS <= c.s.TimeUS():
@@ -258,6 +259,8 @@ func (a *actors) serve(id string) {
 		a.send(c, a.withEffects(r, &wire.Write{Origin: &wire.Write_Delivery{Delivery: d}}), nil)
 	case r.Timers() > 0 && a.oneIn(2):
 		a.send(c, a.withEffects(r, &wire.Write{Origin: fromTimer(c.s.Row(id).Timers[0])}), nil)
+	case !r.HasAttachedClient() && a.fault(4):
+		a.send(c, &wire.Sleep{Owner: owner, Number: a.next(), IdleSince: r.Change, Sessions: []string{id}}, nil)
 	case !a.fault(4):
 	case r.HasAttachedClient():
 		a.send(c, &wire.Detach{Session: id, Epoch: r.Epoch, Owner: owner, Number: r.AttachHigh}, nil)
@@ -398,6 +401,8 @@ func (a *actors) advanceHandoff(c *testCell, h *wire.Handoff) {
 func (a *actors) export(c *testCell, h *wire.Handoff, sum Summary) {
 	target := ownerOfRow(pick(a.world, c.s.Cells().Record(h.Target).GetWorkers()))
 	switch {
+	case sum.Asleep || a.fault(10):
+		a.send(c, &wire.ExportAsleep{Handoff: h, Sessions: []string{sum.ID, pick(a.world, sessionIDs)}}, nil)
 	case sum.Migration != 0 && a.oneIn(4):
 		a.send(c, abortCmd(sum.Migration), nil)
 	case sum.Migration != 0:

@@ -1,6 +1,8 @@
 package store
 
 import (
+	"cmp"
+
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
 )
@@ -24,7 +26,7 @@ func applyExpire(tx *state.Tx, c *wire.Expire, res *wire.Result) {
 	case s == nil:
 	case s.Epoch != c.GetEpoch():
 		res.Code = wire.Code_STALE_EPOCH
-	case s.IsInUse() || s.ExpiresUS > tx.TimeUS():
+	case !s.Expires() || s.ExpiresUS > tx.TimeUS():
 		res.Code = wire.Code_RETRY
 	case tx.ExpiryOf(s) > tx.TimeUS():
 		s.ExpiresUS = tx.ExpiryOf(s)
@@ -57,7 +59,7 @@ func endSession(tx *state.Tx, s *state.Session, why wire.Code, note string) {
 	tx.LiftRevocation(s.ID, "")
 	for _, m := range tx.Inbox(s.ID, 0, -1) {
 		state.Messages.Delete(tx, m)
-		returnMessage(tx, s.Owner.Worker, m, why, "the receiver ended before the delivery")
+		returnMessage(tx, cmp.Or(s.Owner.Worker, firstValidWorker(tx)), m, why, "the receiver ended before the delivery")
 	}
 	state.Closed.Put(tx, &wire.Closed{Session: s.ID, Nonce: s.Nonce, UntilUs: closedUntilUS(tx, s.OpenDeadlineUS), Why: why})
 	tx.Emit(Event{Kind: EventSession, Session: s.ID, Worker: s.Owner.Worker})

@@ -28,6 +28,7 @@ func applyInitCluster(tx *state.Tx, c *wire.InitCluster, res *wire.Result) {
 	}
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
 		row.ClusterId, row.ByteBudget = c.GetClusterId(), cmp.Or(c.GetByteBudget(), wire.ByteBudgetDefault)
+		row.DiskBudget = cmp.Or(c.GetDiskBudget(), wire.DiskBudgetDefault)
 		row.FeatureLevel, row.LeaseUs = c.GetFeatureLevel(), state.ClampLease(c.GetLeaseUs())
 	})
 	if c.GetCell() != nil {
@@ -53,16 +54,17 @@ func applySetLease(tx *state.Tx, c *wire.SetLease, res *wire.Result) {
 	}
 }
 
-// applySetLimits changes cluster-wide limits. A byte budget or quota may be set below current usage; the sessions then
+// applySetLimits changes cluster-wide limits. A budget or quota may be set below current usage; the sessions then
 // keep their data but can only shrink.
 func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 	old, keys := tx.Cluster(), c.GetKeyQuota()
 	next := limits{
-		cmp.Or(c.GetByteBudget(), old.GetByteBudget()), old.GetLeaseUs(), cmp.Or(c.GetItemBytesMax(), old.GetItemBytesMax()),
+		cmp.Or(c.GetByteBudget(), old.GetByteBudget()), cmp.Or(c.GetDiskBudget(), old.GetDiskBudget()),
+old.GetLeaseUs(), cmp.Or(c.GetItemBytesMax(), old.GetItemBytesMax()),
 		cmp.Or(c.GetIdentityQuota(), old.GetIdentityQuota()), cmp.Or(c.GetAddressQuota(), old.GetAddressQuota()),
 	}
 	switch {
-	case c.GetByteBudget() == 0 && c.GetItemBytesMax() == 0 && c.GetIdentityQuota() == nil && c.GetAddressQuota() == nil && keys == nil, len(keys.GetPrefix()) > wire.KeyBytesMax:
+	case cmp.Or(c.GetByteBudget(), c.GetDiskBudget(), c.GetItemBytesMax()) == 0 && c.GetIdentityQuota() == nil && c.GetAddressQuota() == nil && keys == nil, len(keys.GetPrefix()) > wire.KeyBytesMax:
 		res.Code = wire.Code_BAD_REQUEST
 	case keys != nil && !tx.Keyspace().SetQuota(keys):
 		res.Code = wire.Code_TOO_MANY
@@ -75,7 +77,7 @@ func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 
 // limits holds the limits in the cluster's row.
 type limits struct {
-	byteBudget, leaseUS, itemBytesMax uint64
+	byteBudget, diskBudget, leaseUS, itemBytesMax uint64
 	identity, address                 *wire.Quota
 }
 
@@ -87,13 +89,13 @@ func (l limits) set(tx *state.Tx) (changed bool) {
 		}
 	}
 	old := tx.Cluster()
-	if old.ByteBudget == l.byteBudget && old.LeaseUs == l.leaseUS && old.ItemBytesMax == l.itemBytesMax &&
+	if old.ByteBudget == l.byteBudget && old.DiskBudget == l.diskBudget && old.LeaseUs == l.leaseUS && old.ItemBytesMax == l.itemBytesMax &&
 		proto.Equal(old.IdentityQuota, l.identity) && proto.Equal(old.AddressQuota, l.address) {
 		return false
 	}
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
 		row.ByteBudget, row.LeaseUs, row.IdentityQuota, row.AddressQuota = l.byteBudget, l.leaseUS, l.identity, l.address
-		row.ItemBytesMax = l.itemBytesMax
+		row.DiskBudget, row.ItemBytesMax = l.diskBudget, l.itemBytesMax
 	})
 	return true
 }

@@ -50,6 +50,7 @@ func checkInvariants(t fataler, s *testStore) {
 		}
 		checkRow(t, s, r)
 		checkHeader(t, s, r)
+		checkSleeper(t, s, r)
 	}
 	for _, j := range tables.Jobs {
 		checkJob(t, s, j)
@@ -159,7 +160,7 @@ func checkRow(t fataler, s *testStore, r *wire.SessionRow) {
 	case r.StateBytes > uint64(stateBytesMax), len(r.Clients) > wire.ClientWindowsMax, len(r.History) > wire.HistoryMax, len(r.Timers) > wire.AlarmsMax:
 		t.Fatalf("session %s: past a limit", r.Id)
 	}
-	if h := r.History[len(r.History)-1]; h.Epoch != r.Epoch || h.Owner.Worker != r.Owner.Worker || r.Owner.Incarnation != 0 && h.Owner.Incarnation != r.Owner.Incarnation { // an import may leave no owner
+	if h := r.History[len(r.History)-1]; h.Epoch != r.Epoch || r.Owner.Worker != "" && h.Owner.Worker != r.Owner.Worker || r.Owner.Incarnation != 0 && h.Owner.Incarnation != r.Owner.Incarnation { // an import may leave no owner
 		t.Fatalf("session %s: the history's last entry is not its owner", r.Id)
 	}
 	for i, h := range r.History {

@@ -64,6 +64,7 @@ func enqueueMessage(tx *state.Tx, m *wire.Message) {
 	m.SlotGeneration, m.SlotRecord = 0, 0
 	numberMessage(tx, m)
 	state.Messages.Put(tx, m)
+	tx.Rouse(state.InboxOf(m))
 	tx.Emit(Event{Kind: EventMessage, Session: state.InboxOf(m)})
 }
 

@@ -12,19 +12,11 @@ func init() {
 // applyMoveIdle gives a batch of sessions to their targets, at the request of their owner (S3, H9).
 func applyMoveIdle(tx *state.Tx, c *wire.MoveIdle, res *wire.Result) {
 	source := state.OwnerOf(c.GetSource())
-	switch {
-	case !isValidPlan(c.GetMoves(), c.GetTargets()) || len(c.GetMoves()) > wire.IdleBatchMax:
+	if !isValidPlan(c.GetMoves(), c.GetTargets()) || len(c.GetMoves()) > wire.IdleBatchMax {
 		res.Code = wire.Code_BAD_REQUEST
 		return
-	case !tx.IsValid(source):
-		res.Code = wire.Code_STALE_INCARNATION
-		return
-	case c.GetNumber() <= tx.Worker(source.Worker).GetIdleBatch():
-		res.Duplicate = true
-		return
 	}
-	update(tx, state.Workers, tx.Worker(source.Worker), func(w *wire.WorkerRow) { w.IdleBatch = c.GetNumber() })
-	if checkJobMayBeginMove(tx, c.GetJob(), source) != wire.Code_OK {
+	if !beginIdleBatch(tx, source, c.GetNumber(), res) || checkJobMayBeginMove(tx, c.GetJob(), source) != wire.Code_OK {
 		return
 	}
 	var moved uint64
@@ -44,6 +36,21 @@ func applyMoveIdle(tx *state.Tx, c *wire.MoveIdle, res *wire.Result) {
 		}
 	}
 	updateJob(tx, c.GetJob(), func(j *wire.Job) { j.Moved += moved })
+}
+
+// beginIdleBatch records the number of a MoveIdle or a Sleep. If the command must have no effect, it fills in res and
+// returns false.
+func beginIdleBatch(tx *state.Tx, source state.Owner, number uint64, res *wire.Result) bool {
+	switch {
+	case !tx.IsValid(source):
+		res.Code = wire.Code_STALE_INCARNATION
+		return false
+	case number <= tx.Worker(source.Worker).GetIdleBatch():
+		res.Duplicate = true
+		return false
+	}
+	update(tx, state.Workers, tx.Worker(source.Worker), func(w *wire.WorkerRow) { w.IdleBatch = number })
+	return true
 }
 
 // mayMoveIdle reports whether a MoveIdle may give an idle session to a worker of this cell.

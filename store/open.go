@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"slices"
-	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
@@ -70,7 +69,7 @@ func checkOpen(tx *state.Tx, c *wire.OpenSession, size int) wire.Code {
 	switch {
 	case !validLabel(c.GetNonce()), !validLabel(c.GetSecretHash()), len(c.GetIdentity()) > wire.IdentityBytesMax, len(c.GetAddress()) > wire.AddressBytesMax:
 		return wire.Code_BAD_REQUEST
-	case c.GetTtlUs() < uint64(wire.TTLMin/time.Microsecond), c.GetTtlUs() > uint64(wire.TTLMax/time.Microsecond):
+	case !wire.IsValidTTL(c.GetTtlUs()):
 		return wire.Code_BAD_REQUEST
 	case cells.CheckHome(id) != wire.Code_OK:
 		return wire.Code_OTHER_CELL

@@ -37,7 +37,7 @@ func checkForeignTarget(tx *state.Tx, s *state.Session, to state.Owner) wire.Cod
 // longer act (C2). Unless it returns OK, nothing has changed.
 func exportSession(tx *state.Tx, s *state.Session, to state.Owner, idle bool) wire.Code {
 	p, cells := tx.NewParcel(s), tx.Cells()
-	_, cell := cells.ForeignWorker(to.Worker)
+	cell := cells.Own().GetOutgoing().GetTarget()
 	p.Target, p.Idle, p.TargetRecoveredUs = to.Proto(), idle, cells.Copy(cell).GetRecoveredUs()
 	switch {
 	case slices.ContainsFunc(p.Outgoing, cells.IsBound):
@@ -84,6 +84,7 @@ func applyImportSessions(tx *state.Tx, c *wire.ImportSessions, res *wire.Result)
 		return
 	}
 	tx.RaiseOpenClock(c.GetClockUs())
+	defer useReservation(tx, tx.RowBytes())
 	for _, row := range c.GetRows() {
 		table.Adopt(tx, table.Row{Key: row.GetKey(), Value: row.GetValue()}, tx.ShiftFrom(c.GetTimeUs(), c.GetEntryTimeUs()))
 	}
@@ -106,6 +107,15 @@ func applyImportSessions(tx *state.Tx, c *wire.ImportSessions, res *wire.Result)
 		if c.GetLive() {
 			reportImported(tx, s.ID, exportedIn, res)
 		}
+	}
+}
+
+// useReservation takes what an import has added from the bytes that ExpectSlots has reserved. before is the charge of all
+// rows before the import.
+func useReservation(tx *state.Tx, before uint64) {
+	tx.Flush()
+	if reserved := tx.Cells().Row().GetReservedBytes(); reserved > 0 && tx.RowBytes() > before {
+		tx.UpdateCellRow(func(row *wire.CellRow) { row.ReservedBytes = reserved - min(reserved, tx.RowBytes()-before) })
 	}
 }
 
@@ -138,7 +148,7 @@ func reportImported(tx *state.Tx, session string, exportedIn uint64, res *wire.R
 }
 
 // addParcelContent adds s, whose parcel is p, to the tables. The parcel's target becomes the owner if it has all of the
-// session. Otherwise the session has no owner, as after a crash.
+// session. Otherwise the session has no owner, as after a crash, or sleeps on.
 func addParcelContent(tx *state.Tx, s *state.Session, p *wire.Parcel, c *wire.ImportSessions) {
 	tx.RaiseEpochs(p.GetEpochs())
 	if to := state.OwnerOf(p.GetTarget()); (c.GetLive() || p.GetIdle()) && tx.IsValid(to) && tx.CanRead(to, s) {

@@ -46,8 +46,9 @@ type generator struct {
 func newGenerator(t *rapid.T) *generator {
 	g := &generator{t: t, s: newTestStore(), replica: newTestStore(), twin: newTwin()}
 	budget := rapid.SampledFrom([]uint64{1 << 30, 3 * (wire.SessionBytesFixed + 400)}).Draw(t, "budget")
+	disk := rapid.SampledFrom([]uint64{1 << 31, 1 << 31, 3 * (wire.SessionBytesFixed + 600)}).Draw(t, "disk budget")
 	g.apply(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
-		ClusterId: []byte("c"), ByteBudget: budget, FeatureLevel: 1,
+		ClusterId: []byte("c"), ByteBudget: budget, DiskBudget: disk, FeatureLevel: 1,
 	}}}, registerCmd("w1", "a", 0), registerCmd("w2", "b", 0), registerCmd("w3", "c", 0))
 	return g
 }
@@ -96,6 +97,9 @@ func (g *generator) step() {
 		g.twin.servers(g.index, voters)
 	}
 	checkInvariants(g.t, g.s)
+	if used, _ := g.s.ByteBudget(); used != g.twin.cluster.BytesUsed-g.twin.cluster.ColdBytes {
+		g.t.Fatalf("the byte budget counts %d bytes", used)
+	}
 	switch rapid.IntRange(0, 9).Draw(g.t, "then") {
 	case 9:
 		g.checkSnapshot()
@@ -191,12 +195,12 @@ func (g *generator) command() *wire.Command {
 	client := []byte(g.pick("client", "c1", "c1", "c2", "c3"))
 	worker := g.pick("worker", "w1", "w2", "w3")
 	kind := g.pick("kind", "open", "attach", "attach", "detach", "claim", "write", "write", "write", "write", "cancel", "ack",
-		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "bind close", "api token", "lift", "secret", "idle", "idle", "sync", "sync")
+		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "bind close", "api token", "lift", "secret", "idle", "idle", "sleep", "sleep", "sync", "sync")
 	switch kind {
 	case "open":
 		return &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
 			Session: g.pick("session", "a", "b", "c"), Nonce: []byte(g.pick("nonce", "n1", "n2", "n3")), SecretHash: []byte("h"),
-			TtlUs: ttl, Shared: rapid.Bool().Draw(g.t, "shared"), Owner: g.owner(worker),
+			TtlUs: rapid.SampledFrom([]uint64{ttl, ttl, ttl, wire.TTLNeverUS}).Draw(g.t, "ttl"), Shared: rapid.Bool().Draw(g.t, "shared"), Owner: g.owner(worker),
 			DeadlineUs: g.time + rapid.SampledFrom([]uint64{10 * second, 200 * second}).Draw(g.t, "deadline"), By: "by", Again: g.rarely("again"),
 			Identity: g.pick("identity", "", "", "ada", "bob"), Address: []byte(g.pick("address", "", "1", "2")), IssuedUs: int64(g.number("issued", 3)),
 		}}}
@@ -222,6 +226,7 @@ func (g *generator) command() *wire.Command {
 		return leaseCmd(1000 * rapid.SampledFrom([]uint64{0, 200, 1000, 5000, 5001}).Draw(g.t, "lease"))
 	case "limits":
 		cmd := limitsCmd(g.s.Cluster().ByteBudget + g.number("more", 1))
+		cmd.GetSetLimits().DiskBudget = g.number("disk", 1) * (g.s.Cluster().DiskBudget + 1)
 		quota := &wire.Quota{Sessions: g.number("sessions", 2), Bytes: g.number("bytes", 3) * 1500}
 		cmd.GetSetLimits().ItemBytesMax = g.number("item bytes", 3) * 150
 		switch g.pick("of", "", "identity", "address") {
@@ -291,6 +296,10 @@ func (g *generator) command() *wire.Command {
 		return &wire.Command{Kind: &wire.Command_MoveIdle{MoveIdle: &wire.MoveIdle{
 			Source: o, Number: g.s.Worker(o.Worker).GetIdleBatch() + g.number("number", 3), Targets: []*wire.Owner{g.owner(worker)},
 			Moves: []*wire.PlannedMove{{Session: id, Epoch: epoch}, {Session: "missing", Epoch: 1}}, Job: g.jobOrNone(), By: "by",
+		}}}
+	case "sleep":
+		return &wire.Command{Kind: &wire.Command_Sleep{Sleep: &wire.Sleep{
+			Owner: o, Number: g.s.Worker(o.Worker).GetIdleBatch() + g.number("number", 3), IdleSince: r.Change - g.number("changed", 5)/5, Sessions: []string{id, "missing", "a"},
 		}}}
 	case "claim":
 		return &wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: id, Epoch: epoch, Owner: o}}}

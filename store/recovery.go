@@ -28,8 +28,8 @@ type Recovery struct {
 	Root, Nonce []byte
 	WallUS      int64 // wall-clock time of the recovery; only displayed, like By
 	By          string
-	// ByteBudget is the new cluster's byte budget; 0 keeps the former budget.
-	ByteBudget uint64
+	// ByteBudget and DiskBudget are the new cluster's budgets; 0 keeps the former budget.
+	ByteBudget, DiskBudget uint64
 }
 
 // RecoverAsNewCluster turns the state into the state of a new cluster, in which no node of the
@@ -56,7 +56,7 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 	tx := s.machine.Begin(b.Index, b.WallUS)
 	tx.RaiseEpochs(next + state.EpochLeap)
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
-		row.ClusterId, row.ByteBudget = b.ClusterID, cmp.Or(b.ByteBudget, row.ByteBudget)
+		row.ClusterId, row.ByteBudget, row.DiskBudget = b.ClusterID, cmp.Or(b.ByteBudget, row.ByteBudget), cmp.Or(b.DiskBudget, row.DiskBudget)
 		row.VoterConfig, row.Voters, row.AssignAfterUs = b.Index, []string{b.Voter}, state.SaturatingAdd(tx.TimeUS(), leaseWaitUS)
 		if newCluster {
 			row.Keys = []*wire.KeyGeneration{{
@@ -71,9 +71,10 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 		})
 	}
 	if isCell {
+		s.takeParcelsBack(tx)
 		beginCellRecovery(tx, b, newCluster)
 	}
-	recoverSessions(tx)
+	s.recoverSessions(tx)
 	for _, t := range tx.JoinTokens() { // they name the former cluster
 		state.JoinTokens.Delete(tx, t)
 	}
@@ -97,12 +98,13 @@ func endMigrationsAndJobs(tx *state.Tx, why string) {
 }
 
 // recoverSessions marks all sessions as recovered.
-func recoverSessions(tx *state.Tx) {
+func (s *Store) recoverSessions(tx *state.Tx) {
 	for batch := nextSessions(tx, "", purgeMax); len(batch) > 0; batch = nextSessions(tx, batch[len(batch)-1].ID, purgeMax) {
-		for _, s := range batch {
-			markRecovered(tx, s)
-			state.Sessions.Put(tx, s)
+		for _, header := range batch {
+			markRecovered(tx, header)
+			state.Sessions.Put(tx, header)
 		}
+		s.machine.CommitPart()
 	}
 }
 

@@ -36,7 +36,7 @@ type ownersCommand interface {
 func findOwnedSession(tx *state.Tx, c ownersCommand, res *wire.Result) *state.Session {
 	switch s := findSession(tx, c.GetSession(), res); {
 	case s == nil:
-	case s.Epoch != c.GetEpoch():
+	case s.Epoch != c.GetEpoch(), s.IsAsleep():
 		res.Code = wire.Code_STALE_EPOCH
 	case s.Owner != state.OwnerOf(c.GetOwner()) || !tx.IsValid(s.Owner):
 		res.Code = wire.Code_STALE_INCARNATION
@@ -70,7 +70,7 @@ func applyLocate(tx *state.Tx, c *wire.Locate, res *wire.Result) {
 	res.Location = tx.Location(c.GetSession())
 }
 
-// applyAssign gives a session without a valid owner a new owner (S2). It also aborts the session's migration; otherwise
+// applyAssign gives a session without a valid owner a new owner (S2), and is never refused for space. It also aborts the session's migration; otherwise
 // a late pivot could take the session from the new owner. The result has no row, because after a crash one entry may
 // assign thousands of sessions.
 func applyAssign(tx *state.Tx, c *wire.Assign, res *wire.Result) {

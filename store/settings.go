@@ -75,7 +75,7 @@ func adoptLimits(tx *state.Tx, p *wire.Settings) {
 	for _, q := range p.GetKeyQuotas() {
 		tx.Keyspace().SetQuota(&wire.KeyQuota{Prefix: q.GetPrefix(), Bytes: q.GetBytes()})
 	}
-	if (limits{p.GetByteBudget(), state.ClampLease(p.GetLeaseUs()), p.GetItemBytesMax(), p.GetIdentityQuota(), p.GetAddressQuota()}).set(tx) {
+	if (limits{p.GetByteBudget(), p.GetDiskBudget(), state.ClampLease(p.GetLeaseUs()), p.GetItemBytesMax(), p.GetIdentityQuota(), p.GetAddressQuota()}).set(tx) {
 		tx.EmitCopied(Event{Kind: EventCluster})
 	}
 }

@@ -85,11 +85,12 @@ func applyExpectSlots(tx *state.Tx, c *wire.ExpectSlots, res *wire.Result) {
 		res.Code = wire.Code_RETRY
 	case c.GetFeatureLevel() > tx.FeatureLevel():
 		res.Code = wire.Code_UPGRADE_NOT_FINAL
-	case c.GetBytes() > uint64(max(tx.BudgetLeft(), 0)):
+	case tx.WouldExceedBudgets(int(c.GetDiskBytes()), int(c.GetDiskBytes())-int(c.GetBytes())):
 		res.Code = wire.Code_BUDGET_EXCEEDED
 	default:
 		tx.UpdateLink(h.GetSource(), func(l *wire.CellLink) { l.Expected = h.GetGeneration() })
 		tx.PublishRecord(func(r *wire.CellRecord) { r.Incoming = h })
+		tx.UpdateCellRow(func(row *wire.CellRow) { row.ReservedBytes = c.GetDiskBytes() })
 	}
 }
 

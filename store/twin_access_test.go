@@ -62,7 +62,7 @@ func (w *twin) replaceIdle(c *wire.OpenSession) bool {
 	}
 	var idle, gone []*wire.SessionRow
 	for _, r := range w.sessions {
-		if r.Identity == c.Identity && !r.Shared && r.ExpiresUs != 0 && since(r) <= w.cluster.TimeUs {
+		if r.Identity == c.Identity && !r.Shared && r.ExpiresUs != 0 && r.TtlUs != wire.TTLNeverUS && twinItemBytes(r) == 0 && since(r) <= w.cluster.TimeUs {
 			idle = append(idle, r)
 		}
 	}

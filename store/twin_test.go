@@ -39,7 +39,7 @@ type twin struct {
 // twinCluster holds the values that belong to no session.
 type twinCluster struct {
 	*wire.ClusterRow
-	Position, TimeUs, Epochs, BytesUsed uint64
+	Position, TimeUs, Epochs, BytesUsed, ColdBytes uint64
 	JoinTokens                          []*wire.JoinToken
 	ApiTokens                           []*wire.APIToken
 }
@@ -85,7 +85,7 @@ func (w *twin) servers(index uint64, voters []string) {
 
 // account computes the charge of every row.
 func (w *twin) account() {
-	w.cluster.BytesUsed = 0
+	w.cluster.BytesUsed, w.cluster.ColdBytes = 0, 0
 	for _, r := range w.sessions {
 		r.StateBytes, r.OutboxPushes = 0, uint32(len(r.Outbox))
 		for _, c := range r.State {
@@ -111,6 +111,7 @@ func (w *twin) account() {
 			r.Bytes += uint64(len(l.Name)+64) + l.Bytes
 		}
 		w.cluster.BytesUsed += r.Bytes
+		w.cluster.ColdBytes += twinColdBytes(r)
 	}
 	for _, m := range w.messages {
 		w.cluster.BytesUsed += uint64(len(m.Payload) + 1024)
@@ -167,7 +168,7 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 		}
 		w.cluster.ClusterId, w.cluster.ByteBudget = k.InitCluster.ClusterId, k.InitCluster.ByteBudget
 		w.cluster.FeatureLevel = k.InitCluster.FeatureLevel
-		w.cluster.LeaseUs = 1_000_000
+		w.cluster.LeaseUs, w.cluster.DiskBudget = 1_000_000, k.InitCluster.DiskBudget
 		return code(wire.Code_OK)
 	case *wire.Command_RegisterWorker:
 		return w.register(k.RegisterWorker)
@@ -217,6 +218,8 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 		return w.syncTime(k.SyncTime)
 	case *wire.Command_MoveIdle:
 		return w.moveIdle(k.MoveIdle)
+	case *wire.Command_Sleep:
+		return w.sleep(k.Sleep)
 	case *wire.Command_Begin:
 		return w.begin(k.Begin)
 	case *wire.Command_Pivot:
@@ -285,7 +288,8 @@ func (w *twin) setLimits(c *wire.SetLimits) *wire.Result {
 	if c.ItemBytesMax != 0 {
 		w.cluster.ItemBytesMax = c.ItemBytesMax
 	}
-	if c.ByteBudget == 0 && c.ItemBytesMax == 0 && c.IdentityQuota == nil && c.AddressQuota == nil {
+	w.cluster.DiskBudget = cmp.Or(c.DiskBudget, w.cluster.DiskBudget)
+	if c.ByteBudget == 0 && c.DiskBudget == 0 && c.ItemBytesMax == 0 && c.IdentityQuota == nil && c.AddressQuota == nil {
 		return code(wire.Code_BAD_REQUEST)
 	}
 	if c.ByteBudget != 0 {
@@ -442,7 +446,7 @@ func (w *twin) gated(c interface {
 	before := r.Change
 	var res *wire.Result
 	switch {
-	case r.Epoch != c.GetEpoch():
+	case r.Epoch != c.GetEpoch(), r.Owner.Worker == "":
 		res = code(wire.Code_STALE_EPOCH)
 	case !proto.Equal(r.Owner, c.GetOwner()), !w.valid(r.Owner):
 		res = code(wire.Code_STALE_INCARNATION)
@@ -496,7 +500,7 @@ func (w *twin) open(c *wire.OpenSession) *wire.Result {
 		return code(wire.Code_STALE_INCARNATION)
 	case w.revoked(c.Session, c.Identity, c.IssuedUs):
 		return code(wire.Code_REVOKED)
-	case w.cluster.BytesUsed+2048+uint64(len(c.Session)+len(c.Identity)+len(c.Address)) > w.cluster.ByteBudget:
+	case w.lacksRoom(2048 + uint64(len(c.Session)+len(c.Identity)+len(c.Address))):
 		return refuse(wire.Code_BUDGET_EXCEEDED)
 	case !w.replaceIdle(c):
 		return refuse(wire.Code_QUOTA_EXCEEDED)
@@ -725,7 +729,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	}
 	replies := node != nil || c.GetClient() != nil
 	// Apply it to a copy and check the result.
-	old, oldUsed := proto.Clone(r).(*wire.SessionRow), w.cluster.BytesUsed
+	old, oldUsed := proto.Clone(r).(*wire.SessionRow), w.cluster
 	keys := map[string][]byte{}
 	for _, s := range r.State {
 		keys[s.Key] = s.Value
@@ -805,7 +809,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 }
 
 // checkRoom checks the byte budget and the quotas after the changes of a Write.
-func (w *twin) checkRoom(r *wire.SessionRow, c *wire.Write, oldUsed uint64, deletes bool) wire.Code {
+func (w *twin) checkRoom(r *wire.SessionRow, c *wire.Write, old twinCluster, deletes bool) wire.Code {
 	w.account()
 	node, used := c.GetNode(), w.cluster.BytesUsed
 	for _, m := range c.Sends {
@@ -814,10 +818,12 @@ func (w *twin) checkRoom(r *wire.SessionRow, c *wire.Write, oldUsed uint64, dele
 	if node.GetRecord() != nil {
 		used += twinRecordBytes(c.Reply)
 	}
-	if used > oldUsed && used > w.cluster.ByteBudget && (!deletes && !node.GetRefused() || node.GetRecord() != nil) {
+	warm := used - w.cluster.ColdBytes
+	over := used > old.BytesUsed && used > w.cluster.DiskBudget || warm > old.BytesUsed-old.ColdBytes && warm > w.cluster.ByteBudget
+	if over && (!deletes && !node.GetRefused() || node.GetRecord() != nil) {
 		return wire.Code_BUDGET_EXCEEDED
 	}
-	if w.cluster.BytesUsed > oldUsed && !deletes && !node.GetRefused() && w.overQuota(r.Identity, r.Address, 0, 0, r.Shared) {
+	if w.cluster.BytesUsed > old.BytesUsed && !deletes && !node.GetRefused() && w.overQuota(r.Identity, r.Address, 0, 0, r.Shared) {
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	return wire.Code_OK
@@ -956,7 +962,7 @@ func (w *twin) expire(c *wire.Expire) *wire.Result {
 	res := code(wire.Code_STALE_EPOCH)
 	res.Before, res.After = r.Change, r.Change
 	if r.Epoch == c.Epoch {
-		if res.Code = wire.Code_RETRY; !twinInUse(r) && r.ExpiresUs <= w.cluster.TimeUs {
+		if res.Code = wire.Code_RETRY; !twinInUse(r) && r.TtlUs != wire.TTLNeverUS && r.ExpiresUs <= w.cluster.TimeUs {
 			if r.ExpiresUs = w.ttlEnd(r); r.ExpiresUs > w.cluster.TimeUs {
 				res.Code, res.TimeUs = wire.Code_OK, r.ExpiresUs
 				return res

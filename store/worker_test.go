@@ -123,7 +123,7 @@ func TestOwnerlessAndSessionsOf(t *testing.T) {
 	}
 	h.ok(h.attachCmd("b", "c", 1))
 	h.register("w1", "again", h.owner("w1").Incarnation)
-	if got := strings.Join(ids(h.s.OwnerlessAwakeSessions(Page{Limit: 10})), " "); got != "b" {
+	if got := strings.Join(ids(h.s.OwnerlessSessionsInUse(Page{Limit: 10})), " "); got != "b" {
 		t.Errorf("of those without an owner %q had a client, want b", got)
 	}
 	c := h.s.Counts()

@@ -176,29 +176,29 @@ func (p *writePlan) planOutbox(tx *state.Tx, s *state.Session, c *wire.Write, fl
 	return wire.Code_OK
 }
 
-// checkRoom returns an error code if the plan would exceed the byte budget or a quota. Pushes that wait for a client which
+// checkRoom returns an error code if the plan would exceed a budget or a quota. Pushes that wait for a client which
 // is not attached never cause that: the plan releases them instead.
 func (p *writePlan) checkRoom(tx *state.Tx, s *state.Session, c *wire.Write) wire.Code {
-	code := checkBudgetAndQuota(tx, s, c, p.grown)
+	code := p.checkBudgetAndQuota(tx, s, c, p.grown)
 	if code != wire.Code_OK && p.makeExact(tx, s) {
-		code = checkBudgetAndQuota(tx, s, c, p.grown)
+		code = p.checkBudgetAndQuota(tx, s, c, p.grown)
 	}
-	if code != wire.Code_OK && !s.HasAttachedClient() && checkBudgetAndQuota(tx, s, c, p.grown-s.Pushes.Charge(p.outbox)) == wire.Code_OK {
+	if code != wire.Code_OK && !s.HasAttachedClient() && p.checkBudgetAndQuota(tx, s, c, p.grown-s.Pushes.Charge(p.outbox)) == wire.Code_OK {
 		p.outbox, code = state.Size{}, wire.Code_OK
 	}
 	return code
 }
 
-func checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.Write, grown int) wire.Code {
+func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.Write, grown int) wire.Code {
 	sent := 0
 	for _, m := range c.GetSends() {
 		sent += state.MessageCharge(m)
 	}
 	switch {
-	case c.GetNode().GetRecord() != nil && tx.WouldExceedBudget(grown+sent+state.RecordCharge(c.GetReply())):
+	case c.GetNode().GetRecord() != nil && tx.WouldExceedBudgets(grown+sent+state.RecordCharge(c.GetReply()), p.itemBytes):
 		return wire.Code_BUDGET_EXCEEDED
 	case deletesOnly(c), c.GetNode().GetRefused():
-	case tx.WouldExceedBudget(grown + sent):
+	case tx.WouldExceedBudgets(grown+sent, p.itemBytes):
 		return wire.Code_BUDGET_EXCEEDED
 	case tx.WouldExceedQuota(s, grown):
 		return wire.Code_QUOTA_EXCEEDED

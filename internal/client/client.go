@@ -355,7 +355,7 @@ func (c *Client) randomBytes(n int) ([]byte, error) {
 type OpenOptions struct {
 	ID     string        // default: random
 	Secret []byte        // 32 bytes; default: random
-	TTL    time.Duration // it expires after this long without a client; 1 s to 90 days, default 1 h
+	TTL    time.Duration // it expires after this long without a client; 1 s to 90 days or wire.TTLNever, default 1 h
 	Shared bool          // several clients may be attached at once
 	Node   string        // open it at this node (id or name), if it can be reached
 }
@@ -379,8 +379,8 @@ func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
 	if o.TTL == 0 {
 		o.TTL = wire.TTLDefault
 	}
-	if o.TTL < wire.TTLMin || o.TTL > wire.TTLMax {
-		return nil, badRequest("a TTL is %v to %v, not %v", wire.TTLMin, wire.TTLMax, o.TTL)
+	if !wire.IsValidTTL(uint64(o.TTL.Microseconds())) {
+		return nil, badRequest("a TTL is %v to %v, or TTLNever, not %v", wire.TTLMin, wire.TTLMax, o.TTL)
 	}
 	if o.Secret == nil {
 		if o.Secret, err = c.randomBytes(wire.SecretBytes); err != nil {

@@ -18,6 +18,7 @@ func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits,
 	o.cfg.State.View(func(st *store.Reader) {
 		out = admin.Limits{LeaseUS: st.LeaseDuration().Microseconds(), Keys: []admin.KeyQuota{}}
 		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
+		out.DiskBudget.Used, out.DiskBudget.Limit = st.DiskBudget()
 		identity, address := st.Quotas()
 		out.Identity, out.Address = quotaOf(identity), quotaOf(address)
 		keys, used := st.KeyQuotas()
@@ -29,12 +30,12 @@ func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits,
 }
 
 func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.Limits, error) {
-	if c.ByteBudget == 0 && c.LeaseUS == 0 && c.Identity == nil && c.Address == nil && c.Keys == nil {
+	if c.ByteBudget == 0 && c.DiskBudget == 0 && c.LeaseUS == 0 && c.Identity == nil && c.Address == nil && c.Keys == nil {
 		return admin.Limits{}, wire.Errorf(wire.Code_BAD_REQUEST, "no limit to change is given")
 	}
-	if c.ByteBudget != 0 {
-		set := &wire.SetLimits{ByteBudget: c.ByteBudget, By: c.By}
-		if err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}, "the byte budget must be positive"); err != nil {
+	if c.ByteBudget != 0 || c.DiskBudget != 0 {
+		set := &wire.SetLimits{ByteBudget: c.ByteBudget, DiskBudget: c.DiskBudget, By: c.By}
+		if err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}, "a budget must be positive"); err != nil {
 			return admin.Limits{}, err
 		}
 	}

@@ -159,9 +159,12 @@ func addCellStatus(sum *admin.Status, st admin.Status) {
 	sum.Sessions.Attached += st.Sessions.Attached
 	sum.Sessions.Migrating += st.Sessions.Migrating
 	sum.Sessions.Unreadable += st.Sessions.Unreadable
+	sum.Sessions.Asleep += st.Sessions.Asleep
 	sum.Keys += st.Keys
 	sum.ByteBudget.Used += st.ByteBudget.Used
 	sum.ByteBudget.Limit += st.ByteBudget.Limit
+	sum.DiskBudget.Used += st.DiskBudget.Used
+	sum.DiskBudget.Limit += st.DiskBudget.Limit
 	sum.Detection.FalseAlarms += st.Detection.FalseAlarms
 	sum.Detection.Fences += st.Detection.Fences
 	sum.Nodes = append(sum.Nodes, st.Nodes...)

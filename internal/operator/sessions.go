@@ -61,7 +61,7 @@ func limitOrAll(limit int) int {
 	return limit
 }
 
-// listUnowned lists sessions without a valid owner.
+// listUnowned lists the sessions that have lost their owner.
 func (o *Operator) listUnowned(ctx context.Context, f admin.SessionFilter) ([]admin.SessionInfo, error) {
 	page, err := parsePage(f)
 	if err != nil {
@@ -91,13 +91,15 @@ func (o *Operator) sessionInfos(rows []store.Summary, now uint64) []admin.Sessio
 
 func (o *Operator) sessionInfo(s store.Summary, now uint64) admin.SessionInfo {
 	i := admin.SessionInfo{
-		ID: s.ID, Incarnation: s.Owner.GetIncarnation(), Epoch: s.Epoch, Identity: s.Identity, Attached: s.Attached,
+		ID: s.ID, Incarnation: s.Owner.GetIncarnation(), Epoch: s.Epoch, Identity: s.Identity, Attached: s.Attached, Asleep: s.Asleep,
 		TTLS: int64(s.TTLUS / 1e6), ExpiresInS: -1, Bytes: s.Bytes, Migration: s.Migration, StateVersion: s.StateVersion, KeptFailures: s.KeptFailures,
 	}
 	if s.Valid {
 		i.Owner = o.cfg.Roster.WorkerName(s.Owner.GetWorker())
 	}
-	if s.ExpiresUS != 0 {
+	if s.TTLUS == wire.TTLNeverUS {
+		i.TTLS = -1
+	} else if s.ExpiresUS != 0 {
 		i.ExpiresInS = max(0, int64(s.ExpiresUS)-int64(now)) / 1e6
 	}
 	return i

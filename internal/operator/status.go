@@ -70,10 +70,11 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	o.cfg.State.View(func(st *store.Reader) {
 		counts, c := st.Counts(), st.Cluster()
 		out.FeatureLevel, out.BuildFeatureLevel, out.Epoch = c.GetFeatureLevel(), wire.FeatureLevel, st.Epochs()
-		out.Sessions = admin.SessionTotal{Total: counts.Sessions, Attached: counts.Attached, Migrating: counts.Migrating, Unreadable: st.UnreadableSessions()}
+		out.Sessions = admin.SessionTotal{Total: counts.Sessions, Attached: counts.Attached, Migrating: counts.Migrating, Asleep: counts.Asleep, Unreadable: st.UnreadableSessions()}
 		out.Keys, _ = st.KeyCount()
 		out.TimeJump = timeJumpOf(st)
 		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
+		out.DiskBudget.Used, out.DiskBudget.Limit = st.DiskBudget()
 		for _, w := range o.cfg.Roster.WorkersIn(st) {
 			l, asked := reports[w.GetId()]
 			ns := nodeStatus(w, voters[w.GetId()])

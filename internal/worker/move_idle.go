@@ -8,7 +8,7 @@ import (
 
 // A session is idle if this worker has nothing of it in memory: no activation, no queued work, no
 // byte stream and no live state. Its row is then all that the next owner needs, so one command can
-// move many such sessions (H9).
+// move many such sessions, or put them to sleep (H9).
 
 // MoveIdle moves the idle sessions of a batch, and returns the ids of the other sessions. The log
 // decides whether an idle session moves; MoveIdle does not report that. If ctx ends first, the
@@ -25,27 +25,37 @@ func (src *Source) MoveIdle(ctx context.Context, req *wire.MoveIdleReq) (*wire.M
 	cmd := &wire.MoveIdle{Source: batch.GetSource(), Targets: batch.GetTargets(), Job: batch.GetJob(), By: batch.GetBy()}
 	var reserved []*session
 	for _, m := range batch.GetMoves() {
-		id := m.GetSession()
-		idle := w.findSession(id) == nil && !src.hasStateToCarry(m)
+		idle := src.isIdle(m)
 		if idle && !req.GetCheckOnly() {
-			s := src.reserveSession(id)
-			if s != nil {
+			var s *session
+			if s, idle = src.reserveIfIdle(m); s != nil {
 				reserved = append(reserved, s)
 			}
-			// Check again: the session may have been served since the first check.
-			if idle = s != nil && !src.hasStateToCarry(m); idle {
+			if idle {
 				cmd.Moves = append(cmd.Moves, m)
 			}
 		}
 		if !idle {
-			resp.NotIdle = append(resp.NotIdle, id)
+			resp.NotIdle = append(resp.NotIdle, m.GetSession())
 		}
 	}
 	if len(cmd.Moves) == 0 {
 		releaseSessions(reserved)
 		return resp, nil
 	}
-	return resp, src.commitIdleBatch(ctx, cmd, reserved)
+	cmd.Number = w.numbers.Add(1)
+	return resp, src.commitIdleBatch(ctx, &wire.Command{Kind: &wire.Command_MoveIdle{MoveIdle: cmd}}, reserved)
+}
+
+func (src *Source) isIdle(m *wire.PlannedMove) bool {
+	return src.w.findSession(m.GetSession()) == nil && !src.hasStateToCarry(m)
+}
+
+// reserveIfIdle reports whether a session is idle, and stays so until it is released. The caller must release s unless it
+// is nil, even if the session is not idle.
+func (src *Source) reserveIfIdle(m *wire.PlannedMove) (s *session, idle bool) {
+	s = src.reserveSession(m.GetSession())
+	return s, s != nil && !src.hasStateToCarry(m) // in this order, because the session may have been served just now
 }
 
 // hasStateToCarry reports whether a session has byte streams or live state here. Both outlive
@@ -82,11 +92,10 @@ func releaseSessions(reserved []*session) {
 }
 
 // commitIdleBatch proposes cmd, and releases the reserved sessions when the log has answered.
-func (src *Source) commitIdleBatch(ctx context.Context, cmd *wire.MoveIdle, reserved []*session) error {
+func (src *Source) commitIdleBatch(ctx context.Context, cmd *wire.Command, reserved []*session) error {
 	w := src.w
-	cmd.Number = w.numbers.Add(1)
 	done := make(chan error, 1)
-	w.propose([]*wire.Command{{Kind: &wire.Command_MoveIdle{MoveIdle: cmd}}}, func(res []*wire.Result, err error) {
+	w.propose([]*wire.Command{cmd}, func(res []*wire.Result, err error) {
 		if err == nil && res[0].GetCode() != wire.Code_OK {
 			err = wire.Errorf(res[0].GetCode(), "the log refused the batch of idle sessions")
 		}

@@ -128,14 +128,13 @@ func (w *Worker) checkOpen(f *wire.OpenReq) error {
 	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
 		return err
 	}
-	ttl := time.Duration(f.GetTtlUs()) * time.Microsecond
 	switch {
 	case len(f.GetSecret()) != wire.SecretBytes:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a secret has %d bytes", wire.SecretBytes)
 	case len(f.GetNonce()) != wire.IDBytes:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a nonce has %d bytes", wire.IDBytes)
-	case f.GetTtlUs() > uint64(wire.TTLMax/time.Microsecond), ttl != 0 && ttl < wire.TTLMin:
-		return wire.Errorf(wire.Code_BAD_REQUEST, "a ttl is between %v and %v", wire.TTLMin, wire.TTLMax)
+	case !wire.IsValidTTL(ttlOrDefault(f)):
+		return wire.ErrBadTTL
 	}
 	return nil
 }

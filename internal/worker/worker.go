@@ -99,6 +99,8 @@ type Config struct {
 	StallAfter time.Duration
 	// HandlerTimeout bounds each run of a handler, except those of byte streams; 0: no limit.
 	HandlerTimeout time.Duration
+	// SleepAfter is how long a session is idle before it is put to sleep; 0 or less: never.
+	SleepAfter time.Duration
 	// Tracer is nil if requests are not traced.
 	Tracer trace.Tracer
 	// Meter, if set, counts the runs of handlers and the pauses of clients.
@@ -162,7 +164,7 @@ type Worker struct {
 
 	// incarnation is the current one, 0 while not registered.
 	incarnation atomic.Uint64
-	numbers     atomic.Uint64 // the last number that this process has given to an attachment or a MoveIdle
+	numbers     atomic.Uint64 // the last number that this process has given to an attachment, a MoveIdle or a Sleep
 
 	mu       sync.RWMutex
 	sessions map[string]*session
@@ -222,12 +224,15 @@ func New(cfg Config) *Worker {
 	w.target = Target{w: w, incoming: make(map[incomingKey]*incoming)}
 	w.router = locate.New(w.ctx, locate.Config{
 		Self: w.selfAsOwner, Serving: w.isServing, View: cfg.View, Changed: w.changed.nextWake, CatchUp: cfg.CatchUp, Propose: w.proposeAndWait,
-		Assign: cfg.Peers.Assign, Alive: cfg.Alive, Cells: cfg.Cells, Clock: cfg.Clock, Rand: cfg.Rand, Spawn: w.spawn,
+		AwaitApplied: w.awaitReplica, Assign: cfg.Peers.Assign, Alive: cfg.Alive, Cells: cfg.Cells, Clock: cfg.Clock, Rand: cfg.Rand, Spawn: w.spawn,
 	})
 	w.live = live.New(w.ctx, live.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})
 	w.streams = streams.New(w.ctx, streams.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})
 	w.spawn(w.watchProgress)
 	w.wakeups.start()
+	if cfg.SleepAfter > 0 {
+		w.spawn((&sleeper{w: w}).run)
+	}
 	return w
 }
 

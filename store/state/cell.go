@@ -32,7 +32,7 @@ func (tx *Tx) UpdateCellRow(change func(*wire.CellRow)) {
 		next.Departures, tx.hasVoidRows = next.Departures+1, true
 	}
 	if h := old.GetIncoming(); h != nil && !proto.Equal(h, next.Record.Incoming) {
-		next.Arrivals, tx.hasVoidRows = next.Arrivals+1, true
+		next.Arrivals, next.ReservedBytes, tx.hasVoidRows = next.Arrivals+1, 0, true
 	}
 	tx.SetCellRow(next)
 }
@@ -137,7 +137,7 @@ func (r *Reader) Settings() *wire.Settings {
 	}
 	c := r.cluster
 	return &wire.Settings{
-		Keys: c.Keys, ApiTokens: r.APITokens(), ByteBudget: c.ByteBudget, LeaseUs: c.LeaseUs,
+		Keys: c.Keys, ApiTokens: r.APITokens(), ByteBudget: c.ByteBudget, DiskBudget: c.DiskBudget, LeaseUs: c.LeaseUs,
 		IdentityQuota: c.IdentityQuota, AddressQuota: c.AddressQuota, KeyQuotas: keyQuotas, RevocationsSum: r.revocationsSum(),
 		ItemBytesMax: c.ItemBytesMax,
 	}

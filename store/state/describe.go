@@ -21,8 +21,8 @@ type Summary struct {
 	DueUS uint64
 	// KeptFailures is the number of failures that wait for an operator.
 	KeptFailures int
-	// Bytes is the session's charge against the byte budget.
-	Bytes uint64
+	// Bytes is the session's charge against the disk budget. ColdBytes of them do not count against the byte budget.
+	Bytes, ColdBytes uint64
 	// Change is the position of the last command that changed the row.
 	Change uint64
 	// Migration is the id of the active migration, or 0.
@@ -35,6 +35,8 @@ type Summary struct {
 	StateVersion uint32
 	// Valid is true if the owner's incarnation is current and not fenced.
 	Valid bool
+	// Asleep is true if the session sleeps. Its Owner is empty then.
+	Asleep bool
 }
 
 func (r *Reader) summary(s *Session) Summary {
@@ -42,6 +44,7 @@ func (r *Reader) summary(s *Session) Summary {
 		ID: s.ID, Owner: s.Owner.Proto(), Epoch: s.Epoch, Attached: len(s.Attachments),
 		ExpiresUS: r.ExpiryOf(s), TTLUS: s.TTLUS, DueUS: s.DueUS(), KeptFailures: s.kept, Bytes: uint64(s.Bytes()), Change: s.Change,
 		Migration: s.Migration, Identity: s.Identity, Shared: s.Shared, StateVersion: s.StateVersion, Valid: r.IsValid(s.Owner),
+		Asleep: s.IsAsleep(), ColdBytes: uint64(s.coldBytes()),
 	}
 }
 

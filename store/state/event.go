@@ -6,7 +6,7 @@ import "github.com/baton-cluster/baton/internal/wire"
 type EventKind uint8
 
 const (
-	// EventSession: a session was opened, closed or expired, its owner or epoch
+	// EventSession: a session was opened, closed, expired or put to sleep, its owner or epoch
 	// changed, or its migration began or ended. Attachments and writes cause no event.
 	EventSession EventKind = iota + 1
 	// EventWorker: a worker registered, was fenced, or changed state.

@@ -88,7 +88,7 @@ func (r *Reader) History(id string) []*wire.OwnerChange {
 // attachments and TTL.
 func (tx *Tx) AssignOwner(s *Session, to Owner, c *wire.OwnerChange) {
 	c.From, c.Owner, c.Epoch, c.Index, c.WallUs = s.Owner.Worker, to.Proto(), tx.AllocateEpoch(), tx.Index(), tx.wallUS
-	s.Owner, s.Epoch = to, c.Epoch
+	s.Owner, s.Epoch, s.roused = to, c.Epoch, false
 	changes := append(historyOf(tx, s), c)
 	ownerHistories.In(&s.Rows).Put(tx, &ownerHistory{changes[max(0, len(changes)-wire.HistoryMax):]})
 	tx.Emit(Event{Kind: EventSession, Session: s.ID, Worker: to.Worker})
@@ -112,6 +112,12 @@ func (r *Reader) lastOwnerChange(id string) *wire.OwnerChange {
 	return nil
 }
 
+// IsWokenAfter reports whether a session's history shows that an epoch ended in sleep.
+func IsWokenAfter(history []*wire.OwnerChange, epoch uint64) bool {
+	i := slices.IndexFunc(history, func(c *wire.OwnerChange) bool { return c.GetEpoch() == epoch })
+	return i >= 0 && i+1 < len(history) && history[i+1].GetFrom() == ""
+}
+
 // OwnedThroughMigration reports whether a session's current owner got it through a migration.
 func (r *Reader) OwnedThroughMigration(id string) bool {
 	return r.lastOwnerChange(id).GetMigration() != 0
@@ -133,6 +139,7 @@ func (r *Reader) RequestedMoveTime(id string) (wallUS int64, ok bool) {
 // Reasons in a session's history, besides those of ReasonLabel.
 const (
 	ReasonOpened    = "opened"
+	ReasonWoken     = "woken"
 	ReasonOtherCell = "moved from another cell"
 )
 

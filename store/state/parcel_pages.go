@@ -9,7 +9,7 @@ import (
 // bounded part, because the caller holds the state's lock.
 
 // scanMax bounds the rows that one call of a Scan method examines.
-const scanMax = 4096
+const scanMax = 512
 
 // Address completes a command for the target of a handoff with this cell's roster and times. Call it after reading the content.
 func (c Cells) Address(cmd *wire.ImportSessions, h *wire.Handoff) {

@@ -76,7 +76,7 @@ var (
 		},
 		Charge: func(e *exportedSession) int { return e.header.Bytes() },
 		Spaces: func(e *exportedSession) []*table.Space { return e.header.Spaces() },
-		Sums:   []*table.Sum[exportedSession]{exportedCount},
+		Sums:   []*table.Sum[exportedSession]{exportedCount, coldInExported},
 	})
 	exportedCount = &table.Sum[exportedSession]{ID: 84, Term: func(k table.Key, e *exportedSession) (table.Key, table.Counts) { return e.count(k) }}
 
@@ -101,6 +101,7 @@ var (
 		},
 		Charge: func(s *stagedSpace) int { return s.space.Bytes() },
 		Spaces: func(s *stagedSpace) []*table.Space { return []*table.Space{&s.space} },
+		Sums:   []*table.Sum[stagedSpace]{coldInStaged},
 	})
 )
 

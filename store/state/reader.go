@@ -45,23 +45,6 @@ func (r *Reader) Hash() uint64 {
 	return r.tables.Reader().Hash() ^ r.keyspace.Hash() ^ xxhash.Sum64(b)
 }
 
-// RowBytes returns the charge of all rows against the byte budget. It omits the keyspace.
-func (r *Reader) RowBytes() uint64 { return r.tables.Reader().Bytes() }
-
-// ByteBudget returns how many bytes sessions and keys hold together, and their shared limit.
-func (r *Reader) ByteBudget() (used, limit uint64) {
-	return r.RowBytes() + r.keyspace.UsedBytes(), r.cluster.GetByteBudget()
-}
-
-// BudgetLeft returns the unused part of the byte budget. It is negative if sessions and keys exceed the budget.
-func (r *Reader) BudgetLeft() int64 {
-	used, limit := r.ByteBudget()
-	return int64(min(limit, math.MaxInt64)) - int64(used)
-}
-
-// WouldExceedBudget reports whether growing by n bytes would pass the byte budget (S9).
-func (r *Reader) WouldExceedBudget(n int) bool { return n > 0 && int64(n) > r.BudgetLeft() }
-
 // NextDeadline returns the earliest log time at which the state changes by itself, or the leader has work: the end of a
 // TTL, a timer, the deadline of a migration or a job, or the expiry of a row. ok is false if there is none.
 func (r *Reader) NextDeadline() (us uint64, ok bool) {

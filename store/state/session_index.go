@@ -12,21 +12,21 @@ import (
 // costs only as much as the result (S2).
 var (
 	sessionsByOwner = &table.Index[Session]{ID: 11, Key: func(k table.Key, s *Session) table.Key { return s.Owner.key(k).Tail(s.ID) }}
-	// awakeSessions has the sessions in use, which are assigned first when their owner is lost.
-	awakeSessions = &table.Index[Session]{ID: 12, Key: func(k table.Key, s *Session) table.Key {
-		if !s.IsInUse() {
+	// sessionsInUse has the sessions in use, which are assigned first when their owner is lost.
+	sessionsInUse = &table.Index[Session]{ID: 12, Key: func(k table.Key, s *Session) table.Key {
+		if !s.IsInUse() || s.IsAsleep() {
 			return nil
 		}
 		return s.Owner.key(k).Tail(s.ID)
 	}}
 	sessionsByDue = &table.Index[Session]{ID: 13, Key: func(k table.Key, s *Session) table.Key {
-		if s.DueUS() == 0 {
+		if s.workUS() == 0 {
 			return nil
 		}
-		return s.Owner.key(k).Uint(s.DueUS()).Tail(s.ID)
+		return s.Owner.key(k).Uint(s.workUS()).Tail(s.ID)
 	}}
 	sessionsByExpiry = &table.Index[Session]{ID: 14, Key: func(k table.Key, s *Session) table.Key {
-		if s.ExpiresUS == 0 {
+		if !s.Expires() {
 			return nil
 		}
 		return k.Uint(s.ExpiresUS).Tail(s.ID)
@@ -88,6 +88,8 @@ func (r *Reader) ownerGroups() (groups []ownerGroup) {
 // Counts are the sizes of the tables.
 type Counts struct {
 	Sessions int
+	// Asleep counts the sleeping sessions. They are neither ownerless nor owned.
+	Asleep int
 	// Attached counts sessions with at least one attachment.
 	Attached int
 	// Migrating counts active migrations: begun, neither pivoted nor ended.
@@ -106,6 +108,10 @@ func (r *Reader) Counts() Counts {
 	c := Counts{Migrating: int(migrationCounts.Get(r, nil)[0]), Jobs: r.OpenJobCount(), Owned: map[string]int{}, OwnedAttached: map[string]int{}}
 	for _, g := range r.ownerGroups() {
 		c.Sessions, c.Attached = c.Sessions+g.sessions, c.Attached+g.attached
+		if g.owner.isNobody() {
+			c.Asleep = g.sessions
+			continue
+		}
 		c.Owned[g.owner.Worker] += g.sessions
 		c.OwnedAttached[g.owner.Worker] += g.attached
 		if !r.IsValid(g.owner) {
@@ -141,7 +147,7 @@ func (r *Reader) KeptFailures() (n int) {
 	return n
 }
 
-// UnreadableSessions counts the sessions that have no valid owner and wait for a worker that can read them.
+// UnreadableSessions counts the sessions that sleep or have lost their owner, and need a worker that can read them.
 func (r *Reader) UnreadableSessions() int {
 	return r.countUnreadable(func(o Owner) bool { return !r.IsValid(o) })
 }
@@ -199,17 +205,17 @@ func (r *Reader) SessionsOf(worker string, p Page) []Summary {
 	return r.mergePage(p, sessionsByOwner, func(o Owner) bool { return o.Worker == worker }, anyStateVersion)
 }
 
-// OwnerlessSessions returns a page of the sessions without a valid owner. Its cost grows with the number of owning
+// OwnerlessSessions returns a page of the awake sessions without a valid owner. Its cost grows with the number of owning
 // incarnations and with the page size; it does not visit sessions that have a valid owner. It omits the sessions that no
 // worker can read.
 func (r *Reader) OwnerlessSessions(p Page) []Summary {
-	return r.mergePage(p, sessionsByOwner, func(o Owner) bool { return !r.IsValid(o) }, r.NewestReadableVersion())
+	return r.mergePage(p, sessionsByOwner, r.isLost, r.NewestReadableVersion())
 }
 
-// OwnerlessAwakeSessions is like OwnerlessSessions, but returns only sessions that have work for their owner, or had a
+// OwnerlessSessionsInUse is like OwnerlessSessions, but returns only sessions that have work for their owner, or had a
 // client when they lost their owner.
-func (r *Reader) OwnerlessAwakeSessions(p Page) []Summary {
-	return r.mergePage(p, awakeSessions, func(o Owner) bool { return !r.IsValid(o) }, r.NewestReadableVersion())
+func (r *Reader) OwnerlessSessionsInUse(p Page) []Summary {
+	return r.mergePage(p, sessionsInUse, r.isLost, r.NewestReadableVersion())
 }
 
 // SessionsWithFailures returns a page of the sessions that have kept failures.

@@ -21,8 +21,8 @@ var Sessions = table.Declare(&table.Table[Session]{
 		s.code(c)
 	},
 	Valid: (*Session).isValid, Charge: (*Session).Bytes, Spaces: (*Session).Spaces, Hot: (*Session).HasAttachedClient,
-	Indexes: []*table.Index[Session]{sessionsByOwner, awakeSessions, sessionsByDue, sessionsByExpiry, idleSessions, sessionsWithFailures, sessionsByOldestPush},
-	Sums:    []*table.Sum[Session]{sessionsOfOwner, sessionsInSlot, usageOfIdentity, usageOfAddress, historyOfSessions},
+	Indexes: []*table.Index[Session]{sessionsByOwner, sessionsInUse, sessionsByDue, sessionsByExpiry, idleSessions, sessionsWithFailures, sessionsByOldestPush},
+	Sums:    []*table.Sum[Session]{sessionsOfOwner, sessionsInSlot, usageOfIdentity, usageOfAddress, historyOfSessions, coldInSessions},
 })
 
 // SessionKey appends the slot and the id of a session. The keys of tables that travel begin with it.
@@ -51,11 +51,12 @@ type Session struct {
 	Opened         SlotVersion // of its slot at its Open
 	StateVersion   uint32      // at most the owner's (S13)
 
-	Owner     Owner
+	Owner     Owner // zero while the session sleeps
 	Epoch     uint64
 	Migration uint64 // the id of the migration in phase BEGUN, or 0 (H3)
 	Change    uint64 // the position of the last command that changed what the owner knows of the session
 	ExpiresUS uint64 // log time at which the TTL ends. Invariant: it is 0 exactly while IsInUse (S8)
+	roused    bool   // the session sleeps, and has a message (D6)
 	Closing   bool   // a handler has closed the session
 
 	Attachments []Attachment // sorted by number. Invariant: each attached client has a window
@@ -76,6 +77,7 @@ type Session struct {
 	// These describe rows in Rows.
 	stateBytes            int // of keys and timers
 	timers, members, kept int
+	attempts              int // timers of tasks that are running
 	firstTimerUS          uint64
 }
 
@@ -99,13 +101,14 @@ func (s *Session) code(c *table.Coder) {
 	} {
 		c.Uint(p)
 	}
-	for _, p := range [...]*int{&s.stateBytes, &s.timers, &s.members, &s.kept} {
+	for _, p := range [...]*int{&s.stateBytes, &s.timers, &s.members, &s.kept, &s.attempts} {
 		table.Number(c, p)
 	}
 	table.Number(c, &s.Recovery)
 	table.Number(c, &s.StateVersion)
 	c.Bool(&s.Shared)
 	c.Bool(&s.Closing)
+	c.Bool(&s.roused)
 	table.List(c, &s.Windows, (*Window).code)
 	table.List(c, &s.Attachments, func(a *Attachment, c *table.Coder) {
 		c.Uint(&a.Number)
@@ -150,7 +153,7 @@ func (s *Session) Spaces() []*table.Space {
 	return spaces
 }
 
-// Bytes returns the session's charge against the byte budget and the quotas.
+// Bytes returns the session's charge against the disk budget and the quotas.
 func (s *Session) Bytes() int {
 	n := wire.SessionBytesFixed + len(s.ID) + len(s.Identity) + len(s.Address) + s.Rows.Bytes() + s.Pushes.Charge(s.Pushes.Outbox)
 	for i := range s.Windows {
@@ -178,6 +181,9 @@ func (s *Session) IsAttached(client string) bool {
 
 // IsInUse reports whether the session has a client, or work for its owner. Its TTL does not run then.
 func (s *Session) IsInUse() bool { return s.HasAttachedClient() || s.DueUS() != 0 }
+
+// Expires reports whether the session's TTL runs, and has an end.
+func (s *Session) Expires() bool { return s.ExpiresUS != 0 && s.TTLUS != wire.TTLNeverUS }
 
 // ResetTTL starts the TTL at log time fromUS, or stops it if the session is in use (S8).
 func (s *Session) ResetTTL(fromUS uint64) {

@@ -85,6 +85,7 @@ func (tx *Tx) ReplaceTimer(s *Session, id *wire.TimerID, t *wire.Timer) {
 	}
 	s.stateBytes += TimerBytes(t) - TimerBytes(old)
 	s.timers += int(one(t != nil) - one(old != nil))
+	s.attempts += int(one(t.GetAttempt() != nil) - one(old.GetAttempt() != nil))
 	s.kept += int(one(t.KeepsFailure()) - one(old.KeepsFailure()))
 	tx.findFirstTimer(s)
 }

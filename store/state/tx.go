@@ -147,6 +147,14 @@ func (m *Machine) Commit() []Event {
 	return events
 }
 
+// CommitPart lets the engine write back the changes so far. It is for a change of all sessions outside the log, after
+// whose failure the engine is not opened again.
+func (m *Machine) CommitPart() {
+	m.tx.Flush()
+	m.tx.events = nil
+	m.commitEngine()
+}
+
 func (m *Machine) commitEngine() {
 	if m.mirror != nil {
 		m.tx.keyspace.WriteChanges(m.mirror)

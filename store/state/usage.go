@@ -99,9 +99,10 @@ func (r *Reader) Quotas() (identity, address *wire.Quota) {
 const FirstAttachUS = 10_000_000
 
 // idleSessions orders the private sessions that are not in use by identity, and then by the log time since which they
-// are idle. That time is in the future while clients may reconnect after a failover.
+// are idle. That time is in the future while clients may reconnect after a failover. It leaves out the sessions
+// that a quota must not expire: those with items, and those without a TTL.
 var idleSessions = &table.Index[Session]{ID: 35, Key: func(k table.Key, s *Session) table.Key {
-	if s.ExpiresUS == 0 || s.Shared || s.Identity == "" {
+	if !s.Expires() || s.ItemBytes() > 0 || s.Shared || s.Identity == "" {
 		return nil
 	}
 	since := TimeLeft(s.ExpiresUS, s.TTLUS)

@@ -7,12 +7,12 @@ var idleMoves = []Mutant{
 	{
 		Name: "idle-batch-takes-active", Fault: "a batch moves a session that has a listener", Package: "test/sim", Tests: "TestDrainOfIdleSessions",
 		Edits: []Edit{
-			{"internal/worker/move_idle.go", "idle := w.findSession(id) == nil && !src.hasStateToCarry(m)", "idle := true"},
-			{"internal/worker/move_idle.go", "idle = s != nil && !src.hasStateToCarry(m); idle", "idle"},
+			{"internal/worker/move_idle.go", "return src.w.findSession(m.GetSession()) == nil && !src.hasStateToCarry(m)", "return true"},
+			{"internal/worker/move_idle.go", "return s, s != nil && !src.hasStateToCarry(m)", "return s, true"},
 		},
 	},
 	{
 		Name: "idle-batch-twice", Fault: "a delayed copy of a batch moves a session that is served again", Package: "internal/worker", Tests: "TestDelayedMoveIdleIsADuplicate",
-		Edits: []Edit{{"store/move_idle.go", "case c.GetNumber() <= tx.Worker(source.Worker).GetIdleBatch():", "case false:"}},
+		Edits: []Edit{{"store/move_idle.go", "case number <= tx.Worker(source.Worker).GetIdleBatch():", "case false:"}},
 	},
 }

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -15,25 +16,41 @@ type openedBody struct {
 	Ticket string `json:"ticket,omitempty"`
 }
 
+// ttlOption is a TTL that JSON gives in seconds, or as "never". It is negative for any other value.
+type ttlOption time.Duration
+
+func (t *ttlOption) UnmarshalJSON(text []byte) error {
+	switch seconds, err := strconv.ParseUint(string(text), 10, 32); {
+	case string(text) == "null":
+	case string(text) == `"never"`:
+		*t = ttlOption(wire.TTLNever)
+	case err != nil || seconds > uint64(wire.TTLMax.Seconds()):
+		*t = -1
+	default:
+		*t = ttlOption(time.Duration(seconds) * time.Second)
+	}
+	return nil
+}
+
 // parseOpenOptions decodes the body of PUT /v1/sessions/ID.
 func parseOpenOptions(session string, body []byte) (backend.SessionOptions, error) {
 	var o struct {
-		TTL      int64  `json:"ttl_s"`
-		Shared   bool   `json:"shared"`
-		Identity string `json:"identity"`
-		Secret   []byte `json:"secret"`
+		TTL      ttlOption `json:"ttl_s"`
+		Shared   bool      `json:"shared"`
+		Identity string    `json:"identity"`
+		Secret   []byte    `json:"secret"`
 	}
 	err := decodeOptions(body, &o)
 	switch {
 	case err != nil:
-	case o.TTL < 0 || o.TTL > int64(wire.TTLMax.Seconds()):
-		err = wire.Errorf(wire.Code_BAD_REQUEST, "ttl_s is 1 to %.0f", wire.TTLMax.Seconds())
+	case o.TTL < 0:
+		err = wire.Errorf(wire.Code_BAD_REQUEST, `ttl_s is 1 to %.0f, or "never"`, wire.TTLMax.Seconds())
 	case len(o.Identity) > wire.IdentityBytesMax:
 		err = wire.Errorf(wire.Code_BAD_REQUEST, "an identity has at most %d bytes", wire.IdentityBytesMax)
 	case o.Secret != nil && len(o.Secret) != wire.SecretBytes:
 		err = wire.Errorf(wire.Code_BAD_REQUEST, "a secret is %d bytes in base64", wire.SecretBytes)
 	}
-	return backend.SessionOptions{ID: session, Secret: o.Secret, TTL: time.Duration(o.TTL) * time.Second, Shared: o.Shared, Identity: o.Identity}, err
+	return backend.SessionOptions{ID: session, Secret: o.Secret, TTL: time.Duration(o.TTL), Shared: o.Shared, Identity: o.Identity}, err
 }
 
 func (x *exchange) serveOpen() error {

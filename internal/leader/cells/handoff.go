@@ -48,14 +48,12 @@ type Director interface {
 // handoff is a leader's progress in the outgoing handoff.
 type handoff struct {
 	*mover
-	id          *wire.Handoff
-	passes      int
-	finalAt     time.Duration // of the next final pass; 0 until a pass has run without a fault of the target's cell
-	overdue     bool          // a final pass has run, so other passes hold no Opens
-	recoveredUS uint64        // of the target
+	id      *wire.Handoff
+	passes  int
+	finalAt time.Duration // of the next final pass; 0 until a pass has run without a fault of the target's cell
+	overdue bool          // a final pass has run, so other passes hold no Opens
 
 	mu       sync.Mutex
-	imported map[string]bool     // the parcels that the target is known to have
 	failures map[string]*failure // of sessions that have not moved
 }
 
@@ -68,20 +66,14 @@ type failure struct {
 }
 
 func newHandoff(m *mover, id *wire.Handoff) *handoff {
-	return &handoff{mover: m, id: id, imported: map[string]bool{}, failures: map[string]*failure{}}
+	return &handoff{mover: m, id: id, failures: map[string]*failure{}}
 }
 
 // advance takes the next step of the handoff.
 func (h *handoff) advance(ctx context.Context) error {
 	var ceded *wire.OwnSlots
 	var left int
-	h.client.read(func(cells store.Cells) {
-		ceded, left = cells.Row().GetCeded(), cells.SessionsIn(h.id)
-		if us := cells.RecoveredUS(h.id.GetTarget()); us != h.recoveredUS { // the target may have lost its imports
-			h.recoveredUS = us
-			clear(h.imported)
-		}
-	})
+	h.client.read(func(cells store.Cells) { ceded, left = cells.Row().GetCeded(), cells.SessionsIn(h.id) })
 	switch {
 	case ceded != nil:
 		return h.finish(ctx, ceded)
@@ -111,7 +103,8 @@ func (h *handoff) checkTarget(ctx context.Context) error {
 
 // finish gives ceded slots to the target, and forgets them.
 func (h *handoff) finish(ctx context.Context, ceded *wire.OwnSlots) error {
-	if h.recoveredUS != 0 { // the target may have lost its ExpectSlots; otherwise it refuses this one
+	var recovered bool
+	if h.client.read(func(cells store.Cells) { recovered = cells.RecoveredUS(h.id.GetTarget()) != 0 }); recovered { // the target may have lost its ExpectSlots; otherwise it refuses this one
 		_, _ = h.client.commit(ctx, h.id.GetTarget(), &wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: h.id}}})
 	}
 	err := h.importAll(ctx)
@@ -126,7 +119,6 @@ func (h *handoff) finish(ctx context.Context, ceded *wire.OwnSlots) error {
 		_, err = h.client.commit(ctx, h.id.GetTarget(), &wire.Command{Kind: &wire.Command_OwnSlots{OwnSlots: own}})
 	}
 	if err != nil && wire.CodeOf(err) != wire.Code_HANDOFF_ENDED { // otherwise the target owns the slots already
-		clear(h.imported)
 		return err
 	}
 	if err := h.exchange.sync(ctx, h.id.GetTarget()); err != nil {
@@ -142,6 +134,11 @@ func (h *handoff) finish(ctx context.Context, ceded *wire.OwnSlots) error {
 
 // importAll imports the parcels that the target may lack.
 func (h *handoff) importAll(ctx context.Context) error {
+	resp, err := Call(ctx, h.client, h.id.GetTarget(), methodMissing, &wire.MissingImports{Handoff: h.id})
+	var exported int
+	if h.client.read(func(cells store.Cells) { exported = cells.Exported() }); err != nil || resp.GetImported() == uint64(exported) {
+		return err
+	}
 	for after := ""; ; {
 		var ids []string
 		h.client.read(func(cells store.Cells) { ids = cells.ExportedAfter(after, wire.IdleBatchMax) })
@@ -157,18 +154,16 @@ func (h *handoff) importAll(ctx context.Context) error {
 
 // importMissing imports those of the sessions that are exported, and that the target still lacks after grace.
 func (h *handoff) importMissing(ctx context.Context, sessions []string, grace time.Duration) (err error) {
-	var ids []string
-	h.mu.Lock()
+	var missing []string
 	h.client.read(func(cells store.Cells) {
 		for _, id := range sessions {
-			if !h.imported[id] && cells.HasExported(id) {
-				ids = append(ids, id)
+			if cells.HasExported(id) {
+				missing = append(missing, id)
 			}
 		}
 	})
-	h.mu.Unlock()
 	clock := h.client.cfg.Clock
-	missing, until := ids, clock.Now()+grace
+	until := clock.Now() + grace
 	for pause := retryMin; len(missing) > 0; pause *= 2 {
 		if missing, err = h.findMissing(ctx, h.id, missing); err != nil {
 			return err
@@ -177,15 +172,7 @@ func (h *handoff) importMissing(ctx context.Context, sessions []string, grace ti
 			break
 		}
 	}
-	if err := h.sendParcels(ctx, h.id, missing); err != nil {
-		return err
-	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, id := range ids {
-		h.imported[id] = true
-	}
-	return nil
+	return h.sendParcels(ctx, h.id, missing)
 }
 
 // exportSessions tries once to move each session of the slots. left is their number.

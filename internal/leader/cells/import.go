@@ -132,6 +132,7 @@ func (m *mover) serveMissing(_ context.Context, req *wire.MissingImports) (*wire
 	m.client.read(func(cells store.Cells) {
 		if proto.Equal(cells.Own().GetIncoming(), req.GetHandoff()) {
 			req.Sessions = slices.DeleteFunc(req.Sessions, cells.HasImported)
+			req.Imported = uint64(cells.Imported())
 		}
 	})
 	return req, nil

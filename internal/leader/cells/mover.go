@@ -139,7 +139,7 @@ func (m *mover) expect(ctx context.Context, h *wire.Handoff) error {
 	cmd := &wire.ExpectSlots{Handoff: h}
 	m.client.cfg.View(func(st *store.Reader) { cmd.FeatureLevel = st.FeatureLevel() })
 	for sum := range scan(m.client, h, store.Cells.ScanSessions) {
-		cmd.Bytes += sum.Bytes
+		cmd.Bytes, cmd.DiskBytes = cmd.Bytes+sum.Bytes-sum.ColdBytes, cmd.DiskBytes+sum.Bytes
 	}
 	_, err := m.client.commit(ctx, h.GetTarget(), &wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: cmd}})
 	if err != nil {
@@ -152,7 +152,7 @@ func (m *mover) expect(ctx context.Context, h *wire.Handoff) error {
 func (m *mover) explainRefusal(h *wire.Handoff, err error) error {
 	switch code, name := wire.CodeOf(err), m.client.Name(h.GetTarget()); code {
 	case wire.Code_BUDGET_EXCEEDED:
-		return wire.Errorf(code, "cell %s has no room for the next slots: raise the byte budget with `baton limits`, or add a cell", name)
+		return wire.Errorf(code, "cell %s has no room for the next slots: raise the byte budget or the disk budget with `baton limits`, or add a cell", name)
 	case wire.Code_UPGRADE_NOT_FINAL:
 		return wire.Errorf(code, "cell %s has a lower feature level: run `baton upgrade finalize`", name)
 	case wire.Code_CHANGE_MISMATCH:

@@ -26,7 +26,7 @@ type pass struct {
 	stop  context.CancelCauseFunc
 	slots chan struct{} // holds one element for each live move
 	moves sync.WaitGroup
-	idle  map[string]*idleBatch // by owner
+	idle  map[string]*idleBatch // by owner; "" has the sleeping sessions
 	// final is set if the pass forces all moves; see overdueAfter.
 	final bool
 	// blocked is set if the handoff cannot end because of some session. The pass then leaves new sessions here, because
@@ -63,12 +63,12 @@ func (p *pass) run() {
 		}
 		switch to := p.chooseTarget(&sum); {
 		case p.blocked && p.failureOf(sum.ID).count == 0:
-		case !sum.Valid:
+		case !sum.Valid && !sum.Asleep:
 			p.recordFailure(sum.ID, wire.Errorf(wire.Code_NO_OWNER, "it waits for an owner"))
 		case to == nil:
 			p.lacksTarget = true
 			p.recordFailure(sum.ID, wire.Errorf(wire.Code_NO_TARGET, "cell %s has no active node that reads state version %d", p.client.Name(p.id.GetTarget()), sum.StateVersion))
-		case sum.Attached > 0 || p.final || p.failureOf(sum.ID).count > 0:
+		case !sum.Asleep && (sum.Attached > 0 || p.final || p.failureOf(sum.ID).count > 0):
 			p.startMove(sum.ID, to)
 		default:
 			p.addIdle(sum, to)
@@ -119,13 +119,11 @@ func (p *pass) moveIdle(owner string) {
 		return
 	}
 	sort.Sort(b)
-	ctx, cancel := context.WithTimeout(p.ctx, moveTimeout)
-	notIdle, err := p.director.MoveIdle(ctx, b.sessions, b.targets, p.requester())
-	cancel()
 	ids := make([]string, len(b.sessions))
 	for i := range b.sessions {
 		ids[i] = b.sessions[i].ID
 	}
+	notIdle, err := p.exportIdle(b, ids)
 	if err := p.importMissing(p.ctx, ids, 0); err != nil {
 		p.stop(err)
 		return
@@ -143,6 +141,17 @@ func (p *pass) moveIdle(owner string) {
 			p.recordFailure(id, wire.Errorf(wire.Code_RETRY, "it was left out of a batch")) // a migration will show why
 		}
 	}
+}
+
+// exportIdle exports the sessions of a batch, which have the given ids. It returns those that need a migration.
+func (p *pass) exportIdle(b *idleBatch, ids []string) (notIdle []string, err error) {
+	ctx, cancel := context.WithTimeout(p.ctx, moveTimeout)
+	defer cancel()
+	if !b.sessions[0].Asleep {
+		return p.director.MoveIdle(ctx, b.sessions, b.targets, p.requester())
+	}
+	_, err = p.client.commit(ctx, p.id.GetSource(), &wire.Command{Kind: &wire.Command_ExportAsleep{ExportAsleep: &wire.ExportAsleep{Handoff: p.id, Sessions: ids}}})
+	return nil, err
 }
 
 // startMove begins a live move, once fewer than movesMax are running.

@@ -197,7 +197,7 @@ func (d *Director) RequestScan() {
 
 // Migrate moves one session and blocks until the move has ended or ctx has. The
 // report is valid in either case. A session that is already at its target is
-// refused with SAME_NODE.
+// refused with SAME_NODE. A sleeping session is first woken on another worker.
 //
 // Errors are *wire.Error: BAD_REQUEST; NOT_LEADER, OVERLOADED; of the session
 // UNKNOWN_SESSION, SESSION_CLOSED, SESSION_EXPIRED, NO_OWNER, MIGRATION_ACTIVE;
@@ -221,7 +221,11 @@ func (d *Director) Migrate(ctx context.Context, req migrate.Request) (migrate.Re
 	if r == nil {
 		return none, errNotLeader()
 	}
-	if _, err := d.locateSession(ctx, req.Session); err != nil {
+	loc, err := d.locateSession(ctx, req.Session)
+	if err == nil && loc.IsAsleep() {
+		_, err = d.assign(ctx, req.Session, req.Target)
+	}
+	if err != nil {
 		return none, err
 	}
 	m := &move{req: req, done: make(chan struct{})}
@@ -249,6 +253,11 @@ func (d *Director) Migrate(ctx context.Context, req migrate.Request) (migrate.Re
 // confirmed through the log), NO_TARGET (no worker is eligible), STATE_TOO_NEW, NOT_LEADER,
 // OVERLOADED, DEADLINE_EXCEEDED, RETRY.
 func (d *Director) AssignNow(ctx context.Context, session string) (*wire.Location, error) {
+	return d.assign(ctx, session, "")
+}
+
+// assign is AssignNow. It avoids the worker with the id or name avoid, unless no other is eligible.
+func (d *Director) assign(ctx context.Context, session, avoid string) (*wire.Location, error) {
 	if d.cur.Load() == nil {
 		return nil, errNotLeader()
 	}
@@ -266,6 +275,7 @@ func (d *Director) AssignNow(ctx context.Context, session string) (*wire.Locatio
 			}
 			was = sum
 			p := newAssigner(s, d.cfg.Alive, d.cfg.Placement)
+			p.avoidIfPossible(s, avoid)
 			if to := p.chooseNextOwner(&sum); to != nil {
 				cmd = p.assignCommand(s, &sum, to, d.cfg.Self)
 			}

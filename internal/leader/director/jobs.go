@@ -328,7 +328,7 @@ func (r *run) remainingMoves(j *jobRun, s *store.Reader) (n uint64) {
 	}
 	for i := range int(j.row.GetPlanned()) {
 		if step, ok := s.PlanStep(j.row.GetId(), i); ok {
-			if sum, there := s.Session(step.Session); there && sum.Epoch == step.Epoch {
+			if sum, there := s.Session(step.Session); there && sum.Epoch == step.Epoch && !sum.Asleep {
 				n++
 			}
 		}

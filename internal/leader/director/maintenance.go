@@ -27,7 +27,7 @@ type maintenance struct {
 	lease    time.Duration // the lease length at the last scan
 	*counts
 
-	assigning bool
+	assigning, waking bool
 	// attachedAfter and detachedAfter are the session ids after which the next batch of
 	// assignments starts, for sessions with and without clients.
 	attachedAfter, detachedAfter string
@@ -46,7 +46,7 @@ func (r *run) queueAssignments(nowUS uint64, s *store.Reader) {
 		return
 	}
 	after, limit := &k.attachedAfter, r.cfg.AttachedBatch
-	lost := s.OwnerlessAwakeSessions(store.Page{After: *after, Limit: limit})
+	lost := s.OwnerlessSessionsInUse(store.Page{After: *after, Limit: limit})
 	urgent := len(lost) > 0 || *after != ""
 	if !urgent {
 		after, limit = &k.detachedAfter, r.cfg.AssignBatch
@@ -72,6 +72,22 @@ func (r *run) queueAssignments(nowUS uint64, s *store.Reader) {
 		if urgent {
 			r.assignOwnerlessNow()
 		}
+	})
+}
+
+// queueWakeups assigns the next batch of sleeping sessions that have a message, or a timer that is due soon (D6).
+func (r *run) queueWakeups(nowUS uint64, s *store.Reader) {
+	k := &r.maint
+	if k.waking || nowUS < s.AssignAfterUS() || s.Cells().Recovering() {
+		return
+	}
+	due := s.SessionsToWake(nowUS, r.cfg.AssignBatch)
+	if len(due) == 0 {
+		return
+	}
+	k.waking = r.enqueueMaintenance(r.planAssignments(s, due), func(err error) {
+		k.waking = false
+		r.scanSoon = r.scanSoon || err == nil
 	})
 }
 

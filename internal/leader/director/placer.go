@@ -8,6 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // placer places a batch of sessions using one view of the workers. It updates the loads
@@ -21,7 +22,7 @@ type placer struct {
 	policy    wire.Placement
 	eligible  int
 	ownerless int // sessions without a valid owner that are still to be placed
-	sessions  int
+	sessions  int // that are awake
 }
 
 const (
@@ -46,7 +47,7 @@ func (p *placer) reconnectUS() uint64 {
 // active, gossip does not report it dead, and avoid does not exclude it.
 func newPlacer(s *store.Reader, alive func(string) (bool, bool), avoid func(id string) bool) *placer {
 	counts := s.Counts()
-	p := &placer{index: map[string]int{}, ownerless: counts.Ownerless, sessions: counts.Sessions}
+	p := &placer{index: map[string]int{}, ownerless: counts.Ownerless, sessions: counts.Sessions - counts.Asleep}
 	owned := counts.Owned
 	for _, w := range s.Workers() {
 		ok := w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE
@@ -123,7 +124,9 @@ func (p *placer) chooseNextOwner(sum *store.Summary) *wire.Owner {
 		return nil
 	}
 	p.workers[i].Load++
-	p.ownerless--
+	if !sum.Asleep {
+		p.ownerless--
+	}
 	return &wire.Owner{Worker: p.workers[i].ID, Incarnation: p.workers[i].Incarnation}
 }
 
@@ -174,6 +177,16 @@ func (p *placer) placeElsewhere(sum *store.Summary, from string) *wire.Owner {
 	return &wire.Owner{Worker: p.workers[i].ID, Incarnation: p.workers[i].Incarnation}
 }
 
+// avoidIfPossible makes the worker with an id or a name ineligible, unless no other is eligible.
+func (p *placer) avoidIfPossible(s *store.Reader, worker string) {
+	for i, w := range s.Workers() {
+		if worker != "" && (w.GetId() == worker || w.GetName() == worker) && p.workers[i].Eligible && p.eligible > 1 {
+			p.workers[i].Eligible = false
+			p.eligible--
+		}
+	}
+}
+
 // isEligible reports whether a worker may be given sessions.
 func (p *placer) isEligible(id string) bool {
 	i, ok := p.index[id]
@@ -211,6 +224,8 @@ func (p *placer) assignCommand(s *store.Reader, sum *store.Summary, to *wire.Own
 func ownerlessReason(s *store.Reader, o *wire.Owner) (reason string, ended bool) {
 	w := s.Worker(o.GetWorker())
 	switch {
+	case o.GetWorker() == "":
+		return state.ReasonWoken, false
 	case w == nil:
 		return "owner unknown", false
 	case w.GetIncarnation() != o.GetIncarnation():

@@ -260,6 +260,7 @@ func (r *run) scanStore(now time.Duration) {
 		seen = r.observeMoves(s)
 		workers, r.maint.lease = s.Workers(), s.LeaseDuration()
 		r.queueAssignments(nowUS, s)
+		r.queueWakeups(nowUS, s)
 		r.queueExpiries(now, s)
 		r.queueTickIfDue(now, nowUS, s)
 		starts = r.planJobs(now, nowUS, s)

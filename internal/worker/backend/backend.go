@@ -148,7 +148,7 @@ func (c *Caller) OpenSessionFor(ctx context.Context, o SessionOptions, client *w
 		o.Secret = random[wire.IDBytes:]
 	}
 	if o.TTL != 0 && o.TTL < wire.TTLMin {
-		return "", nil, wire.Errorf(wire.Code_BAD_REQUEST, "a ttl is between %v and %v", wire.TTLMin, wire.TTLMax)
+		return "", nil, wire.ErrBadTTL
 	}
 	req := &wire.OpenReq{Session: o.ID, Secret: o.Secret, Nonce: nonce, Instance: nonce, TtlUs: uint64(o.TTL.Microseconds()), Shared: o.Shared}
 	if err := c.retry(ctx, o.ID, func(ctx context.Context) error {

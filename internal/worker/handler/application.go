@@ -87,6 +87,7 @@ const (
 	EndClosed  EndReason = "closed"  // a client or an operator closed the session
 	EndExpired EndReason = "expired" // no client was attached for the session's TTL
 	EndMoved   EndReason = "moved"   // the session moved to another node, as planned
+	EndAsleep  EndReason = "asleep"  // the session was idle, and sleeps without an owner
 	// EndLost: the cluster has taken the session from this node, because it seemed dead
 	// or was cut off, or the cluster was restored without the session.
 	EndLost    EndReason = "lost"

@@ -4,6 +4,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // scheduleEndHook calls Application.End for a holding, once, after any running hook
@@ -39,8 +40,12 @@ func (l *Table) remove(session string, h *holding) {
 
 // endFormerEpoch ends the holding of a former epoch before the next epoch begins
 // here. It waits for Application.End for at most handler.FreezeGrace.
-func (l *Table) endFormerEpoch(session string, h *holding) {
-	l.scheduleEndHook(session, h, handler.EndLost)
+func (l *Table) endFormerEpoch(row *wire.SessionRow, h *holding) {
+	session, why := row.GetId(), handler.EndLost
+	if state.IsWokenAfter(row.GetHistory(), h.epoch) {
+		why = handler.EndAsleep
+	}
+	l.scheduleEndHook(session, h, why)
 	late := make(chan struct{})
 	defer l.cfg.Clock.AfterFunc(handler.FreezeGrace, func() { close(late) }).Stop()
 	select {
@@ -77,7 +82,11 @@ func (l *Table) findEndReason(session string, h *holding) (why handler.EndReason
 	l.cfg.View(func(st *store.Reader) {
 		sum, found := st.Session(session)
 		switch {
+		case found && sum.Asleep && sum.Epoch == h.epoch:
+			why = handler.EndAsleep
 		case found && sum.Epoch <= h.epoch, !found && h.first>>store.PositionBits > st.Index():
+		case found && state.IsWokenAfter(st.History(session), h.epoch):
+			why = handler.EndAsleep
 		case found && st.OwnedThroughMigration(session):
 			why = handler.EndMoved
 		case found:

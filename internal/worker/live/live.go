@@ -157,12 +157,12 @@ func (l *Table) BeginEpoch(res *wire.Result, live State, beginResume func(contex
 	}
 	h, former := l.addEpoch(row, res.GetPosition())
 	if former != nil {
-		l.endFormerEpoch(row.GetId(), former)
+		l.endFormerEpoch(row, former)
 	}
 	if !app.KeepsLiveState() {
 		return false
 	}
-	if h == nil || isFirstEpoch(row) {
+	if h == nil || row.GetEpoch() == row.GetFirstEpoch() {
 		return l.IsLostInEpoch(row.GetId(), row.GetEpoch())
 	}
 	if !live.Present {
@@ -177,12 +177,6 @@ func (l *Table) BeginEpoch(res *wire.Result, live State, beginResume func(contex
 		l.markLost(h)
 	}
 	return l.IsLostInEpoch(row.GetId(), row.GetEpoch())
-}
-
-// isFirstEpoch reports whether the row is in the session's first epoch.
-func isFirstEpoch(row *wire.SessionRow) bool {
-	n := len(row.GetHistory())
-	return n > 0 && row.GetHistory()[n-1].GetFrom() == ""
 }
 
 // WasLostSince reports whether live state was lost after epoch seen, in which the client

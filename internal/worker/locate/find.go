@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // cacheLife and cacheMax bound the age and the number of cached locations.
@@ -82,8 +83,8 @@ func (r *Router) AwaitOwnerLoss(ctx context.Context, session string, loc *wire.L
 	}
 }
 
-// EnsureOwner returns loc if its owner is valid. Otherwise it has the leader
-// of the session's cell assign an owner.
+// EnsureOwner returns loc if its owner is valid. It wakes a sleeping session on this node if it can, and otherwise has the
+// leader of the session's cell assign an owner. Check the caller's access first (P9).
 func (r *Router) EnsureOwner(ctx context.Context, session string, loc *wire.Location) (*wire.Location, error) {
 	if loc.GetValid() {
 		return loc, nil
@@ -94,6 +95,37 @@ func (r *Router) EnsureOwner(ctx context.Context, session string, loc *wire.Loca
 			err = wire.Errorf(wire.Code_RETRY, "the session has ended in the meantime: retry")
 		}
 		return resp.GetLocation(), err
+	}
+	if loc.IsAsleep() {
+		if woken := r.wakeHere(ctx, session, loc.GetEpoch()); woken.GetValid() {
+			return woken, nil
+		}
+	}
+	return r.assignByLeader(ctx, session, loc)
+}
+
+// wakeHere proposes this worker as the owner of a session that fell asleep in an epoch, if the worker is active. It
+// returns the session's location afterwards, or nil.
+func (r *Router) wakeHere(ctx context.Context, session string, epoch uint64) *wire.Location {
+	self, active := r.cfg.Self(), false
+	r.cfg.View(func(st *store.Reader) {
+		active = st.Worker(self.GetWorker()).GetState() == wire.WorkerState_WORKER_STATE_ACTIVE
+	})
+	if !active || !r.cfg.Serving() {
+		return nil
+	}
+	assign := &wire.Assign{Session: session, Replaces: epoch, Owner: self, Reason: state.ReasonWoken, By: "caller"}
+	res, err := r.cfg.Propose(ctx, &wire.Command{Kind: &wire.Command_Assign{Assign: assign}})
+	if err != nil || r.cfg.AwaitApplied(ctx, res[0].GetPosition()>>store.PositionBits) != nil {
+		return nil
+	}
+	return r.LocalLocation(session)
+}
+
+// assignByLeader is EnsureOwner for a session of this cell, whose leader chooses the owner.
+func (r *Router) assignByLeader(ctx context.Context, session string, loc *wire.Location) (*wire.Location, error) {
+	if loc.GetValid() {
+		return loc, nil
 	}
 	assigned, err := r.cfg.Assign(ctx, session)
 	if wire.CodeOf(err) == wire.Code_STATE_TOO_NEW {

@@ -40,6 +40,8 @@ type Config struct {
 	CatchUp func(context.Context) error
 	// Propose returns the results of commands, or an error when ctx ends.
 	Propose func(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error)
+	// AwaitApplied returns when View shows the entry with an index, or ctx has ended.
+	AwaitApplied func(ctx context.Context, index uint64) error
 	// Assign has the leader assign an owner to a session that has none.
 	Assign func(ctx context.Context, session string) (*wire.Location, error)
 	// Alive reports whether a node seems alive, if that is known.
@@ -140,7 +142,7 @@ func (r *Router) locateHere(ctx context.Context, req *wire.LocateReq) (resp *wir
 		loc, err = r.locateInLog(ctx, id)
 	}
 	if req.GetAssign() && loc.GetFound() {
-		loc, err = r.EnsureOwner(ctx, id, loc)
+		loc, err = r.assignByLeader(ctx, id, loc) // this node is only the other cell's contact
 	}
 	resp.Location = loc
 	return resp, err

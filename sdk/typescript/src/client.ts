@@ -49,8 +49,8 @@ export interface WriteOptions extends RequestOptions {
 }
 
 export interface OpenOptions extends RequestOptions {
-  /** The session expires after it has been unused for so long. */
-  ttlSeconds?: number
+  /** The session expires after it has been unused for so long: 90 days at most, or 'never'. */
+  ttlSeconds?: number | 'never'
   /** Lets several clients attach at once. */
   shared?: boolean
   /** The user to whom the session belongs. Only for back ends. */

@@ -108,7 +108,7 @@ func parse(args []string, s *switches, out io.Writer) (cfg server.Config, socket
 		cfg.RedisPassword = control.RedisPassword
 	}
 	cfg.HoldNotice = func(n server.DeathNotice) { hold(n, control.Notices(socket)) }
-	cfg.ReplaceDeadAfter = replaceDeadAfter
+	cfg.ReplaceDeadAfter, cfg.SleepAfter = replaceDeadAfter, control.SleepAfter
 	cfg.Log = slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	if events != "" {
 		reportEvents(&cfg, events)

@@ -50,17 +50,23 @@ function describeTolerance({ cells, failure_tolerance: tolerance }) {
   return tolerance < 0 ? 'A cell has no quorum: its sessions are not served.' : tolerance ? `Each cell survives the loss of ${plural(tolerance, 'voter')}.` : 'A cell cannot lose a voter.'
 }
 
+function budgetFigure(name, budget) {
+  const used = budget.used / budget.limit || 0
+  return figure(name, bytes(budget.used), [`${used < 0.01 ? '< 1' : Math.round(100 * used)} % of ${bytes(budget.limit)}`, bar(used)])
+}
+
 export function showCluster(status) {
-  const { sessions, cells, byte_budget: budget } = status, used = budget.used / budget.limit || 0
+  const { sessions, cells } = status
   measureCommands(status)
   render($('summary'), plural(status.nodes.length, 'node'), cells && ` in ${plural(cells.length, 'cell')}`, '. ', describeTolerance(status))
   showCells(status)
   render($('totals'),
-    figure('Sessions', count(sessions.total), `${count(sessions.migrating)} moving`),
+    figure('Sessions', count(sessions.total), `${count(sessions.migrating)} moving, ${count(sessions.asleep)} asleep`),
     figure('With clients', count(sessions.attached), plural(status.nodes.reduce((sum, n) => sum + n.conns.open, 0), 'connection')),
     status.keys > 0 && figure('Redis keys', count(status.keys)),
     figure('Writes to the log', commandRate === undefined ? '–' : round(commandRate), 'per second'),
-    figure('Byte budget', bytes(budget.used), [`${used < 0.01 ? '< 1' : Math.round(100 * used)} % of ${bytes(budget.limit)}`, bar(used)]))
+    budgetFigure('Byte budget', status.byte_budget),
+    budgetFigure('Disk budget', status.disk_budget))
 
   const reported = cell => n => n.reachable ? cell(n) : '–'
   const newest = cell => Math.max(...status.nodes.filter(n => n.cell === cell).map(n => n.applied_index))

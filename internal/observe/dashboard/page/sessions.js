@@ -15,7 +15,7 @@ const storedName = text => text.startsWith(appPrefix) ? span('name', span('dim',
 export function showSessions({ sessions, more }, query) {
   render($('list'), table(sessions, query.failures ? 'No such session keeps a failure.' : query.prefix ? 'No session has an id that begins with this text.' : 'There are no sessions.',
     ['Session', s => sessionLink(s.id)],
-    ['Node', s => s.owner || span('dim', 'none')],
+    ['Node', s => s.owner || span('dim', s.asleep ? 'asleep' : 'none')],
     ['Opened by', s => nameOr(s.identity, '–')],
     ['Clients', s => count(s.attached), 'number'],
     ['Kept failures', s => span(s.kept_failures ? 'bad' : 'dim', count(s.kept_failures)), 'number'],
@@ -35,7 +35,7 @@ const shownOf = (list, total) => total > list.length && `the first ${count(list.
 function historyCard({ changes, acts }) {
   const events = [
     ...changes.map(c => ({ at: c.at, text: [
-      c.from ? `Moved from ${c.from} to ${c.owner}: ${words(c.reason)}` : `Opened on ${c.owner}`, c.pause_us > 0 && `, paused for ${duration(c.pause_us)}`, c.from && c.by && span('dim', ` (${c.by})`),
+      c.from ? `Moved from ${c.from} to ${c.owner}: ${words(c.reason)}` : `${c.reason === 'woken' ? 'Woken' : 'Opened'} on ${c.owner}`, c.pause_us > 0 && `, paused for ${duration(c.pause_us)}`, c.from && c.by && span('dim', ` (${c.by})`),
     ] })),
     ...acts.map(a => ({ at: a.at, text: [`Operator's act: ${a.act} `, a.detail && name(a.detail), span('dim', ` (${a.by})`)] })),
   ]
@@ -76,10 +76,10 @@ export function showSession(id, { session: s, history, clients, gone = history?.
     html('div', {}, html('p', { class: 'dim' }, 'Session'), html('h1', {}, name(id))),
     gone && html('p', { class: 'card' }, `This session does not exist: ${words(gone)}.`),
     s && html('dl', { class: 'card figures' },
-      figure('Node', s.owner || 'none', [s.migration ? 'moving' : `epoch ${s.epoch}`, s.cell && `, cell ${s.cell}`]),
+      figure('Node', s.owner || (s.asleep ? 'asleep' : 'none'), [s.migration ? 'moving' : `epoch ${s.epoch}`, s.cell && `, cell ${s.cell}`]),
       figure('Opened by', s.identity || '–'),
-      figure('Size', bytes(s.bytes), 'of the byte budget'),
-      figure('Expires in', expiryOf(s), `TTL ${duration(s.ttl_s * 1e6)}${s.expires_in_s < 0 ? ', held by a client, alarm or task' : ''}`)),
+      figure('Size', bytes(s.bytes), 'of the disk budget'),
+      figure('Expires in', expiryOf(s), s.ttl_s < 0 ? 'no TTL' : `TTL ${duration(s.ttl_s * 1e6)}${s.expires_in_s < 0 ? ', held by a client, alarm or task' : ''}`)),
     s?.contents.failures.length > 0 && failuresCard(s.contents.failures),
     s && contentCards(s.contents, clients),
     history && historyCard(history))

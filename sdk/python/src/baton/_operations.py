@@ -5,7 +5,7 @@ import json
 import re
 import secrets
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 from urllib.parse import quote
 
 import httpx
@@ -49,11 +49,11 @@ class SessionOperations:
         self.cluster = cluster
         self.path = f"/v1/sessions/{_escape(id)}"
 
-    def open(self, *, ttl: int | None = None, shared: bool = False, identity: str | None = None,
+    def open(self, *, ttl: int | Literal["never"] | None = None, shared: bool = False, identity: str | None = None,
              secret: bytes | None = None, timeout: float | None = None) -> Operation[str]:
         """Creates the session and returns its ticket, which gives a page access to it.
 
-        The session expires after `ttl` seconds without a call: 3,600 by default, 90 days at most.
+        The session expires after `ttl` seconds without a call: 3,600 by default, 90 days at most, or "never".
         `shared` lets several clients attach at once. `identity` is the user to whom it belongs.
         `secret` has 32 bytes and is random by default. If the session exists, open returns the
         ticket again for the same secret, and otherwise raises SessionExistsError.
