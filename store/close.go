@@ -26,7 +26,9 @@ func applyExpire(tx *state.Tx, c *wire.Expire, res *wire.Result) {
 	case s == nil:
 	case s.Epoch != c.GetEpoch():
 		res.Code = wire.Code_STALE_EPOCH
-	case !s.Expires() || s.ExpiresUS > tx.TimeUS():
+	case s.TTLUS == wire.TTLNeverUS:
+		res.Code = wire.Code_RETRY
+	case s.IsInUse() || s.ExpiresUS > tx.TimeUS():
 		res.Code = wire.Code_RETRY
 	case tx.ExpiryOf(s) > tx.TimeUS():
 		s.ExpiresUS = tx.ExpiryOf(s)

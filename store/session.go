@@ -36,7 +36,9 @@ type ownersCommand interface {
 func findOwnedSession(tx *state.Tx, c ownersCommand, res *wire.Result) *state.Session {
 	switch s := findSession(tx, c.GetSession(), res); {
 	case s == nil:
-	case s.Epoch != c.GetEpoch(), s.IsAsleep():
+	case s.IsAsleep(): // its epoch has ended
+		res.Code = wire.Code_STALE_EPOCH
+	case s.Epoch != c.GetEpoch():
 		res.Code = wire.Code_STALE_EPOCH
 	case s.Owner != state.OwnerOf(c.GetOwner()) || !tx.IsValid(s.Owner):
 		res.Code = wire.Code_STALE_INCARNATION

@@ -88,7 +88,8 @@ func (r *Reader) History(id string) []*wire.OwnerChange {
 // attachments and TTL.
 func (tx *Tx) AssignOwner(s *Session, to Owner, c *wire.OwnerChange) {
 	c.From, c.Owner, c.Epoch, c.Index, c.WallUs = s.Owner.Worker, to.Proto(), tx.AllocateEpoch(), tx.Index(), tx.wallUS
-	s.Owner, s.Epoch, s.roused = to, c.Epoch, false
+	s.Owner, s.Epoch = to, c.Epoch
+	s.roused = false
 	changes := append(historyOf(tx, s), c)
 	ownerHistories.In(&s.Rows).Put(tx, &ownerHistory{changes[max(0, len(changes)-wire.HistoryMax):]})
 	tx.Emit(Event{Kind: EventSession, Session: s.ID, Worker: to.Worker})

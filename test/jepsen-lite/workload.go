@@ -7,9 +7,11 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
 )
 
@@ -83,6 +85,8 @@ type lane struct {
 	secret  []byte
 	home    int      // client host that opened it
 	revoked []string // users that were disconnected; only the lane's one hand uses it
+
+	napped atomic.Int64 // the last client that has left so that the session sleeps
 
 	mu       sync.Mutex
 	sess     *baton.Session
@@ -279,7 +283,8 @@ func (n *lane) work(ctx context.Context, rng *rand.Rand) {
 	}
 }
 
-// displace attaches another client now and then, which ends the former one.
+// displace attaches another client now and then, which ends the former one. Sometimes the former one
+// leaves first, for long enough that the session sleeps.
 func (n *lane) displace(ctx context.Context, rng *rand.Rand) {
 	var ghosts sync.WaitGroup
 	defer ghosts.Wait()
@@ -289,6 +294,11 @@ func (n *lane) displace(ctx context.Context, rng *rand.Rand) {
 			return
 		}
 		old, client := n.current()
+		if rng.IntN(3) == 0 {
+			n.napped.Store(int64(client))
+			leave(old)
+			pause(ctx, 3*control.SleepAfter)
+		}
 		rctx, cancel := context.WithTimeout(ctx, opLimit)
 		s, err := n.load.clients[rng.IntN(len(n.load.clients))].Resume(rctx, n.id, n.secret)
 		cancel()
@@ -490,6 +500,7 @@ func (n *lane) replaced(client int) bool {
 // client of this run is the only good reason.
 func (n *lane) gone(client int, why error) {
 	switch {
+	case int64(client) <= n.napped.Load():
 	case baton.CodeOf(why).String() != "displaced":
 		n.end("session", why.Error())
 	case n.kind != register && n.kind != appends:

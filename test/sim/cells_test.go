@@ -95,7 +95,7 @@ func (s *stage) changeCells(what string, request func(context.Context) error) {
 // growAndShrink takes a cluster from one cell to three and back, under all kinds of load.
 func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 	probes := newCellProbes()
-	sceneWith(t, seed, lightLAN, probes.install, func(s *stage) {
+	sceneWith(t, seed, lightLAN.sleepy(), probes.install, func(s *stage) {
 		ledgers, secrets := s.load()
 		accounts, accountIDs := s.openBank(s.c, 12, 2*time.Second)
 		added := slices.Concat(s.planCell("b"), s.planCell("c"))

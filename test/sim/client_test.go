@@ -79,6 +79,10 @@ func (w *world) application() *server.Mux {
 	})
 	m.Handle("tally", handleTally)
 	bank.Register(m, w.ring)
+	m.HandleRead("count", func(v *server.View, _ []byte) ([]byte, error) {
+		count, _ := v.Get(counterKey)
+		return count, nil
+	})
 	m.HandleRead("alarms", func(v *server.View, _ []byte) ([]byte, error) {
 		var left []byte
 		for key := range v.Scan(alarmPrefix, "") {

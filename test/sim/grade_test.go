@@ -22,6 +22,8 @@ type grade struct {
 	// profiles and leases are drawn from.
 	profiles []string
 	leases   []time.Duration
+	// sleepAfter is the nodes' SleepAfter.
+	sleepAfter time.Duration
 }
 
 var grades = map[string]grade{

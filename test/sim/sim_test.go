@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/store/state"
 )
 
@@ -28,7 +29,7 @@ const (
 // simulate forms a cluster, loads it, injects faults, heals it, and compares
 // its state with what clients have received.
 func simulate(t *testing.T, g grade, seed uint64, d time.Duration) result {
-	w := newWorld(t, seed, g)
+	w := newWorld(t, seed, g.sleepy())
 	defer w.close()
 	for i, m := range w.machines {
 		if i == votersCount {
@@ -75,7 +76,7 @@ func simulate(t *testing.T, g grade, seed uint64, d time.Duration) result {
 }
 
 // load opens the sessions and sets their clients going: of each session one
-// writes and all read. Every other session is large.
+// writes and all read. Every other session is large. Each client also visits a session that sleeps.
 func (w *world) load() (ledgers map[string]*ledger, secrets map[string][]byte) {
 	ledgers, secrets = map[string]*ledger{}, map[string][]byte{}
 	for i := range clientsCount {
@@ -101,6 +102,13 @@ func (w *world) load() (ledgers map[string]*ledger, secrets map[string][]byte) {
 			must(w.t, err)
 			c.read(r, l)
 		}
+	}
+	for i, c := range w.clients {
+		id := fmt.Sprint("visited", i)
+		_, secret, err := w.machines[0].running().OpenSession(ctx, server.SessionOptions{ID: id, TTL: baton.TTLNever})
+		must(w.t, err)
+		ledgers[id], secrets[id] = &ledger{w: w, id: id, errs: map[string]int{}}, secret
+		c.visit(secret, ledgers[id])
 	}
 	return ledgers, secrets
 }
@@ -159,6 +167,9 @@ func (w *world) checkHistory(ctx context.Context, a *admin.Client, id string) {
 		return
 	}
 	for i := 1; i < len(e.Changes); i++ {
+		if e.Changes[i].Reason == state.ReasonWoken {
+			w.count("woken")
+		}
 		if e.Changes[i].Epoch <= e.Changes[i-1].Epoch {
 			w.violation("%s: epochs do not rise: %+v", id, e.Changes)
 		}

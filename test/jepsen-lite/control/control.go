@@ -21,6 +21,9 @@ const (
 	RateMax = 1.09
 )
 
+// SleepAfter is how long a session is idle before it sleeps.
+const SleepAfter = 200 * time.Millisecond
+
 // Faults are those in force in one node. The zero value is none.
 type Faults struct {
 	// Full: writes to the disk find no room. A write to the log's file may be cut.

@@ -1,0 +1,192 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server"
+)
+
+const shortSleep = 2 * time.Second
+
+// sleepy returns the grade with sessions that sleep after shortSleep.
+func (g grade) sleepy() grade {
+	g.sleepAfter = shortSleep
+	return g
+}
+
+// visit attaches to a session now and then, bumps, and leaves, so that the session sleeps in between. A node's query
+// may wake it first.
+func (c *client) visit(secret []byte, l *ledger) {
+	c.run(func(rng *rand.Rand) {
+		for c.pause(rng, 6*shortSleep) {
+			ctx, cancel := context.WithTimeout(c.ctx, callTime)
+			if node := c.w.machines[rng.IntN(machinesCount)].running(); node != nil && rng.IntN(3) == 0 {
+				floor := l.floor()
+				if count, err := node.Query(ctx, l.id, "count", nil); err == nil {
+					n, _ := strconv.ParseInt(string(count), 10, 64)
+					l.read(floor, n, node.Name(), "a node's query")
+				}
+			}
+			if s, err := c.c.Resume(ctx, l.id, secret); err == nil {
+				l.issue()
+				if r, err := s.Call(ctx, "bump", nil); err != nil {
+					l.fail(err, true)
+				} else {
+					sum, _ := strconv.ParseInt(string(r.Payload), 10, 64)
+					l.ack(sum)
+				}
+				_ = s.Detach(ctx) // the client has left in any case
+			}
+			cancel()
+		}
+	})
+}
+
+// sleepProbes records the hooks and handlers that have run, as "what session".
+type sleepProbes struct{ ran sync.Map }
+
+func (p *sleepProbes) install(_ *world, mux *server.Mux) {
+	note := func(what, session string) { p.ran.Store(what+" "+session, true) }
+	mux.Handle("send", func(tx *server.Tx, to []byte) ([]byte, error) { return nil, tx.Send(string(to), "receive", nil) })
+	mux.Handle("receive", func(tx *server.Tx, _ []byte) ([]byte, error) {
+		note("message", tx.Session())
+		return nil, nil
+	})
+	mux.Handle("remind", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, setAlarm(tx, "a", time.Minute) })
+	mux.OnExpiry(func(tx *server.Tx) error {
+		note("expiry", tx.Session())
+		return nil
+	})
+	mux.OnEnd(func(session string, why server.EndReason) { note(string(why), session) })
+}
+
+func (p *sleepProbes) expect(t *testing.T, what string) {
+	t.Helper()
+	if _, ok := p.ran.Load(what); !ok {
+		t.Errorf("missing: %s", what)
+	}
+}
+
+// openIdle opens sessions through a node, and returns their ids.
+func (s *stage) openIdle(n int) (ids []string) {
+	for i := range n {
+		ids = append(ids, fmt.Sprint("idle-", i))
+		_, _, err := s.machines[i%votersCount].running().OpenSession(s.c.within(callTime), server.SessionOptions{ID: ids[i], TTL: baton.TTLNever})
+		must(s.t, err)
+	}
+	return ids
+}
+
+func (s *stage) session(id string) admin.SessionInfo {
+	s.t.Helper()
+	info, err := s.admin.Session(s.c.within(callTime), id)
+	must(s.t, err)
+	return info
+}
+
+func (s *stage) expectAsleep(n int) {
+	s.t.Helper()
+	if got := s.status().Sessions; got.Asleep != n {
+		s.t.Fatalf("want %d sleeping sessions: %+v", n, got)
+	}
+}
+
+// D6: whatever needs a sleeping session wakes it, and nothing else does.
+func TestSleepingSessionsWake(t *testing.T) {
+	var p sleepProbes
+	sceneWith(t, 1, lightLAN.sleepy(), p.install, func(s *stage) {
+		node, ids := s.machines[0].running(), s.openIdle(6)
+		resumed, heard := s.leave("resumed", time.Hour), s.leave("heard", time.Hour)
+		s.leave("expires", 40*time.Second)
+		_, err := node.Call(s.c.within(callTime), ids[0], "remind", nil)
+		must(t, err)
+		time.Sleep(15 * time.Second)
+		s.expectAsleep(9)
+		p.expect(t, "asleep resumed")
+
+		ctx := s.c.within(time.Minute)
+		if _, err := s.c.c.Resume(ctx, "resumed", make([]byte, wire.SecretBytes)); baton.CodeOf(err) != baton.CodeBadSecret {
+			t.Fatal(err)
+		}
+		s.expectAsleep(9)
+		s.bump(s.again(resumed))
+		_, err = s.c.c.Listen(ctx, "heard", heard.Secret())
+		must(t, err)
+		_, err = node.Call(ctx, ids[1], "send", []byte(ids[2]))
+		must(t, err)
+		time.Sleep(time.Second)
+		p.expect(t, "message "+ids[2])
+		_, err = s.admin.Migrate(ctx, admin.MigrateRequest{Session: ids[3], To: "n2"})
+		must(t, errors.Join(err, node.CloseSession(ctx, ids[4])))
+		s.expectAsleep(3)
+
+		time.Sleep(time.Minute)
+		p.expect(t, "expiry expires")
+		s.expectAsleep(5)
+		if timers := s.session(ids[0]).Contents.Alarms; len(timers) > 0 {
+			t.Errorf("the alarm has not run: %+v", timers)
+		}
+		if info := s.session(ids[5]); !info.Asleep || info.TTLS != -1 || info.Owner != "" {
+			t.Errorf("%+v", info)
+		}
+	})
+}
+
+// D6: crashes, drains and handoffs give no sleeping session an owner.
+func TestSleepingSessionsAreLeftAlone(t *testing.T) {
+	var p sleepProbes
+	sceneWith(t, 1, lightLAN.sleepy(), p.install, func(s *stage) {
+		ids := s.openIdle(200)
+		_, err := s.machines[0].running().Call(s.c.within(callTime), ids[0], "tomorrow", nil)
+		must(t, err)
+		time.Sleep(15 * time.Second)
+		s.expectAsleep(len(ids))
+		for i, m := range s.machines[:votersCount] {
+			if i == 0 {
+				s.shutDown(m)
+			} else {
+				m.stop(i == 1)
+			}
+			time.Sleep(10 * time.Second)
+			m.boot()
+			s.healthy()
+		}
+		s.startAll(s.planCell("b"))
+		s.changeCells("balance", s.admin.BalanceCells)
+		s.expectAsleep(len(ids))
+		inCell := map[string]int{}
+		for _, id := range ids {
+			e, err := s.admin.Explain(s.c.within(callTime), id)
+			if inCell[s.session(id).Cell]++; err != nil || len(e.Changes) != 1 {
+				t.Fatalf("%+v, %v", e, err)
+			}
+			_, err = s.machines[0].running().Call(s.c.within(callTime), id, "bump", nil)
+			must(t, err)
+		}
+		if len(inCell) != 2 {
+			t.Errorf("sessions by cell: %v", inCell)
+		}
+	})
+}
+
+func TestSessionsSleepEarlyNearTheByteBudget(t *testing.T) {
+	sceneOf(t, lightLAN, func(s *stage) {
+		_, err := s.admin.SetLimits(s.c.within(callTime), admin.LimitsChange{ByteBudget: 10 * wire.SessionBytesFixed})
+		must(t, err)
+		s.openIdle(9)
+		time.Sleep(5 * time.Second)
+		if st := s.status(); st.Sessions.Asleep == 0 || st.ByteBudget.Used >= st.DiskBudget.Used {
+			t.Errorf("%+v, budgets %+v and %+v", st.Sessions, st.ByteBudget, st.DiskBudget)
+		}
+	})
+}
