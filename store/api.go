@@ -52,3 +52,11 @@ func CheckGrant(st state.AccessState, session string, g *wire.Grant, mayBeNewer 
 
 // PositionBits is state.PositionBits.
 const PositionBits = state.PositionBits
+
+// ReasonWoken is state.ReasonWoken.
+const ReasonWoken = state.ReasonWoken
+
+// IsWokenAfter is state.IsWokenAfter.
+func IsWokenAfter(history []*wire.OwnerChange, epoch uint64) bool {
+	return state.IsWokenAfter(history, epoch)
+}

@@ -8,7 +8,6 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
-	"github.com/baton-cluster/baton/store/state"
 )
 
 // placer places a batch of sessions using one view of the workers. It updates the loads
@@ -225,7 +224,7 @@ func ownerlessReason(s *store.Reader, o *wire.Owner) (reason string, ended bool)
 	w := s.Worker(o.GetWorker())
 	switch {
 	case o.GetWorker() == "":
-		return state.ReasonWoken, false
+		return store.ReasonWoken, false
 	case w == nil:
 		return "owner unknown", false
 	case w.GetIncarnation() != o.GetIncarnation():

@@ -4,7 +4,6 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
-	"github.com/baton-cluster/baton/store/state"
 )
 
 // scheduleEndHook calls Application.End for a holding, once, after any running hook
@@ -42,7 +41,7 @@ func (l *Table) remove(session string, h *holding) {
 // here. It waits for Application.End for at most handler.FreezeGrace.
 func (l *Table) endFormerEpoch(row *wire.SessionRow, h *holding) {
 	session, why := row.GetId(), handler.EndLost
-	if state.IsWokenAfter(row.GetHistory(), h.epoch) {
+	if store.IsWokenAfter(row.GetHistory(), h.epoch) {
 		why = handler.EndAsleep
 	}
 	l.scheduleEndHook(session, h, why)
@@ -85,7 +84,7 @@ func (l *Table) findEndReason(session string, h *holding) (why handler.EndReason
 		case found && sum.Asleep && sum.Epoch == h.epoch:
 			why = handler.EndAsleep
 		case found && sum.Epoch <= h.epoch, !found && h.first>>store.PositionBits > st.Index():
-		case found && state.IsWokenAfter(st.History(session), h.epoch):
+		case found && store.IsWokenAfter(st.History(session), h.epoch):
 			why = handler.EndAsleep
 		case found && st.OwnedThroughMigration(session):
 			why = handler.EndMoved

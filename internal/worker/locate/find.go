@@ -7,7 +7,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
-	"github.com/baton-cluster/baton/store/state"
 )
 
 // cacheLife and cacheMax bound the age and the number of cached locations.
@@ -114,7 +113,7 @@ func (r *Router) wakeHere(ctx context.Context, session string, epoch uint64) *wi
 	if !active || !r.cfg.Serving() {
 		return nil
 	}
-	assign := &wire.Assign{Session: session, Replaces: epoch, Owner: self, Reason: state.ReasonWoken, By: "caller"}
+	assign := &wire.Assign{Session: session, Replaces: epoch, Owner: self, Reason: store.ReasonWoken, By: "caller"}
 	res, err := r.cfg.Propose(ctx, &wire.Command{Kind: &wire.Command_Assign{Assign: assign}})
 	if err != nil || r.cfg.AwaitApplied(ctx, res[0].GetPosition()>>store.PositionBits) != nil {
 		return nil
