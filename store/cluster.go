@@ -60,7 +60,7 @@ func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 	old, keys := tx.Cluster(), c.GetKeyQuota()
 	next := limits{
 		cmp.Or(c.GetByteBudget(), old.GetByteBudget()), cmp.Or(c.GetDiskBudget(), old.GetDiskBudget()),
-old.GetLeaseUs(), cmp.Or(c.GetItemBytesMax(), old.GetItemBytesMax()),
+		old.GetLeaseUs(), cmp.Or(c.GetItemBytesMax(), old.GetItemBytesMax()),
 		cmp.Or(c.GetIdentityQuota(), old.GetIdentityQuota()), cmp.Or(c.GetAddressQuota(), old.GetAddressQuota()),
 	}
 	switch {
@@ -78,7 +78,7 @@ old.GetLeaseUs(), cmp.Or(c.GetItemBytesMax(), old.GetItemBytesMax()),
 // limits holds the limits in the cluster's row.
 type limits struct {
 	byteBudget, diskBudget, leaseUS, itemBytesMax uint64
-	identity, address                 *wire.Quota
+	identity, address                             *wire.Quota
 }
 
 // set stores the limits, and reports whether they have changed. It stores a quota without any limit as nil.

@@ -109,3 +109,23 @@ func TestQuotaExpiresNoSessionWithItemsOrWithoutTTL(t *testing.T) {
 	h.refuse(wire.Code_RETRY, h.expireCmd("never"))
 	h.ok(h.expireCmd("s"))
 }
+
+func TestLowDiskRefusesGrowth(t *testing.T) {
+	h := newHarness(t).attached()
+	h.ok(h.writeCmd("s", "c", 1, 0, put("k", "v")))
+	report := func(worker string, low bool) *wire.Command {
+		return commandOf(&wire.ReportDisk{Owner: h.owner(worker), Low: low})
+	}
+	h.ok(report("w2", true))
+	h.duplicate(report("w2", true))
+	h.ok(report("w3", true))
+	h.refuse(wire.Code_BUDGET_EXCEEDED, h.writeCmd("s", "c", 2, 1, put("l", "v")))
+	h.ok(h.writeCmd("s", "c", 2, 1, del("k")))
+	h.ok(report("w2", false))
+	if h.refuse(wire.Code_BUDGET_EXCEEDED, h.openCmd("new", "w1")); h.s.BudgetLeft() > 0 {
+		t.Error("Redis keys may grow")
+	}
+	h.ok(fenceCmd(h.owner("w3")))
+	h.refuse(wire.Code_STALE_INCARNATION, report("w3", true))
+	h.open("new", "w1")
+}

@@ -40,8 +40,8 @@ type twin struct {
 type twinCluster struct {
 	*wire.ClusterRow
 	Position, TimeUs, Epochs, BytesUsed, ColdBytes uint64
-	JoinTokens                          []*wire.JoinToken
-	ApiTokens                           []*wire.APIToken
+	JoinTokens                                     []*wire.JoinToken
+	ApiTokens                                      []*wire.APIToken
 }
 
 func newTwin() *twin {

@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"cmp"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -11,6 +12,7 @@ import (
 )
 
 func init() {
+	declare((*wire.Command).GetReportDisk, applyReportDisk, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
 	declare((*wire.Command).GetRegisterWorker, applyRegisterWorker, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
 	declare((*wire.Command).GetFenceWorker, applyFenceWorker, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
 	declare((*wire.Command).GetSetWorkerState, applySetWorkerState, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
@@ -129,6 +131,22 @@ func applyRemoveWorker(tx *state.Tx, c *wire.RemoveWorker, res *wire.Result) {
 		endDrainOf(tx, old, "the worker left")
 		state.Workers.Delete(tx, old)
 		tx.Emit(Event{Kind: EventWorker, Worker: old.Id})
+	}
+}
+
+func applyReportDisk(tx *state.Tx, c *wire.ReportDisk, res *wire.Result) {
+	switch o := c.GetOwner(); {
+	case !tx.IsValidOwner(o):
+		res.Code = wire.Code_STALE_INCARNATION
+	case tx.HasLowDisk(o.GetWorker()) == c.GetLow():
+		res.Duplicate = true
+	default:
+		tx.UpdateCluster(func(row *wire.ClusterRow) {
+			row.LowDisks = slices.DeleteFunc(row.LowDisks, func(old *wire.Owner) bool { return old.GetWorker() == o.GetWorker() || !tx.IsValidOwner(old) })
+			if c.GetLow() {
+				row.LowDisks = append(row.LowDisks, o)
+			}
+		})
 	}
 }
 

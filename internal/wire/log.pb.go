@@ -900,6 +900,7 @@ type Command struct {
 	//	*Command_Sleep
 	//	*Command_ExportAsleep
 	//	*Command_CopyItems
+	//	*Command_ReportDisk
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1522,6 +1523,15 @@ func (x *Command) GetCopyItems() *CopyItems {
 	return nil
 }
 
+func (x *Command) GetReportDisk() *ReportDisk {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ReportDisk); ok {
+			return x.ReportDisk
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1786,6 +1796,10 @@ type Command_CopyItems struct {
 	CopyItems *CopyItems `protobuf:"bytes,603,opt,name=copy_items,json=copyItems,proto3,oneof"`
 }
 
+type Command_ReportDisk struct {
+	ReportDisk *ReportDisk `protobuf:"bytes,604,opt,name=report_disk,json=reportDisk,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -1915,6 +1929,8 @@ func (*Command_Sleep) isCommand_Kind() {}
 func (*Command_ExportAsleep) isCommand_Kind() {}
 
 func (*Command_CopyItems) isCommand_Kind() {}
+
+func (*Command_ReportDisk) isCommand_Kind() {}
 
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
@@ -3533,7 +3549,7 @@ func (x *ItemChange) GetReplaced() *Replaced {
 type Replaced struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Bytes         uint32                 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Hash          uint64                 `protobuf:"fixed64,2,opt,name=hash,proto3" json:"hash,omitempty"` // table.HashValue
+	Hash          uint64                 `protobuf:"varint,2,opt,name=hash,proto3" json:"hash,omitempty"` // table.HashValue
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6306,6 +6322,55 @@ func (x *Sleep) GetSessions() []string {
 	return nil
 }
 
+// ReportDisk records whether a worker's free disk is below its reserve. While that of any valid incarnation is, the disk
+// budget counts as used up. Refusal: STALE_INCARNATION.
+type ReportDisk struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Owner         *Owner                 `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
+	Low           bool                   `protobuf:"varint,2,opt,name=low,proto3" json:"low,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportDisk) Reset() {
+	*x = ReportDisk{}
+	mi := &file_wire_log_proto_msgTypes[57]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportDisk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportDisk) ProtoMessage() {}
+
+func (x *ReportDisk) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[57]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ReportDisk) GetOwner() *Owner {
+	if x != nil {
+		return x.Owner
+	}
+	return nil
+}
+
+func (x *ReportDisk) GetLow() bool {
+	if x != nil {
+		return x.Low
+	}
+	return false
+}
+
 // ReadMarker is accepted while the incarnation is current and not fenced.
 type ReadMarker struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6316,7 +6381,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6328,7 +6393,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6355,7 +6420,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6367,7 +6432,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6393,7 +6458,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6405,7 +6470,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6435,7 +6500,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6447,7 +6512,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6505,7 +6570,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6517,7 +6582,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6562,7 +6627,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6574,7 +6639,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6629,7 +6694,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6641,7 +6706,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6750,7 +6815,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6762,7 +6827,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6824,7 +6889,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6836,7 +6901,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6904,7 +6969,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6916,7 +6981,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6979,7 +7044,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6991,7 +7056,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7059,7 +7124,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7071,7 +7136,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7121,7 +7186,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7133,7 +7198,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7172,7 +7237,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7184,7 +7249,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7267,7 +7332,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7279,7 +7344,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7371,7 +7436,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7383,7 +7448,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7439,7 +7504,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7451,7 +7516,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7497,7 +7562,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7509,7 +7574,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7609,7 +7674,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7621,7 +7686,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7663,7 +7728,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7675,7 +7740,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7714,7 +7779,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7726,7 +7791,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7782,7 +7847,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7794,7 +7859,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7836,7 +7901,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7848,7 +7913,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7920,7 +7985,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7932,7 +7997,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7978,7 +8043,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7990,7 +8055,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8036,7 +8101,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8048,7 +8113,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8105,7 +8170,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8117,7 +8182,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8187,7 +8252,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8199,7 +8264,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8278,7 +8343,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8290,7 +8355,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8325,7 +8390,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8337,7 +8402,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8369,7 +8434,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8381,7 +8446,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8428,7 +8493,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8440,7 +8505,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8494,7 +8559,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8506,7 +8571,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8562,7 +8627,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8574,7 +8639,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8603,7 +8668,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8615,7 +8680,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8639,6 +8704,7 @@ type ClusterRow struct {
 	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	ByteBudget    uint64                 `protobuf:"varint,2,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"`
 	DiskBudget    uint64                 `protobuf:"varint,3,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"`
+	LowDisks      []*Owner               `protobuf:"bytes,5,rep,name=low_disks,json=lowDisks,proto3" json:"low_disks,omitempty"` // see ReportDisk; it may have incarnations that have ended
 	FeatureLevel  uint32                 `protobuf:"varint,4,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	Keys          []*KeyGeneration       `protobuf:"bytes,8,rep,name=keys,proto3" json:"keys,omitempty"`                                            // sorted by generation; none: generation 0 alone
 	VoterConfig   uint64                 `protobuf:"varint,10,opt,name=voter_config,json=voterConfig,proto3" json:"voter_config,omitempty"`         // log index of the last change of the voters
@@ -8656,7 +8722,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8668,7 +8734,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8698,6 +8764,13 @@ func (x *ClusterRow) GetDiskBudget() uint64 {
 		return x.DiskBudget
 	}
 	return 0
+}
+
+func (x *ClusterRow) GetLowDisks() []*Owner {
+	if x != nil {
+		return x.LowDisks
+	}
+	return nil
 }
 
 func (x *ClusterRow) GetFeatureLevel() uint32 {
@@ -8792,7 +8865,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8804,7 +8877,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8870,7 +8943,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8882,7 +8955,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8931,7 +9004,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8943,7 +9016,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9021,7 +9094,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9033,7 +9106,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9118,7 +9191,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9130,7 +9203,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9173,7 +9246,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9185,7 +9258,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9276,7 +9349,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9288,7 +9361,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9421,7 +9494,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9433,7 +9506,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9468,7 +9541,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9480,7 +9553,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9522,7 +9595,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9534,7 +9607,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9604,7 +9677,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9616,7 +9689,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9659,7 +9732,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9671,7 +9744,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9799,7 +9872,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9811,7 +9884,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10103,7 +10176,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10115,7 +10188,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10306,7 +10379,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10318,7 +10391,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10501,7 +10574,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10513,7 +10586,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10551,7 +10624,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10563,7 +10636,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10616,7 +10689,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10628,7 +10701,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10685,7 +10758,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10697,7 +10770,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10741,7 +10814,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10753,7 +10826,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10890,7 +10963,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10902,7 +10975,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10932,7 +11005,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10944,7 +11017,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10986,7 +11059,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10998,7 +11071,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11021,7 +11094,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11033,7 +11106,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11079,7 +11152,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11091,7 +11164,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11149,7 +11222,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11161,7 +11234,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11212,7 +11285,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11224,7 +11297,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11285,7 +11358,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11297,7 +11370,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11453,7 +11526,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11465,7 +11538,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11558,7 +11631,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11570,7 +11643,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11624,7 +11697,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11636,7 +11709,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11736,7 +11809,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11748,7 +11821,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11799,7 +11872,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11811,7 +11884,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11896,7 +11969,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11908,7 +11981,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11946,7 +12019,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11958,7 +12031,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12005,7 +12078,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12017,7 +12090,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12125,7 +12198,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12137,7 +12210,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12192,7 +12265,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12204,7 +12277,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12274,7 +12347,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12286,7 +12359,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12357,7 +12430,7 @@ type ExportAsleep struct {
 
 func (x *ExportAsleep) Reset() {
 	*x = ExportAsleep{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12369,7 +12442,7 @@ func (x *ExportAsleep) String() string {
 func (*ExportAsleep) ProtoMessage() {}
 
 func (x *ExportAsleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12404,7 +12477,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12416,7 +12489,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12454,7 +12527,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12466,7 +12539,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12517,7 +12590,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12529,7 +12602,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12566,7 +12639,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12578,7 +12651,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12613,7 +12686,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12625,7 +12698,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12653,7 +12726,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12665,7 +12738,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12687,7 +12760,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12699,7 +12772,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12732,7 +12805,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12744,7 +12817,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12799,7 +12872,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12811,7 +12884,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12862,7 +12935,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12874,7 +12947,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12924,7 +12997,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12936,7 +13009,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13041,7 +13114,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13053,7 +13126,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13085,7 +13158,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13097,7 +13170,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13147,7 +13220,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13159,7 +13232,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13190,7 +13263,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13202,7 +13275,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13248,7 +13321,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13260,7 +13333,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13312,7 +13385,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13324,7 +13397,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13369,7 +13442,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13381,7 +13454,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13423,7 +13496,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13435,7 +13508,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13515,7 +13588,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13527,7 +13600,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13562,7 +13635,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13574,7 +13647,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13596,7 +13669,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13608,7 +13681,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13648,7 +13721,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\x81\x1f\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xc0\x1f\n" +
 	"\aCommand\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
 	"\x0fregister_worker\x18\x03 \x01(\v2\x1d.baton.wire.v1.RegisterWorkerH\x00R\x0eregisterWorker\x12?\n" +
@@ -13729,7 +13802,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05sleep\x18\xd9\x04 \x01(\v2\x14.baton.wire.v1.SleepH\x00R\x05sleep\x12C\n" +
 	"\rexport_asleep\x18\xda\x04 \x01(\v2\x1b.baton.wire.v1.ExportAsleepH\x00R\fexportAsleep\x12:\n" +
 	"\n" +
-	"copy_items\x18\xdb\x04 \x01(\v2\x18.baton.wire.v1.CopyItemsH\x00R\tcopyItemsB\x06\n" +
+	"copy_items\x18\xdb\x04 \x01(\v2\x18.baton.wire.v1.CopyItemsH\x00R\tcopyItems\x12=\n" +
+	"\vreport_disk\x18\xdc\x04 \x01(\v2\x19.baton.wire.v1.ReportDiskH\x00R\n" +
+	"reportDiskB\x06\n" +
 	"\x04kind\"\xcd\x05\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
@@ -13885,7 +13960,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\breplaced\x18\x04 \x01(\v2\x17.baton.wire.v1.ReplacedR\breplaced\"4\n" +
 	"\bReplaced\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\rR\x05bytes\x12\x12\n" +
-	"\x04hash\x18\x02 \x01(\x06R\x04hash\"\xf7\x01\n" +
+	"\x04hash\x18\x02 \x01(\x04R\x04hash\"\xf7\x01\n" +
 	"\x04Read\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -14135,7 +14210,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x1d\n" +
 	"\n" +
 	"idle_since\x18\x03 \x01(\x04R\tidleSince\x12\x1a\n" +
-	"\bsessions\x18\x04 \x03(\tR\bsessions\"8\n" +
+	"\bsessions\x18\x04 \x03(\tR\bsessions\"J\n" +
+	"\n" +
+	"ReportDisk\x12*\n" +
+	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x10\n" +
+	"\x03low\x18\x02 \x01(\bR\x03low\"8\n" +
 	"\n" +
 	"ReadMarker\x12*\n" +
 	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\"\"\n" +
@@ -14346,7 +14425,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04last\x18\x03 \x01(\bR\x04last\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"\xcd\x04\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"\x80\x05\n" +
 	"\n" +
 	"ClusterRow\x12\x1d\n" +
 	"\n" +
@@ -14354,7 +14433,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vbyte_budget\x18\x02 \x01(\x04R\n" +
 	"byteBudget\x12\x1f\n" +
 	"\vdisk_budget\x18\x03 \x01(\x04R\n" +
-	"diskBudget\x12#\n" +
+	"diskBudget\x121\n" +
+	"\tlow_disks\x18\x05 \x03(\v2\x14.baton.wire.v1.OwnerR\blowDisks\x12#\n" +
 	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\x120\n" +
 	"\x04keys\x18\b \x03(\v2\x1c.baton.wire.v1.KeyGenerationR\x04keys\x12!\n" +
 	"\fvoter_config\x18\n" +
@@ -14939,7 +15019,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 155)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 156)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
@@ -15011,106 +15091,107 @@ var file_wire_log_proto_goTypes = []any{
 	(*EndMigration)(nil),     // 67: baton.wire.v1.EndMigration
 	(*MoveIdle)(nil),         // 68: baton.wire.v1.MoveIdle
 	(*Sleep)(nil),            // 69: baton.wire.v1.Sleep
-	(*ReadMarker)(nil),       // 70: baton.wire.v1.ReadMarker
-	(*Locate)(nil),           // 71: baton.wire.v1.Locate
-	(*Tick)(nil),             // 72: baton.wire.v1.Tick
-	(*SyncTime)(nil),         // 73: baton.wire.v1.SyncTime
-	(*Pace)(nil),             // 74: baton.wire.v1.Pace
-	(*PlannedMove)(nil),      // 75: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),         // 76: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),        // 77: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),           // 78: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),       // 79: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),    // 80: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),     // 81: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),  // 82: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),         // 83: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),            // 84: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),         // 85: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),        // 86: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),           // 87: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),       // 88: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),       // 89: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),        // 90: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),      // 91: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),        // 92: baton.wire.v1.SetLimits
-	(*Quota)(nil),            // 93: baton.wire.v1.Quota
-	(*KeyQuota)(nil),         // 94: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),          // 95: baton.wire.v1.NoteAct
-	(*Revoke)(nil),           // 96: baton.wire.v1.Revoke
-	(*APIToken)(nil),         // 97: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),   // 98: baton.wire.v1.CreateAPIToken
-	(*RevokeAPIToken)(nil),   // 99: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),   // 100: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),    // 101: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),          // 102: baton.wire.v1.NoteRun
-	(*Suspects)(nil),         // 103: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),       // 104: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),       // 105: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),        // 106: baton.wire.v1.WallClock
-	(*TimeJump)(nil),         // 107: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),      // 108: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),        // 109: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),     // 110: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),    // 111: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),        // 112: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),       // 113: baton.wire.v1.Attachment
-	(*CachedReply)(nil),      // 114: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),     // 115: baton.wire.v1.ClientWindow
-	(*Push)(nil),             // 116: baton.wire.v1.Push
-	(*OwnerChange)(nil),      // 117: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),       // 118: baton.wire.v1.SessionRow
-	(*Migration)(nil),        // 119: baton.wire.v1.Migration
-	(*Job)(nil),              // 120: baton.wire.v1.Job
-	(*PauseBucket)(nil),      // 121: baton.wire.v1.PauseBucket
-	(*Closed)(nil),           // 122: baton.wire.v1.Closed
-	(*Revocation)(nil),       // 123: baton.wire.v1.Revocation
-	(*Row)(nil),              // 124: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),   // 125: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),    // 126: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),      // 127: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),       // 128: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),        // 129: baton.wire.v1.SlotRange
-	(*Handoff)(nil),          // 130: baton.wire.v1.Handoff
-	(*CellMember)(nil),       // 131: baton.wire.v1.CellMember
-	(*CellList)(nil),         // 132: baton.wire.v1.CellList
-	(*CellRecord)(nil),       // 133: baton.wire.v1.CellRecord
-	(*Settings)(nil),         // 134: baton.wire.v1.Settings
-	(*RevocationRange)(nil),  // 135: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),          // 136: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),     // 137: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),         // 138: baton.wire.v1.CellLink
-	(*MessageRef)(nil),       // 139: baton.wire.v1.MessageRef
-	(*Receipt)(nil),          // 140: baton.wire.v1.Receipt
-	(*Parcel)(nil),           // 141: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),       // 142: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),        // 143: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),        // 144: baton.wire.v1.CopyItems
-	(*ExportAsleep)(nil),     // 145: baton.wire.v1.ExportAsleep
-	(*CellVersion)(nil),      // 146: baton.wire.v1.CellVersion
-	(*NewCell)(nil),          // 147: baton.wire.v1.NewCell
-	(*AddCell)(nil),          // 148: baton.wire.v1.AddCell
-	(*SetCellState)(nil),     // 149: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),    // 150: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),       // 151: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),       // 152: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),       // 153: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),      // 154: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),       // 155: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),   // 156: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),        // 157: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),         // 158: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),      // 159: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil), // 160: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),  // 161: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),   // 162: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),        // 163: baton.wire.v1.FenceCell
-	(*CellReport)(nil),       // 164: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),    // 165: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),    // 166: baton.wire.v1.PurgeSessions
-	(*Suspects_Run)(nil),     // 167: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 168: baton.wire.v1.Code
-	(Permission)(0),          // 169: baton.wire.v1.Permission
+	(*ReportDisk)(nil),       // 70: baton.wire.v1.ReportDisk
+	(*ReadMarker)(nil),       // 71: baton.wire.v1.ReadMarker
+	(*Locate)(nil),           // 72: baton.wire.v1.Locate
+	(*Tick)(nil),             // 73: baton.wire.v1.Tick
+	(*SyncTime)(nil),         // 74: baton.wire.v1.SyncTime
+	(*Pace)(nil),             // 75: baton.wire.v1.Pace
+	(*PlannedMove)(nil),      // 76: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),         // 77: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),        // 78: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),           // 79: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),       // 80: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),    // 81: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),     // 82: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),  // 83: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),         // 84: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),            // 85: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),         // 86: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),        // 87: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),           // 88: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),       // 89: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),       // 90: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),        // 91: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),      // 92: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),        // 93: baton.wire.v1.SetLimits
+	(*Quota)(nil),            // 94: baton.wire.v1.Quota
+	(*KeyQuota)(nil),         // 95: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),          // 96: baton.wire.v1.NoteAct
+	(*Revoke)(nil),           // 97: baton.wire.v1.Revoke
+	(*APIToken)(nil),         // 98: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),   // 99: baton.wire.v1.CreateAPIToken
+	(*RevokeAPIToken)(nil),   // 100: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),   // 101: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),    // 102: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),          // 103: baton.wire.v1.NoteRun
+	(*Suspects)(nil),         // 104: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),       // 105: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),       // 106: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),        // 107: baton.wire.v1.WallClock
+	(*TimeJump)(nil),         // 108: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),      // 109: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),        // 110: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),     // 111: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),    // 112: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),        // 113: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),       // 114: baton.wire.v1.Attachment
+	(*CachedReply)(nil),      // 115: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),     // 116: baton.wire.v1.ClientWindow
+	(*Push)(nil),             // 117: baton.wire.v1.Push
+	(*OwnerChange)(nil),      // 118: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),       // 119: baton.wire.v1.SessionRow
+	(*Migration)(nil),        // 120: baton.wire.v1.Migration
+	(*Job)(nil),              // 121: baton.wire.v1.Job
+	(*PauseBucket)(nil),      // 122: baton.wire.v1.PauseBucket
+	(*Closed)(nil),           // 123: baton.wire.v1.Closed
+	(*Revocation)(nil),       // 124: baton.wire.v1.Revocation
+	(*Row)(nil),              // 125: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),   // 126: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),    // 127: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),      // 128: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),       // 129: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),        // 130: baton.wire.v1.SlotRange
+	(*Handoff)(nil),          // 131: baton.wire.v1.Handoff
+	(*CellMember)(nil),       // 132: baton.wire.v1.CellMember
+	(*CellList)(nil),         // 133: baton.wire.v1.CellList
+	(*CellRecord)(nil),       // 134: baton.wire.v1.CellRecord
+	(*Settings)(nil),         // 135: baton.wire.v1.Settings
+	(*RevocationRange)(nil),  // 136: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),          // 137: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),     // 138: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),         // 139: baton.wire.v1.CellLink
+	(*MessageRef)(nil),       // 140: baton.wire.v1.MessageRef
+	(*Receipt)(nil),          // 141: baton.wire.v1.Receipt
+	(*Parcel)(nil),           // 142: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),       // 143: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),        // 144: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),        // 145: baton.wire.v1.CopyItems
+	(*ExportAsleep)(nil),     // 146: baton.wire.v1.ExportAsleep
+	(*CellVersion)(nil),      // 147: baton.wire.v1.CellVersion
+	(*NewCell)(nil),          // 148: baton.wire.v1.NewCell
+	(*AddCell)(nil),          // 149: baton.wire.v1.AddCell
+	(*SetCellState)(nil),     // 150: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),    // 151: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),       // 152: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),       // 153: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),       // 154: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),      // 155: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),       // 156: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),   // 157: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),        // 158: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),         // 159: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),      // 160: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil), // 161: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),  // 162: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),   // 163: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),        // 164: baton.wire.v1.FenceCell
+	(*CellReport)(nil),       // 165: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),    // 166: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),    // 167: baton.wire.v1.PurgeSessions
+	(*Suspects_Run)(nil),     // 168: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 169: baton.wire.v1.Code
+	(Permission)(0),          // 170: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -15132,253 +15213,256 @@ var file_wire_log_proto_depIdxs = []int32{
 	65,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
 	66,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
 	67,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	70,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	71,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	72,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	76,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	77,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	78,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	79,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	71,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	72,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	73,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	77,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	78,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	79,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	80,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	20,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	25,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	80,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	81,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	82,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	83,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	92,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	95,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	104, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	102, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	96,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	100, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	101, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	81,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	82,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	83,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	84,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	93,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	96,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	105, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	103, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	97,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	101, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	102, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
 	68,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	73,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	98,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	99,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	128, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	148, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	149, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	150, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	151, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	152, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	153, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	154, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	155, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	156, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	157, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	158, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	159, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	160, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	161, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	162, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	163, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	165, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	166, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	74,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	99,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	100, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	129, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	149, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	150, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	151, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	152, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	153, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	154, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	155, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	156, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	157, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	158, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	159, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	160, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	161, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	162, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	163, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	164, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	166, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	167, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
 	60,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
 	69,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	145, // 64: baton.wire.v1.Command.export_asleep:type_name -> baton.wire.v1.ExportAsleep
-	144, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	168, // 66: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	37,  // 67: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	118, // 68: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	119, // 69: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	16,  // 70: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	120, // 71: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	86,  // 72: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	140, // 73: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	17,  // 74: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	18,  // 75: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	168, // 76: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	147, // 77: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	18,  // 78: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	22,  // 79: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 80: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	17,  // 81: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	17,  // 82: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	17,  // 83: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	17,  // 84: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	33,  // 85: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	34,  // 86: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	52,  // 87: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	30,  // 88: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	31,  // 89: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	168, // 90: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	17,  // 91: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	40,  // 92: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	41,  // 93: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	42,  // 94: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	43,  // 95: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	44,  // 96: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	37,  // 97: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	30,  // 98: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	50,  // 99: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	45,  // 100: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	47,  // 101: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	32,  // 102: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	17,  // 103: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	38,  // 104: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	52,  // 105: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	48,  // 106: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	168, // 107: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	168, // 108: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	46,  // 109: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 110: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	48,  // 111: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	53,  // 112: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	51,  // 113: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	48,  // 114: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	53,  // 115: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	51,  // 116: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	17,  // 117: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	48,  // 118: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	37,  // 119: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	54,  // 120: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	37,  // 121: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	37,  // 122: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	48,  // 123: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 124: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	52,  // 125: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	37,  // 126: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	17,  // 127: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	17,  // 128: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	17,  // 129: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	38,  // 130: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	17,  // 131: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	17,  // 132: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	17,  // 133: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 134: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	64,  // 135: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	17,  // 136: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	75,  // 137: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	17,  // 138: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	17,  // 139: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	17,  // 140: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 141: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 142: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	75,  // 143: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	17,  // 144: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	74,  // 145: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 146: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 147: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	74,  // 148: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 149: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	168, // 150: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	84,  // 151: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 152: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	168, // 153: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	85,  // 154: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	85,  // 155: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	89,  // 156: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	91,  // 157: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	86,  // 158: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	93,  // 159: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	93,  // 160: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	94,  // 161: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 162: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	169, // 163: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	97,  // 164: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	17,  // 165: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	167, // 166: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	111, // 167: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	108, // 168: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	93,  // 169: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	93,  // 170: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	106, // 171: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	107, // 172: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	110, // 173: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	18,  // 174: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 175: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	22,  // 176: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	37,  // 177: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	114, // 178: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	17,  // 179: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	17,  // 180: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	113, // 181: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	30,  // 182: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	115, // 183: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	116, // 184: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	117, // 185: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	49,  // 186: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	46,  // 187: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	31,  // 188: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	17,  // 189: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	17,  // 190: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 191: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 192: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	64,  // 193: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 194: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 195: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	74,  // 196: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 197: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	168, // 198: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	121, // 199: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	75,  // 200: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	17,  // 201: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	168, // 202: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	126, // 203: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	124, // 204: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	94,  // 205: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	90,  // 206: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	88,  // 207: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	87,  // 208: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	127, // 209: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 210: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	131, // 211: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	129, // 212: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	130, // 213: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	130, // 214: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	132, // 215: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	129, // 216: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	138, // 217: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	112, // 218: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	134, // 219: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	111, // 220: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	97,  // 221: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	93,  // 222: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	93,  // 223: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	94,  // 224: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	123, // 225: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	133, // 226: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	158, // 227: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	137, // 228: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	139, // 229: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	140, // 230: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	168, // 231: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	45,  // 232: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	45,  // 233: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	123, // 234: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	17,  // 235: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	124, // 236: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	124, // 237: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	130, // 238: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	130, // 239: baton.wire.v1.ExportAsleep.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 240: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	133, // 241: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	135, // 242: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	130, // 243: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	130, // 244: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	130, // 245: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	146, // 246: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	141, // 247: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	142, // 248: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	124, // 249: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	123, // 250: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	143, // 251: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	130, // 252: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	130, // 253: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	130, // 254: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	45,  // 255: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	140, // 256: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	133, // 257: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	138, // 258: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	164, // 259: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	133, // 260: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	261, // [261:261] is the sub-list for method output_type
-	261, // [261:261] is the sub-list for method input_type
-	261, // [261:261] is the sub-list for extension type_name
-	261, // [261:261] is the sub-list for extension extendee
-	0,   // [0:261] is the sub-list for field type_name
+	146, // 64: baton.wire.v1.Command.export_asleep:type_name -> baton.wire.v1.ExportAsleep
+	145, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	70,  // 66: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	169, // 67: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	37,  // 68: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	119, // 69: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	120, // 70: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	16,  // 71: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	121, // 72: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	87,  // 73: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	141, // 74: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	17,  // 75: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	18,  // 76: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	169, // 77: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	148, // 78: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	18,  // 79: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	22,  // 80: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 81: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	17,  // 82: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	17,  // 83: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	17,  // 84: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	17,  // 85: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	33,  // 86: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	34,  // 87: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	52,  // 88: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	30,  // 89: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	31,  // 90: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	169, // 91: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	17,  // 92: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	40,  // 93: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	41,  // 94: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	42,  // 95: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	43,  // 96: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	44,  // 97: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	37,  // 98: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	30,  // 99: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	50,  // 100: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	45,  // 101: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	47,  // 102: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	32,  // 103: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	17,  // 104: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	38,  // 105: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	52,  // 106: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	48,  // 107: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	169, // 108: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	169, // 109: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	46,  // 110: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 111: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	48,  // 112: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	53,  // 113: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	51,  // 114: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	48,  // 115: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	53,  // 116: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	51,  // 117: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	17,  // 118: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	48,  // 119: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	37,  // 120: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	54,  // 121: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	37,  // 122: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	37,  // 123: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	48,  // 124: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 125: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	52,  // 126: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	37,  // 127: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	17,  // 128: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	17,  // 129: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	17,  // 130: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	38,  // 131: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	17,  // 132: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	17,  // 133: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	17,  // 134: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 135: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	64,  // 136: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	17,  // 137: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	76,  // 138: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	17,  // 139: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	17,  // 140: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	17,  // 141: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	17,  // 142: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 143: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 144: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	76,  // 145: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	17,  // 146: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	75,  // 147: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 148: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 149: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	75,  // 150: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 151: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	169, // 152: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	85,  // 153: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 154: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	169, // 155: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	86,  // 156: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	86,  // 157: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	90,  // 158: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	92,  // 159: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	87,  // 160: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	94,  // 161: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	94,  // 162: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	95,  // 163: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 164: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	170, // 165: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	98,  // 166: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	17,  // 167: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	168, // 168: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	17,  // 169: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	112, // 170: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	109, // 171: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	94,  // 172: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	94,  // 173: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	107, // 174: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	108, // 175: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	111, // 176: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	18,  // 177: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 178: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	22,  // 179: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	37,  // 180: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	115, // 181: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	17,  // 182: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	17,  // 183: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	114, // 184: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	30,  // 185: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	116, // 186: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	117, // 187: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	118, // 188: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	49,  // 189: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	46,  // 190: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	31,  // 191: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	17,  // 192: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	17,  // 193: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 194: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 195: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	64,  // 196: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 197: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 198: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	75,  // 199: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 200: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	169, // 201: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	122, // 202: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	76,  // 203: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	17,  // 204: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	169, // 205: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	127, // 206: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	125, // 207: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	95,  // 208: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	91,  // 209: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	89,  // 210: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	88,  // 211: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	128, // 212: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 213: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	132, // 214: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	130, // 215: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	131, // 216: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	131, // 217: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	133, // 218: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	130, // 219: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	139, // 220: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	113, // 221: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	135, // 222: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	112, // 223: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	98,  // 224: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	94,  // 225: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	94,  // 226: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	95,  // 227: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	124, // 228: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	134, // 229: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	159, // 230: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	138, // 231: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	140, // 232: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	141, // 233: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	169, // 234: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	45,  // 235: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	45,  // 236: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	124, // 237: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	17,  // 238: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	125, // 239: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	125, // 240: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	131, // 241: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	131, // 242: baton.wire.v1.ExportAsleep.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 243: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	134, // 244: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	136, // 245: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	131, // 246: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	131, // 247: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	131, // 248: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	147, // 249: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	142, // 250: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	143, // 251: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	125, // 252: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	124, // 253: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	144, // 254: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	131, // 255: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	131, // 256: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	131, // 257: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	45,  // 258: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	141, // 259: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	134, // 260: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	139, // 261: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	165, // 262: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	134, // 263: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	264, // [264:264] is the sub-list for method output_type
+	264, // [264:264] is the sub-list for method input_type
+	264, // [264:264] is the sub-list for extension type_name
+	264, // [264:264] is the sub-list for extension extendee
+	0,   // [0:264] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -15454,6 +15538,7 @@ func file_wire_log_proto_init() {
 		(*Command_Sleep)(nil),
 		(*Command_ExportAsleep)(nil),
 		(*Command_CopyItems)(nil),
+		(*Command_ReportDisk)(nil),
 	}
 	file_wire_log_proto_msgTypes[26].OneofWrappers = []any{
 		(*Write_Client)(nil),
@@ -15462,7 +15547,7 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[112].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[113].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -15477,7 +15562,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   155,
+			NumMessages:   156,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -2,7 +2,9 @@ package state
 
 import (
 	"math"
+	"slices"
 
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/table"
 )
 
@@ -58,8 +60,22 @@ func (r *Reader) DiskBudget() (used, limit uint64) {
 // left returns the unused part of a budget, which is negative if the budget is exceeded.
 func left(used, limit uint64) int64 { return int64(min(limit, math.MaxInt64)) - int64(used) }
 
+// diskLeft returns the unused part of the disk budget. There is none while the disk of any worker is low.
+func (r *Reader) diskLeft() int64 {
+	n := left(r.DiskBudget())
+	if slices.ContainsFunc(r.cluster.GetLowDisks(), r.IsValidOwner) {
+		return min(n, 0)
+	}
+	return n
+}
+
+// HasLowDisk reports whether the current incarnation of a worker has reported that its free disk is below the reserve.
+func (r *Reader) HasLowDisk(worker string) bool {
+	return slices.ContainsFunc(r.cluster.GetLowDisks(), func(o *wire.Owner) bool { return o.GetWorker() == worker && r.IsValidOwner(o) })
+}
+
 // BudgetLeft returns by how many bytes awake sessions and keys may grow. It is negative if a budget is exceeded.
-func (r *Reader) BudgetLeft() int64 { return min(left(r.ByteBudget()), left(r.DiskBudget())) }
+func (r *Reader) BudgetLeft() int64 { return min(left(r.ByteBudget()), r.diskLeft()) }
 
 // WouldExceedBudget reports whether growing by n bytes, none of which are cold, would pass a budget (S9).
 func (r *Reader) WouldExceedBudget(n int) bool { return r.WouldExceedBudgets(n, 0) }
@@ -67,7 +83,7 @@ func (r *Reader) WouldExceedBudget(n int) bool { return r.WouldExceedBudgets(n, 
 // WouldExceedBudgets is WouldExceedBudget for n bytes of which cold bytes count only against the disk budget. Either
 // may be negative.
 func (r *Reader) WouldExceedBudgets(n, cold int) bool {
-	if n > 0 && int64(n) > left(r.DiskBudget()) {
+	if n > 0 && int64(n) > r.diskLeft() {
 		return true
 	}
 	// Most Writes need not read the sums.

@@ -38,6 +38,6 @@ var sleep = []Mutant{
 	},
 	{
 		Name: "no-disk-budget", Fault: "sessions grow beyond the disk budget", Package: "store", Tests: "TestBudgetsOfSleepingSessionsAndItems",
-		Edits: []Edit{{"store/state/budget.go", "if n > 0 && int64(n) > left(r.DiskBudget()) {", "if false {"}},
+		Edits: []Edit{{"store/state/budget.go", "if n > 0 && int64(n) > r.diskLeft() {", "if false {"}},
 	},
 }
