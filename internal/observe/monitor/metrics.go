@@ -72,7 +72,7 @@ var (
 func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range append([]*prometheus.Desc{
 		metricReady, metricFault, metricLeader, metricVoters, metricTerm, metricCommit, metricApplied, metricLast, metricContact, metricWrites,
-		metricBytes, metricFsync, metricCommitTime, metricEntries, metricCommands, metricPending, metricSessions, metricUnreadable, metricOwned, metricKeys, metricBudget, metricKeyQuota,
+		metricBytes, metricFsync, metricCommitTime, metricEntries, metricCommands, metricPending, metricSessions, metricUnreadable, metricOwned, metricKeys, metricBudget, metricDiskBudget, metricKeyQuota,
 		metricLease, metricHandshake, metricConns, metricRefused, metricDenied, metricUserPaced, metricRevoked, metricAlarms, metricFences, metricClock, metricTimeJump, metricCert,
 		metricDisk, metricSetAside, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
 		metricHTTPRequests, metricHTTPPending, metricHTTPStreams, metricHTTPGaps,
