@@ -9,6 +9,9 @@ import (
 
 // planCollections checks a Write's changes of collections, and adds their growth to the plan.
 func (p *writePlan) planCollections(tx *state.Tx, s *state.Session, changes []*wire.CollectionChange) wire.Code {
+	if len(changes) > 0 && tx.WaitsForCopy(s.ID) {
+		return wire.Code_RETRY
+	}
 	count, changed := s.CollectionCount(), 0
 	for i, c := range changes {
 		old := s.Collection(c.GetName())

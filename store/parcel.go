@@ -82,6 +82,9 @@ func applyImportSessions(tx *state.Tx, c *wire.ImportSessions, res *wire.Result)
 	case !cells.HasRosterOf(c.GetRoster()):
 		res.Code = wire.Code_RETRY
 		return
+	case slices.ContainsFunc(c.GetPieces(), cells.HasLaterPiece):
+		res.Code = wire.Code_CHANGE_MISMATCH
+		return
 	}
 	tx.RaiseOpenClock(c.GetClockUs())
 	defer useReservation(tx, tx.RowBytes())
@@ -94,6 +97,11 @@ func applyImportSessions(tx *state.Tx, c *wire.ImportSessions, res *wire.Result)
 	for _, page := range c.GetPages() {
 		if !cells.HasImported(page.GetSession()) {
 			tx.Stage(page)
+		}
+	}
+	for _, piece := range c.GetPieces() {
+		if !cells.HasImported(piece.GetSession()) {
+			tx.StagePiece(piece)
 		}
 	}
 	for i, p := range c.GetParcels() {
@@ -133,6 +141,7 @@ func checkImport(c *wire.ImportSessions) (headers []*state.Session, ok bool) {
 		headers = append(headers, s)
 	}
 	return headers, (!c.GetLive() || len(headers) <= 1) && areValid(c.GetRows(), false) &&
+		!slices.ContainsFunc(c.GetPieces(), func(p *wire.ItemPiece) bool { return !arrives(p.GetSession()) || !state.IsValidPiece(p) }) &&
 		!slices.ContainsFunc(c.GetPages(), func(p *wire.ParcelPage) bool { return !arrives(p.GetSession()) || !areValid(p.GetRows(), true) })
 }
 

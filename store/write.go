@@ -212,6 +212,9 @@ func (p *writePlan) apply(tx *state.Tx, s *state.Session, c *wire.Write, res *wi
 	for _, change := range p.changes {
 		tx.ChangeKey(s, change)
 	}
+	if len(c.GetCollections()) > 0 {
+		tx.DropStalledCopy(s.ID)
+	}
 	for _, change := range c.GetCollections() {
 		tx.ChangeCollection(s, change)
 	}

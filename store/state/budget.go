@@ -12,9 +12,10 @@ import (
 // memory. The other bytes are cold: sleeping sessions, items, and what a handoff keeps or has staged.
 
 var (
-	coldInSessions = coldSum(100, (*Session).coldBytes)
-	coldInExported = coldSum(101, func(e *exportedSession) int { return e.header.Bytes() })
-	coldInStaged   = coldSum(102, func(s *stagedSpace) int { return s.space.Bytes() })
+	coldInSessions    = coldSum(100, (*Session).coldBytes)
+	coldInExported    = coldSum(101, func(e *exportedSession) int { return e.header.Bytes() })
+	coldInStaged      = coldSum(102, func(s *stagedSpace) int { return s.space.Bytes() })
+	coldInStagedItems = coldSum(106, (*stagedItems).bytes)
 )
 
 func coldSum[V any](id byte, bytes func(*V) int) *table.Sum[V] {
@@ -36,7 +37,7 @@ func (s *Session) coldBytes() int {
 func (r *Reader) coldBytes() uint64 {
 	n := coldInSessions.Get(r, nil)[0]
 	if r.cell != nil {
-		n += coldInExported.Get(r, nil)[0] + coldInStaged.Get(r, nil)[0]
+		n += coldInExported.Get(r, nil)[0] + coldInStaged.Get(r, nil)[0] + coldInStagedItems.Get(r, nil)[0]
 	}
 	return uint64(n)
 }

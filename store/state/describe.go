@@ -12,6 +12,8 @@ type Summary struct {
 	ID    string
 	Owner *wire.Owner
 	Epoch uint64
+	// FirstEpoch is the epoch in which the session was opened.
+	FirstEpoch uint64
 	// Attached is the number of attachments.
 	Attached int
 	// ExpiresUS is the log time at which the TTL ends, 0 while it does not run.
@@ -23,6 +25,8 @@ type Summary struct {
 	KeptFailures int
 	// Bytes is the session's charge against the disk budget. ColdBytes of them do not count against the byte budget.
 	Bytes, ColdBytes uint64
+	// ItemBytes is the part of Bytes that its items make up.
+	ItemBytes uint64
 	// Change is the position of the last command that changed the row.
 	Change uint64
 	// Migration is the id of the active migration, or 0.
@@ -44,7 +48,7 @@ func (r *Reader) summary(s *Session) Summary {
 		ID: s.ID, Owner: s.Owner.Proto(), Epoch: s.Epoch, Attached: len(s.Attachments),
 		ExpiresUS: r.ExpiryOf(s), TTLUS: s.TTLUS, DueUS: s.DueUS(), KeptFailures: s.kept, Bytes: uint64(s.Bytes()), Change: s.Change,
 		Migration: s.Migration, Identity: s.Identity, Shared: s.Shared, StateVersion: s.StateVersion, Valid: r.IsValid(s.Owner),
-		Asleep: s.IsAsleep(), ColdBytes: uint64(s.coldBytes()),
+		ItemBytes: uint64(s.ItemBytes()), FirstEpoch: s.FirstEpoch, Asleep: s.IsAsleep(), ColdBytes: uint64(s.coldBytes()),
 	}
 }
 

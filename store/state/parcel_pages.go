@@ -17,7 +17,11 @@ func (c Cells) Address(cmd *wire.ImportSessions, h *wire.Handoff) {
 }
 
 // ParcelReader reads what the target must have no later than a parcel: the records of its id, and the rows in its spaces.
+// Of the items it reads only the last changes, if a copy has sent the rest.
 type ParcelReader struct {
+	// Whole makes it read all items in any case. UsedCopy reports that it has relied on a copy.
+	Whole, UsedCopy bool
+
 	part  int    // 0 for the records, and then the index of a space plus one
 	after []byte // the key of the last row in that part
 }
@@ -26,6 +30,15 @@ type ParcelReader struct {
 func (p *ParcelReader) Read(c Cells, parcel *wire.Parcel, into *wire.ImportSessions, maxBytes int) (added int, more bool) {
 	s, _ := HeaderOf(parcel) // this cell has encoded it
 	for spaces := s.Spaces(); p.part <= len(spaces); p.part, p.after = p.part+1, nil {
+		if p.part == 1+len(spaces)-len(s.collections) && !p.Whole {
+			if copied := c.ItemCopy(s.ID); copied != nil && copied.ScannedAll {
+				piece, more := c.lastChanges(s, copied, p.after, maxBytes-added)
+				if p.UsedCopy = true; piece.Bytes > 0 {
+					into.Pieces, p.after = append(into.Pieces, piece.ItemPiece), piece.Settle.ChangedTo
+				}
+				return added + piece.Bytes, more
+			}
+		}
 		var rows []table.Row
 		if p.part == 0 {
 			from := SessionKey(nil, s.ID)

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -119,6 +120,8 @@ func (tx *Tx) sweepVoidRows() {
 	tx.hasVoidRows = sweepVoid(tx, exported, func(e *exportedSession) bool { return e.number < departures })
 	tx.hasVoidRows = sweepVoid(tx, imported, func(h *handoffKey) bool { return h.number < arrivals }) || tx.hasVoidRows
 	tx.hasVoidRows = sweepVoid(tx, staged, func(s *stagedSpace) bool { return s.number < arrivals }) || tx.hasVoidRows
+	tx.hasVoidRows = sweepVoid(tx, itemCopies, func(p *ItemCopy) bool { return p.number < departures }) || tx.hasVoidRows
+	tx.hasVoidRows = sweepVoid(tx, stagedCopies, func(s *stagedItems) bool { return s.number < arrivals }) || tx.hasVoidRows
 }
 
 // sweepVoid removes the first rows of a table with their spaces, as far as they are void. It reports whether more may remain.
@@ -221,22 +224,32 @@ func (tx *Tx) Stage(page *wire.ParcelPage) {
 }
 
 // Import gives s, the header in p, its staged spaces and this cell's times, and records that the session has arrived.
-// The caller adds the session. It reports false, and changes nothing, unless all pages have arrived.
+// The caller adds the session. It reports false, and changes nothing, unless the pages or the pieces of each space have
+// the hash that the header names (D8).
 func (tx *Tx) Import(s *Session, p *wire.Parcel) bool {
-	key, spaces := tx.Cells().arriving(s.ID), s.Spaces()
-	found := make([]*stagedSpace, len(spaces))
+	key, spaces, copied := tx.Cells().arriving(s.ID), s.Spaces(), tx.Cells().stagedItems(s.ID)
+	paged, found, unused := make([]*stagedSpace, len(spaces)), make([]*table.Space, len(spaces)), copied.spaces()
 	for i, want := range spaces {
-		found[i] = &stagedSpace{handoffKey: key, index: uint64(i), hash: want.Hash()}
-		if arrived := staged.Get(tx, staged.Key(table.NewKey(), found[i])); arrived != nil {
-			found[i] = arrived
+		paged[i] = &stagedSpace{handoffKey: key, index: uint64(i), hash: want.Hash()}
+		paged[i] = cmp.Or(staged.Get(tx, staged.Key(table.NewKey(), paged[i])), paged[i])
+		if found[i] = &paged[i].space; found[i].HasSameRows(want) {
+			continue
 		}
-		if !found[i].space.HasSameRows(want) {
+		k := slices.IndexFunc(unused, want.HasSameRows)
+		if k < 0 {
 			return false
 		}
+		found[i], unused[k] = unused[k], found[i] // the incomplete pages are dropped instead
 	}
 	for i, space := range spaces {
-		staged.Delete(tx, found[i])
-		space.TakeOver(&found[i].space)
+		staged.Delete(tx, paged[i])
+		space.TakeOver(found[i])
+	}
+	if copied.copy != 0 {
+		stagedCopies.Delete(tx, copied)
+	}
+	for _, space := range unused {
+		space.Drop(tx)
 	}
 	imported.Put(tx, &key)
 	tx.rebase(s, tx.ShiftFrom(p.GetTimeUs(), p.GetEntryTimeUs()))

@@ -231,6 +231,7 @@ func (tx *Tx) takeSession(s *Session) {
 // RemoveSession removes a session with the rows in its spaces. If it has ended, listeners can still read its last pushes.
 func (tx *Tx) RemoveSession(s *Session, ended bool) {
 	tx.takeSession(s)
+	tx.dropItemCopy(tx.Cells().ItemCopy(s.ID))
 	if ended {
 		tx.keepLastPushes(s)
 	}

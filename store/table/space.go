@@ -2,6 +2,7 @@ package table
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 )
 
@@ -35,6 +36,9 @@ func (s *Space) Holder() string {
 	}
 	return s.holder
 }
+
+// Number returns the space's number in this cell, which is never used again, or 0 if it has had no row.
+func (s *Space) Number() uint64 { return s.id }
 
 // Bytes returns the charge of the space's rows.
 func (s *Space) Bytes() int { return int(s.bytes) }
@@ -113,16 +117,27 @@ type Row struct{ Key, Value []byte }
 // Page returns the rows of the space that follow the key after, until they have maxBytes. more is false if no
 // further row follows.
 func (s *Space) Page(r Readable, after []byte, maxBytes int) (rows []Row, more bool) {
-	if s.id == 0 {
-		return nil, false
-	}
-	Range{From: Key(after).Next()}.scan(r.reader().src, s.prefix(nil), func(key Key, value []byte) bool {
-		if more = maxBytes <= 0; !more {
-			rows, maxBytes = append(rows, Row{key, value}), maxBytes-len(key)-len(value)
+	for row := range s.RowsAfter(r, after) {
+		if maxBytes <= 0 {
+			return rows, true
 		}
-		return !more
-	})
-	return rows, more
+		rows, maxBytes = append(rows, row), maxBytes-len(row.Key)-len(row.Value)
+	}
+	return rows, false
+}
+
+// RowsAfter returns the rows of the space that follow the key after. The loop must not change any table.
+func (s *Space) RowsAfter(r Readable, after []byte) iter.Seq[Row] {
+	return func(yield func(Row) bool) {
+		if s.id != 0 {
+			Range{From: Key(after).Next()}.scan(r.reader().src, s.prefix(nil), func(key Key, value []byte) bool { return yield(Row{key, value}) })
+		}
+	}
+}
+
+// Value returns the value of the space's Row with a key, and whether there is one.
+func (s *Space) Value(r Readable, key []byte) ([]byte, bool) {
+	return r.reader().src.Get(append(s.prefix(nil), key...))
 }
 
 // Check returns an error unless the row is well formed, and belongs to a table that lies in spaces or, if inSpace is

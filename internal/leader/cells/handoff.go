@@ -48,7 +48,12 @@ type Director interface {
 // handoff is a leader's progress in the outgoing handoff.
 type handoff struct {
 	*mover
-	id      *wire.Handoff
+	id     *wire.Handoff
+	copier *copier
+	// epochs is the cell's counter when this leader took up the handoff. Only the copies of older sessions delay the
+	// final pass, so that a user cannot delay it with ever new ones.
+	epochs  uint64
+	copying bool // the last pass has left a session for the copy of its items
 	passes  int
 	finalAt time.Duration // of the next final pass; 0 until a pass has run without a fault of the target's cell
 	overdue bool          // a final pass has run, so other passes hold no Opens
@@ -66,7 +71,10 @@ type failure struct {
 }
 
 func newHandoff(m *mover, id *wire.Handoff) *handoff {
-	return &handoff{mover: m, id: id, failures: map[string]*failure{}}
+	h := &handoff{mover: m, id: id, failures: map[string]*failure{}}
+	h.copier = &copier{mover: m, handoff: id, completed: newSignal(), running: map[string]bool{}}
+	m.client.cfg.View(func(st *store.Reader) { h.epochs = st.Epochs() })
+	return h
 }
 
 // advance takes the next step of the handoff.
@@ -181,28 +189,34 @@ func (h *handoff) exportSessions(ctx context.Context, left int) error {
 		h.finalAt, h.overdue = 0, false
 		return err
 	}
+	term := ctx
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	clock := h.client.cfg.Clock
 	p := &pass{
-		handoff: h, ctx: ctx, stop: stop, slots: make(chan struct{}, movesMax), idle: map[string]*idleBatch{},
+		handoff: h, term: term, ctx: ctx, stop: stop, slots: make(chan struct{}, movesMax), idle: map[string]*idleBatch{},
 		final: h.finalAt != 0 && clock.Now() >= h.finalAt, blocked: h.isBlocked(),
 	}
-	if h.passes++; !p.blocked && (p.final || h.passes > 1 && left <= holdAtMost && !h.overdue && h.worstFailure(stuckFailures) == nil) {
+	if h.passes++; !p.blocked && (p.final || h.passes > 1 && left <= holdAtMost && !h.overdue && !h.copying && h.worstFailure(stuckFailures) == nil) {
 		hold := &wire.OfferSlots{Handoff: h.id, HoldUs: uint64(holdFor.Microseconds())}
 		if _, err := h.client.commit(ctx, h.id.GetSource(), &wire.Command{Kind: &wire.Command_OfferSlots{OfferSlots: hold}}); err != nil {
 			return err
 		}
 	}
+	h.copying = false
 	switch p.run(); {
-	case ctx.Err() != nil || p.lacksTarget: // the sessions are not at fault
+	case ctx.Err() != nil || p.lacksTarget || p.copiesOld: // the sessions are not at fault
 		h.finalAt, h.overdue = 0, false
 	case p.final:
 		h.finalAt, h.overdue = clock.Now()+finalEvery, true
 	case h.finalAt == 0:
 		h.finalAt = clock.Now() + overdueAfter
 	}
-	return cmp.Or(context.Cause(ctx), h.worstFailure(1))
+	err := cmp.Or(context.Cause(ctx), h.worstFailure(1))
+	if err == nil && h.copying {
+		return h.copier.await(ctx)
+	}
+	return err
 }
 
 // isBlocked reports whether a session that a final pass has failed to move is still here.

@@ -29,7 +29,10 @@ type importPages struct {
 	handoff *wire.Handoff
 	page    *wire.ImportSessions
 	bytes   int
-	err     error // of the first commit that failed; later content is dropped
+	// whole is set if all items of a parcel are sent, although a copy has sent them. copied lists the parcels that rely on one.
+	whole  bool
+	copied []string
+	err    error // of the first commit that failed; later content is dropped
 }
 
 func (m *mover) newImportPages(ctx context.Context, h *wire.Handoff) *importPages {
@@ -73,7 +76,7 @@ func (p *importPages) flush() error {
 // addParcel adds an exported session after its rows and records, and returns the parcel or nil. It commits the pages
 // that these fill. The caller must call added or take next.
 func (p *importPages) addParcel(session string) (parcel *wire.Parcel) {
-	var rows state.ParcelReader
+	rows := state.ParcelReader{Whole: p.whole}
 	for more := true; more && p.err == nil; {
 		p.client.read(func(cells store.Cells) {
 			if !proto.Equal(cells.Own().GetOutgoing(), p.handoff) && !cells.Unreconciled() {
@@ -94,18 +97,34 @@ func (p *importPages) addParcel(session string) (parcel *wire.Parcel) {
 	if parcel != nil {
 		p.page.Parcels = append(p.page.Parcels, parcel)
 	}
+	if rows.UsedCopy {
+		p.copied = append(p.copied, session)
+	}
 	return parcel
 }
 
-// sendParcels imports exported sessions.
-func (m *mover) sendParcels(ctx context.Context, h *wire.Handoff, sessions []string) error {
-	pages := m.newImportPages(ctx, h)
+// addParcels adds exported sessions, and commits all pages.
+func (p *importPages) addParcels(sessions []string) error {
 	for _, id := range sessions {
-		if parcel := pages.addParcel(id); parcel != nil {
-			pages.added(parcel)
+		if parcel := p.addParcel(id); parcel != nil {
+			p.added(parcel)
 		}
 	}
-	return pages.flush()
+	return p.flush()
+}
+
+// sendParcels imports exported sessions. If the target has lost items of a copy, in a recovery, it sends them all again.
+func (m *mover) sendParcels(ctx context.Context, h *wire.Handoff, sessions []string) error {
+	pages := m.newImportPages(ctx, h)
+	if err := pages.addParcels(sessions); err != nil || len(pages.copied) == 0 {
+		return err
+	}
+	missing, err := m.findMissing(ctx, h, pages.copied)
+	if err != nil {
+		return err
+	}
+	pages.whole = true
+	return pages.addParcels(missing)
 }
 
 // sendRecordsWithoutRow sends the records of ceded slots that no parcel has carried. No command changes them any more.

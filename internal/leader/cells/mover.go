@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -25,6 +26,7 @@ type mover struct {
 	exchange *exchange
 	director Director
 	wake     signal
+	copies   sync.WaitGroup // the goroutines of copiers
 	handoffs atomic.Uint64
 	obstacle atomic.Pointer[string]
 }
@@ -43,6 +45,7 @@ var errIdle = errors.New("nothing to do")
 
 func (m *mover) run(ctx context.Context) {
 	defer m.obstacle.Store(new(string))
+	defer m.copies.Wait()
 	var current *handoff
 	for pause := retryMin; ctx.Err() == nil; {
 		var outgoing *wire.Handoff

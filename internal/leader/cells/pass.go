@@ -21,6 +21,7 @@ const moveTimeout = 10 * time.Second
 // pass is one attempt to move each session of a handoff.
 type pass struct {
 	*handoff
+	term context.Context // ends when this node no longer leads
 	// stop ends the pass when the target does not import, so that no further session has to wait for it.
 	ctx   context.Context
 	stop  context.CancelCauseFunc
@@ -32,6 +33,7 @@ type pass struct {
 	// blocked is set if the handoff cannot end because of some session. The pass then leaves new sessions here, because
 	// each parcel would keep its bytes, and block its id, for as long as that lasts.
 	blocked     bool
+	copiesOld   bool // it has left a session that is older than the handoff for the copy of its items
 	lacksTarget bool // the target's cell had no worker for some session
 }
 
@@ -68,6 +70,7 @@ func (p *pass) run() {
 		case to == nil:
 			p.lacksTarget = true
 			p.recordFailure(sum.ID, wire.Errorf(wire.Code_NO_TARGET, "cell %s has no active node that reads state version %d", p.client.Name(p.id.GetTarget()), sum.StateVersion))
+		case p.awaitsCopy(&sum):
 		case !sum.Asleep && (sum.Attached > 0 || p.final || p.failureOf(sum.ID).count > 0):
 			p.startMove(sum.ID, to)
 		default:
@@ -77,6 +80,17 @@ func (p *pass) run() {
 	for _, owner := range slices.Sorted(maps.Keys(p.idle)) {
 		p.moveIdle(owner)
 	}
+}
+
+// awaitsCopy reports whether a session stays until its items are copied, and sees to that copy. A final pass moves a
+// session that is newer than the handoff without one.
+func (p *pass) awaitsCopy(sum *store.Summary) bool {
+	isOld := sum.FirstEpoch <= p.epochs
+	if sum.ItemBytes <= copyAbove || p.final && !isOld || p.copier.ensure(p.term, sum.ID) {
+		return false
+	}
+	p.copying, p.copiesOld = true, p.copiesOld || isOld
+	return true
 }
 
 // chooseTarget returns a worker of the target's cell, or nil. After a failure it may return another one.

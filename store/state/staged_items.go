@@ -1,0 +1,104 @@
+package state
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/table"
+)
+
+// stagedItems is the target's side of an ItemCopy. It is removed when its session arrives, or the handoff ends (D8).
+type stagedItems struct {
+	handoffKey
+	copy, position uint64 // of the last piece
+	collections    []stagedCollection
+}
+
+type stagedCollection struct {
+	source uint64 // the number of its space in the source's cell
+	items  table.Space
+}
+
+var stagedCopies = table.Declare(&table.Table[stagedItems]{
+	ID: 105, Name: "staged items", Suspended: true,
+	Key: func(k table.Key, s *stagedItems) table.Key { return s.key(k) },
+	Code: func(s *stagedItems, c *table.Coder) {
+		s.handoffKey.code(c)
+		c.Uint(&s.copy)
+		c.Uint(&s.position)
+		table.List(c, &s.collections, func(l *stagedCollection, c *table.Coder) {
+			c.Uint(&l.source)
+			l.items.Code(c, s.id)
+		})
+	},
+	Charge: (*stagedItems).bytes, Spaces: (*stagedItems).spaces, Sums: []*table.Sum[stagedItems]{coldInStagedItems},
+})
+
+func (s *stagedItems) spaces() (list []*table.Space) {
+	for i := range s.collections {
+		list = append(list, &s.collections[i].items)
+	}
+	return list
+}
+
+func (s *stagedItems) bytes() (n int) {
+	for i := range s.collections {
+		n += s.collections[i].items.Bytes()
+	}
+	return n
+}
+
+// stagedItems returns the items that have arrived for a session. It never returns nil.
+func (c Cells) stagedItems(session string) *stagedItems {
+	h := c.arriving(session)
+	return cmp.Or(stagedCopies.Get(c.r, h.key(table.NewKey())), &stagedItems{handoffKey: h})
+}
+
+// IsValidPiece reports whether a piece from another cell is well formed.
+func IsValidPiece(p *wire.ItemPiece) bool {
+	isItem := func(key table.Key, value []byte) bool {
+		number, rest := key.CutUint()
+		return slices.Contains(p.GetSpaces(), number) && table.Row{Key: rest, Value: value}.Check(true) == nil && rest[0] == ItemsID
+	}
+	return p.GetCopy() != 0 && len(p.GetSpaces()) <= wire.CollectionsMax &&
+		!slices.ContainsFunc(p.GetRows(), func(r *wire.Row) bool { return !isItem(r.GetKey(), r.GetValue()) }) &&
+		!slices.ContainsFunc(p.GetRemoved(), func(key []byte) bool { return !isItem(key, nil) })
+}
+
+// HasLaterPiece reports whether the target has staged a piece that the source has read after p.
+func (c Cells) HasLaterPiece(p *wire.ItemPiece) bool {
+	s := c.stagedItems(p.GetSession())
+	return cmp.Or(cmp.Compare(s.copy, p.GetCopy()), cmp.Compare(s.position, p.GetPosition())) > 0
+}
+
+// StagePiece applies a valid piece for which HasLaterPiece is false.
+func (tx *Tx) StagePiece(p *wire.ItemPiece) {
+	s := tx.Cells().stagedItems(p.GetSession())
+	former := s.collections
+	s.collections = make([]stagedCollection, len(p.GetSpaces()))
+	for i, number := range p.GetSpaces() {
+		s.collections[i].source = number
+	}
+	for _, l := range former {
+		if i := slices.Index(p.GetSpaces(), l.source); i >= 0 && s.copy == p.GetCopy() {
+			s.collections[i] = l
+		} else {
+			l.items.Drop(tx)
+		}
+	}
+	find := func(key table.Key) (*table.Space, table.Key) {
+		number, rest := key.CutUint()
+		return &s.collections[slices.Index(p.GetSpaces(), number)].items, rest
+	}
+	for _, row := range p.GetRows() {
+		space, key := find(row.GetKey())
+		space.Stage(tx, table.Row{Key: key, Value: row.GetValue()})
+	}
+	for _, removed := range p.GetRemoved() {
+		space, key := find(removed)
+		items.In(space).Delete(tx, &entry{key: string(key[1:])})
+	}
+	s.copy, s.position = p.GetCopy(), p.GetPosition()
+	stagedCopies.Put(tx, s)
+}
