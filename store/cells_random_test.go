@@ -401,6 +401,10 @@ func (a *actors) advanceHandoff(c *testCell, h *wire.Handoff) {
 func (a *actors) export(c *testCell, h *wire.Handoff, sum Summary) {
 	target := ownerOfRow(pick(a.world, c.s.Cells().Record(h.Target).GetWorkers()))
 	switch {
+	case a.fault(3):
+		for i := 0; i < 3 && c.s.HasSession(sum.ID); i++ {
+			a.copyPiece(c, h, sum.ID, pick(a.world, []int{200, 1 << 20}))
+		}
 	case sum.Asleep || a.fault(10):
 		a.send(c, &wire.ExportAsleep{Handoff: h, Sessions: []string{sum.ID, pick(a.world, sessionIDs)}}, nil)
 	case sum.Migration != 0 && a.oneIn(4):
