@@ -1,0 +1,99 @@
+package database
+
+import (
+	"bytes"
+	"sync"
+
+	"github.com/tidwall/btree"
+)
+
+// spanOverheadBytes is the memory that a span takes beside its keys and value.
+const spanOverheadBytes = 128
+
+// span says that pebble has no key in [from, end), or only the last possible key.
+type span struct {
+	from, end []byte
+	endsInKey bool
+	value     []byte // of that key
+}
+
+func (s *span) lastKey() []byte { return s.end[: len(s.end)-1 : len(s.end)-1] }
+
+// cache remembers what was read from pebble, also which ranges were empty. It may be wrong about the keys of frozen
+// layers, which hide them, so it is reset when such a layer is dropped (D1).
+type cache struct {
+	mu              sync.Mutex
+	spans           *btree.BTreeG[*span] // by end
+	probe           span
+	bytes, bytesMax int
+}
+
+func (c *cache) reset() {
+	c.spans = btree.NewBTreeGOptions(func(a, b *span) bool { return bytes.Compare(a.end, b.end) < 0 }, btree.Options{NoLocks: true})
+	c.bytes = 0
+}
+
+// after returns the first span that ends after key, or nil. c.mu is held.
+func (c *cache) after(key []byte) (found *span) {
+	c.probe.end = append(append(c.probe.end[:0], key...), 0)
+	c.spans.Ascend(&c.probe, func(s *span) bool {
+		found = s
+		return false
+	})
+	return found
+}
+
+// covering returns the span that has key, or nil. c.mu is held.
+func (c *cache) covering(key []byte) *span {
+	if s := c.after(key); s != nil && bytes.Compare(s.from, key) <= 0 {
+		return s
+	}
+	return nil
+}
+
+// get is like Source.Get. found is false if the cache does not know the answer.
+func (c *cache) get(key []byte) (value []byte, exists, found bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := c.covering(key)
+	if s != nil && s.endsInKey && bytes.Equal(s.lastKey(), key) {
+		return s.value, true, true
+	}
+	return nil, false, s != nil
+}
+
+// first returns the first row in [from, to), or a nil key if there is none. found is false if the cache does not know.
+func (c *cache) first(from, to []byte) (key, value []byte, found bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	isInRange := func(key []byte) bool { return to == nil || bytes.Compare(key, to) < 0 }
+	for isInRange(from) {
+		s := c.covering(from)
+		switch {
+		case s == nil:
+			return nil, nil, false
+		case s.endsInKey && isInRange(s.lastKey()):
+			return s.lastKey(), s.value, true
+		}
+		from = s.end
+	}
+	return nil, nil, true
+}
+
+// add adds a span in place of those that end within it. A full cache is emptied first.
+func (c *cache) add(s span) {
+	size := len(s.from) + len(s.end) + len(s.value) + spanOverheadBytes
+	if size > c.bytesMax/8 {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.bytes+size > c.bytesMax {
+		c.reset()
+	}
+	for inner := c.after(s.from); inner != nil && bytes.Compare(inner.end, s.end) < 0; inner = c.after(s.from) {
+		c.spans.Delete(inner)
+	}
+	c.spans.Set(&s)
+	c.bytes += size
+}

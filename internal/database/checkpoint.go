@@ -1,0 +1,87 @@
+package database
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Checkpoint describes the durable files with all rows of a database at one moment. They stay on the disk while it is
+// held.
+type Checkpoint struct {
+	Name  string `json:"name"` // of its subdirectory
+	Files []File `json:"files"`
+}
+
+// Bytes returns the size of the checkpoint's files.
+func (c *Checkpoint) Bytes() (n int64) {
+	for _, f := range c.Files {
+		n += f.Bytes
+	}
+	return n
+}
+
+// Hold keeps a checkpoint until Release. The checkpoint is held already, or an earlier process has written it.
+func (d *Dir) Hold(c *Checkpoint) {
+	d.hold(c.Name)
+	for _, f := range c.Files {
+		d.fs.record(d.path(c.Name, f.Name), f)
+	}
+}
+
+// Release ends one hold of a checkpoint. The last deletes it.
+func (d *Dir) Release(c *Checkpoint) { d.release(c.Name) }
+
+// PendingCheckpoint is a checkpoint that is being written.
+type PendingCheckpoint struct {
+	db         *DB
+	checkpoint *Checkpoint
+	done       chan struct{}
+}
+
+// Checkpoint begins to write a checkpoint of the present state. Call it between commits.
+func (db *DB) Checkpoint() *PendingCheckpoint {
+	p := &PendingCheckpoint{db: db, done: make(chan struct{})}
+	db.freeze(p)
+	return p
+}
+
+// Wait returns the checkpoint when it is durable. The caller holds it. Wait fails if the database has stopped.
+func (p *PendingCheckpoint) Wait() (*Checkpoint, error) {
+	select {
+	case <-p.done:
+	case <-p.db.stopped:
+		p.db.writer.Wait()
+	}
+	if p.checkpoint == nil {
+		return nil, errStopped
+	}
+	return p.checkpoint, nil
+}
+
+func (p *PendingCheckpoint) write() (err error) {
+	d := p.db.dir
+	c := &Checkpoint{Name: d.newName("checkpoint")}
+	if err = p.db.pebble.Checkpoint(d.path(c.Name)); err == nil {
+		c.Files, err = d.describeFiles(c.Name)
+	}
+	if err != nil {
+		d.Release(c)
+		return err
+	}
+	p.checkpoint = c
+	close(p.done)
+	return nil
+}
+
+func (d *Dir) describeFiles(subdir string) (files []File, err error) {
+	names, err := d.fs.List(d.path(subdir))
+	slices.Sort(names)
+	for _, name := range names {
+		f, ok := d.fs.lookup(d.path(subdir, name))
+		if !ok {
+			return nil, fmt.Errorf("the checksum of %s is unknown", d.path(subdir, name))
+		}
+		files = append(files, f)
+	}
+	return files, err
+}

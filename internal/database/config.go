@@ -1,0 +1,110 @@
+package database
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/bloom"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// CacheBytesDefault is the default of Config.CacheBytes.
+const CacheBytesDefault = 32 << 20
+
+// Config configures a Dir. Only Path is required.
+type Config struct {
+	Path string // of the directory
+	FS   vfs.FS // nil: the operating system's files
+
+	// CacheBytes bounds the cached blocks of pebble's files.
+	CacheBytes int
+	// ChangedBytes is the size at which the changed rows are written back. The default is a quarter of CacheBytes, and
+	// at most 16 MiB. Changed rows, their batch and the cache of rows take up to five times as much memory.
+	ChangedBytes int
+
+	// OnFailure is called when a write has failed. The database still serves, but only from memory, so the node must
+	// stop. It must not block.
+	OnFailure func(error)
+	// Abort is called when a read has failed, and must not return: there is no result with which the reader could go
+	// on (D7). The default ends the process.
+	Abort func(error)
+	Log   *slog.Logger
+}
+
+func (c Config) withDefaults() Config {
+	c.CacheBytes = cmp.Or(c.CacheBytes, CacheBytesDefault)
+	c.ChangedBytes = cmp.Or(c.ChangedBytes, min(c.CacheBytes/4, 16<<20))
+	if c.FS == nil {
+		c.FS = vfs.Default
+	}
+	if c.OnFailure == nil {
+		c.OnFailure = func(error) {}
+	}
+	if c.Abort == nil {
+		c.Abort = endProcess
+	}
+	if c.Log == nil {
+		c.Log = slog.New(slog.DiscardHandler)
+	}
+	return c
+}
+
+// endProcess panics on a new goroutine, because the caller's own may recover, as those of handlers do.
+func endProcess(err error) {
+	go panic(fmt.Sprintf("baton: %v. This node stops. At its next start it checks its files, and replaces damaged ones "+
+		"with those of another node.", err))
+	select {}
+}
+
+// separatedBytesMin is the size from which values are kept apart from their keys, so that compactions do not copy them
+// (Lu et al., "WiscKey", FAST 2016).
+const separatedBytesMin = 512
+
+func (db *DB) pebbleOptions() *pebble.Options {
+	o := &pebble.Options{
+		FS: db.dir.fs, Cache: db.dir.blocks, Logger: pebbleLogger{db}, DisableWAL: true,
+		FormatMajorVersion: pebble.FormatValueSeparation, // a newer format needs a new feature level
+		// Each batch is flushed at once. Those above half a memtable are not copied into one.
+		MemTableSize:          uint64(min(max(db.dir.cfg.ChangedBytes, 64<<10), 1<<20)),
+		L0StopWritesThreshold: 1000,    // see awaitCompactions
+		MaxManifestFileSize:   1 << 20, // each checkpoint copies it
+		EventListener: &pebble.EventListener{
+			BackgroundError: func(err error) {
+				if !errors.Is(err, pebble.ErrCancelledCompaction) {
+					db.fail(err) // pebble would try again for ever
+				}
+			},
+			DataCorruption: func(pebble.DataCorruptionInfo) {}, // the error also reaches the reader, or BackgroundError
+			CompactionEnd: func(pebble.CompactionInfo) {
+				select {
+				case db.compacted <- struct{}{}:
+				default:
+				}
+			},
+		},
+	}
+	o.Levels[0].FilterPolicy = bloom.FilterPolicy(10)
+	o.Levels[len(o.Levels)-1].FilterPolicy = pebble.NoFilterPolicy // it has most keys, and Get does not use its filters
+	o.Experimental.EnableColumnarBlocks = func() bool { return true }
+	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy {
+		return pebble.ValueSeparationPolicy{
+			Enabled: true, MinimumSize: separatedBytesMin, MaxBlobReferenceDepth: 10, RewriteMinimumAge: 5 * time.Minute, TargetGarbageRatio: 0.2,
+		}
+	}
+	return o
+}
+
+type pebbleLogger struct{ db *DB }
+
+func (pebbleLogger) Infof(string, ...any) {}
+
+func (l pebbleLogger) Errorf(format string, args ...any) {
+	l.db.dir.cfg.Log.Warn("pebble reports an error", "err", fmt.Sprintf(format, args...))
+}
+
+// Fatalf is called when pebble cannot write its manifest. It must not return.
+func (l pebbleLogger) Fatalf(format string, args ...any) { l.db.abort(fmt.Errorf(format, args...)) }

@@ -1,0 +1,266 @@
+package database
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/baton-cluster/baton/store/table"
+)
+
+// DB is a table.Engine on pebble. Checkpoint and Close count as changes. Stats may be called at any time before Close.
+type DB struct {
+	dir    *Dir
+	name   string
+	pebble *pebble.DB
+
+	changed *layer
+	frozen  []*layer       // the oldest first. They stay until a change finds them written
+	layers  []table.Source // the rows of changed and of frozen, the newest first
+	cache   cache
+	gaps    gaps
+
+	queue     chan *layer   // to the goroutine that writes back
+	compacted chan struct{} // signals the end of a compaction
+	stopped   chan struct{} // closed by a failure, or by Close
+	stop      func()
+	writer    sync.WaitGroup
+	counters  counters
+
+	users  atomic.Int64 // the open views, and one until Close
+	closed atomic.Bool
+	trying bool // see Try
+}
+
+var _ table.Engine = (*DB)(nil)
+
+// Open returns a new database with the rows of a checkpoint, or without rows if from is nil. It reads none of them. The
+// caller holds the checkpoint.
+func (d *Dir) Open(from *Checkpoint) (_ *DB, err error) {
+	db := &DB{dir: d, name: d.newName("working"), queue: make(chan *layer, frozenMax), compacted: make(chan struct{}, 1), stopped: make(chan struct{})}
+	db.stop = sync.OnceFunc(func() { close(db.stopped) })
+	db.cache.bytesMax = d.cfg.ChangedBytes / 2
+	db.cache.reset()
+	db.beginLayer()
+	db.users.Store(1)
+	if err = d.copyFiles(from, db.name); err == nil {
+		options := db.pebbleOptions()
+		options.ErrorIfNotExists = from != nil
+		db.pebble, err = pebble.Open(d.path(db.name), options)
+	}
+	if err != nil {
+		d.release(db.name)
+		return nil, err
+	}
+	db.writer.Go(db.writeBackLayers)
+	return db, nil
+}
+
+// Close ends the write-backs. The database's files are deleted when its last view has been closed too.
+func (db *DB) Close() {
+	db.closed.Store(true)
+	db.stop()
+	db.writer.Wait()
+	db.release()
+}
+
+func (db *DB) release() {
+	if db.users.Add(-1) == 0 {
+		if err := db.pebble.Close(); err != nil {
+			db.dir.cfg.Log.Warn("the database was not closed cleanly", "err", err)
+		}
+		db.dir.release(db.name)
+	}
+}
+
+// fail reports a failed write or compaction.
+func (db *DB) fail(err error) {
+	select {
+	case <-db.stopped:
+		return
+	default:
+	}
+	if pebble.IsCorruptionError(err) {
+		db.dir.RequireFullCheck()
+	}
+	db.dir.cfg.OnFailure(err)
+	db.stop()
+}
+
+// readError is the value of the panic that ends a failed read.
+type readError struct{ error }
+
+// abort ends a failed read, and does not return (D7). A reader that has outlived the database gets a plain panic.
+func (db *DB) abort(err error) {
+	err = fmt.Errorf("the database in %s has failed: %w", db.dir.cfg.Path, err)
+	if !db.trying && !db.closed.Load() {
+		db.dir.RequireFullCheck()
+		db.dir.cfg.Abort(err)
+	}
+	panic(readError{err})
+}
+
+// Try runs fn, and returns the error of a failed read instead of calling Config.Abort. Only fn may use the database
+// meanwhile. After such an error the database can only be closed.
+func (db *DB) Try(fn func() error) (err error) {
+	db.trying = true
+	defer func() {
+		db.trying = false
+		switch p := recover().(type) {
+		case nil:
+		case readError:
+			err = p.error
+		default:
+			panic(p)
+		}
+	}()
+	return fn()
+}
+
+// read returns a copy of a key's value in pebble.
+func (db *DB) read(from pebble.Reader, key []byte) ([]byte, bool) {
+	db.counters.reads.Add(1)
+	value, closer, err := from.Get(key)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return nil, false
+	}
+	if err != nil {
+		db.abort(err)
+	}
+	defer closer.Close()
+	return bytes.Clone(value), true
+}
+
+// Get implements table.Source.
+func (db *DB) Get(key []byte) ([]byte, bool) { return db.getBelow(db.layers, key) }
+
+// getBelow reads a key from some of the layers, and then from the cache and pebble.
+func (db *DB) getBelow(layers []table.Source, key []byte) ([]byte, bool) {
+	if value, exists, found := findInLayers(layers, key); found {
+		return value, exists
+	}
+	value, exists, found := db.cache.get(key)
+	if !found {
+		value, exists = db.read(db.pebble, key)
+		db.cache.add(span{from: bytes.Clone(key), end: table.Key(key).Next(), value: value, endsInKey: exists})
+	}
+	return value, exists
+}
+
+// Scan implements table.Source.
+func (db *DB) Scan(from, to []byte, yield func(key, value []byte) bool) {
+	start := db.gaps.skip(from)
+	if to != nil && bytes.Compare(start, to) >= 0 {
+		return
+	}
+	m := newMerger(db.layers, &cursor{db: db, reader: db.pebble, cache: &db.cache, to: to}, start)
+	defer m.close()
+	key, value := m.next()
+	if m.skipped() >= gapKeysMin {
+		db.gaps.add(from, key, to)
+	}
+	for key != nil && yield(key, value) {
+		key, value = m.next()
+	}
+}
+
+// Swap implements table.Engine.
+func (db *DB) Swap(key, value, spare []byte) (old []byte, existed bool) {
+	at := db.find(key)
+	old, existed = db.formerValue(&at, key, spare)
+	db.put(&at, key, value, !existed)
+	return old, existed
+}
+
+// Take implements table.Engine.
+func (db *DB) Take(key, spare []byte) (old []byte, existed bool) {
+	at := db.find(key)
+	if old, existed = db.formerValue(&at, key, spare); existed {
+		db.changed.remove(&at, key)
+	}
+	return old, existed
+}
+
+// Set implements table.Engine.
+func (db *DB) Set(key, value []byte) {
+	at := db.find(key)
+	db.put(&at, key, value, false)
+}
+
+// Insert implements table.Engine.
+func (db *DB) Insert(key, value []byte) {
+	at := db.find(key)
+	db.put(&at, key, value, true)
+}
+
+// Delete implements table.Engine.
+func (db *DB) Delete(key []byte) {
+	at := db.find(key)
+	db.changed.remove(&at, key)
+}
+
+// Discard implements table.Engine. The keys leave pebble with the next write-back.
+func (db *DB) Discard(prefix []byte) { db.changed.discard(prefix) }
+
+// Commit implements table.Engine.
+func (db *DB) Commit() { db.dropWrittenLayers() }
+
+// find returns the place of a key among the changed rows. It first begins a write-back if they are too many.
+func (db *DB) find(key []byte) table.Slot {
+	if db.changed.bytes >= db.dir.cfg.ChangedBytes {
+		db.freeze(nil)
+	}
+	return db.changed.rows.Find(key)
+}
+
+func (db *DB) formerValue(at *table.Slot, key, spare []byte) ([]byte, bool) {
+	if !at.Exists {
+		return db.getBelow(db.layers[1:], key)
+	}
+	return db.changed.rows.Keep(at, at.Value[1:], spare), at.Value[0] != tagDeleted
+}
+
+func (db *DB) put(at *table.Slot, key, value []byte, isNew bool) {
+	db.gaps.cut(key)
+	db.changed.put(at, key, value, isNew)
+}
+
+// View implements table.Engine.
+func (db *DB) View() table.View {
+	db.users.Add(1)
+	return &view{db, append([]table.Source{db.changed.rows.View()}, db.layers[1:]...), db.pebble.NewSnapshot()}
+}
+
+// view is the state of a DB at one moment. Its snapshot may have the rows of some of its layers too.
+type view struct {
+	db       *DB
+	layers   []table.Source
+	snapshot *pebble.Snapshot
+}
+
+func (v *view) Get(key []byte) ([]byte, bool) {
+	if value, exists, found := findInLayers(v.layers, key); found {
+		return value, exists
+	}
+	return v.db.read(v.snapshot, key)
+}
+
+func (v *view) Scan(from, to []byte, yield func(key, value []byte) bool) {
+	if to != nil && bytes.Compare(from, to) >= 0 {
+		return
+	}
+	m := newMerger(v.layers, &cursor{db: v.db, reader: v.snapshot, to: to}, from)
+	defer m.close()
+	for key, value := m.next(); key != nil && yield(key, value); {
+		key, value = m.next()
+	}
+}
+
+func (v *view) Close() {
+	_ = v.snapshot.Close() // it cannot fail
+	v.db.release()
+}
