@@ -77,7 +77,7 @@ func TestCloseDuringSnapshot(t *testing.T) {
 	}
 }
 
-// TestLogStaysForServersThatAreBehind: the leader takes no snapshot, and so cuts off no entries,
+// TestLogStaysForServersThatAreBehind: the leader cuts off no entries
 // while a server that answers lacks them.
 func TestLogStaysForServersThatAreBehind(t *testing.T) {
 	t.Parallel()
@@ -104,5 +104,9 @@ func TestLogStaysForServersThatAreBehind(t *testing.T) {
 		t.Errorf("the log begins at %d, and a server has the entries up to %d", first(), has)
 	}
 	late.c.group.Transport().SetIsolated(false)
-	eventually(t, "a shorter log", func() bool { return first() > 1 })
+	eventually(t, "a shorter log", func() bool {
+		must(t, leader.c.Barrier(testCtx(t)))
+		must(t, leader.c.TakeSnapshot())
+		return first() > 1
+	})
 }

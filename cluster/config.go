@@ -68,6 +68,8 @@ type Config struct {
 	// ByteBudget and DiskBudget are the budgets of a new cluster, which its first leader commits.
 	// The defaults are wire.ByteBudgetDefault and wire.DiskBudgetDefault.
 	ByteBudget, DiskBudget uint64
+	// CacheBytes is database.Config.CacheBytes.
+	CacheBytes int
 	// Birth, if set, returns further commands to commit together with a new
 	// cluster's id. A further cell does not call it.
 	Birth func(clusterID []byte) ([]*wire.Command, error)
@@ -136,6 +138,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.Disk == nil {
 		c.Disk = raftlog.WALDisk{}
+	}
+	if tuned, ok := c.Disk.(TunedDisk); ok {
+		c.log = tuned.LogLimits()
 	}
 	if c.ByteBudget == 0 {
 		c.ByteBudget = wire.ByteBudgetDefault

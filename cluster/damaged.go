@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
@@ -200,7 +201,7 @@ func (d *Damaged) setAside(leader *wire.FindResp) error {
 	if err := writeRecord(dir, record); err != nil {
 		return err
 	}
-	if err := moveAside(dir, aside, raftlog.LogDir, raftlog.SnapshotDir); err != nil {
+	if err := moveAside(dir, aside, raftlog.LogDir, raftlog.SnapshotDir, database.DirName); err != nil {
 		return err
 	}
 	id, err := createIdentity(dir, d.cfg.Name)

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -304,10 +305,13 @@ func TestNewerSnapshot(t *testing.T) {
 		ClusterId: make([]byte, wire.IDBytes), FeatureLevel: wire.FeatureLevel + 1,
 	}}}}})
 	must(t, err)
-	later.Apply(&raft.Log{Index: 1000, Data: data})
 	_, _, snaps, closer, err := raftlog.WALDisk{}.Open(n.dir)
 	must(t, err)
-	must(t, writeRecoverySnapshot(snaps, 1000, 9, raft.Server{ID: raft.ServerID(n.id.ID), Address: raft.ServerAddress(n.addr)}, later.TakeStore()))
+	_, err = openDatabase(later, nil, n.dir, database.Config{}, snaps, nil)
+	must(t, err)
+	defer later.Close()
+	later.Apply(&raft.Log{Index: 1000, Data: data})
+	must(t, writeRecoverySnapshot(snaps, 1000, 9, raft.Server{ID: raft.ServerID(n.id.ID), Address: raft.ServerAddress(n.addr)}, later))
 	must(t, closer.Close())
 	if err := n.open(1); wire.CodeOf(err) != wire.Code_WRONG_VERSION || strings.Contains(err.Error(), "remove this node's") {
 		t.Errorf("%v", err)

@@ -24,9 +24,6 @@ const (
 	ProfileWAN   = group.ProfileWAN
 )
 
-// Close calls [group.Group.Close].
-func (c *Cluster) Close() error { return c.group.Close() }
-
 // Barrier calls [group.Group.Barrier].
 func (c *Cluster) Barrier(ctx context.Context) error { return c.group.Barrier(ctx) }
 

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -46,8 +48,8 @@ func OpenOffline(lock *DirLock, disk raftlog.Disk) (*Offline, error) {
 
 // Survivor is a server's state as read from its data directory.
 type Survivor struct {
-	Name  string // the node's name
-	State *store.Store
+	Name  string       // the node's name
+	State *store.Store // valid until Close
 	// Index and Term identify the last entry of its log or snapshot, committed or
 	// not.
 	Index, Term uint64
@@ -56,16 +58,29 @@ type Survivor struct {
 	// Damage is set if the log or the snapshots are damaged. State then has only the entries before the damage.
 	Damage   error
 	snapshot string // the id of the snapshot from which State was read
+	fsm      *fsm.FSM
 	id       Identity
 	addr     string
+}
+
+// Close deletes the database that holds the survivor's state.
+func (s *Survivor) Close() {
+	if s.fsm != nil {
+		s.fsm.Close()
+	}
 }
 
 // Read returns the state after all entries of the directory's log. That
 // includes every entry that this server acknowledged, and may include entries
 // that never committed. If the files are damaged, it returns what can be read. It returns BAD_REQUEST if the directory is not a
-// server's, and otherwise the errors of Open.
-func (o *Offline) Read() (s *Survivor, err error) {
-	s = &Survivor{}
+// server's, and otherwise the errors of Open. The caller closes the survivor.
+func (o *Offline) Read() (_ *Survivor, err error) {
+	s := &Survivor{}
+	defer func() {
+		if err != nil {
+			s.Close()
+		}
+	}()
 	if o.record.hasLeft() {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the node of %s has left its cluster permanently: it knows nothing of what came after", o.lock.Dir())
 	}
@@ -77,7 +92,7 @@ func (o *Offline) Read() (s *Survivor, err error) {
 	conf, err := s.loadIntact(o.disk, o.lock.Dir())
 	if errors.Is(err, raftlog.ErrDamaged) {
 		s.Damage = err
-		conf, err = s.salvage(o.lock.Dir())
+		conf, err = s.salvage(o.disk, o.lock.Dir())
 	}
 	if err != nil {
 		return nil, err
@@ -105,28 +120,24 @@ func (s *Survivor) loadIntact(disk raftlog.Disk, dir string) (conf raft.Configur
 		return conf, err
 	}
 	defer func() { _ = closer.Close() }()
-	listed, err := snaps.List()
-	if err != nil {
-		return conf, raftlog.BadSnapshotError(dir, err)
-	}
-	if len(listed) > 0 {
-		s.snapshot = listed[0].ID
-	}
-	return s.load(dir, logs, snaps)
+	return s.load(disk, dir, logs, snaps)
 }
 
-// salvage reads the damaged files from each snapshot and from the log's beginning, and keeps the state that reaches furthest.
-func (s *Survivor) salvage(dir string) (conf raft.Configuration, err error) {
+// salvage reads the damaged files from the newest snapshot and from the log's beginning, and keeps the state that reaches furthest.
+func (s *Survivor) salvage(disk raftlog.Disk, dir string) (conf raft.Configuration, err error) {
 	logs, snaps, err := raftlog.Salvage(dir)
 	if err != nil {
 		return conf, err
 	}
-	listed, _ := snaps.List()
+	s.Close()
 	s.State, s.Index, s.Term = nil, 0, 0
-	for _, meta := range append(listed, &raft.SnapshotMeta{}) {
-		from := Survivor{snapshot: meta.ID}
-		if c, _ := from.load(dir, logs, snaps); from.Index > s.Index { // an error ends the state
-			s.State, s.Index, s.Term, s.snapshot, conf = from.State, from.Index, from.Term, from.snapshot, c
+	for _, snaps := range []raft.SnapshotStore{snaps, raft.NewInmemSnapshotStore()} {
+		from := &Survivor{}
+		if c, _ := from.load(disk, dir, logs, snaps); from.Index > s.Index { // an error ends the state
+			s.Close()
+			s.fsm, s.State, s.Index, s.Term, s.snapshot, conf = from.fsm, from.State, from.Index, from.Term, from.snapshot, c
+		} else {
+			from.Close()
 		}
 	}
 	if s.State == nil {
@@ -139,24 +150,41 @@ func (s *Survivor) lostError() error {
 	return wire.Errorf(wire.CodeOf(s.Damage), "%s; too little is left to recover: use another node, or restore a backup", wire.AsError(s.Damage).Message)
 }
 
-// load reads s.snapshot, if that is set, and applies the log entries after it. After an error s has the state before the error.
-func (s *Survivor) load(dir string, logs raft.LogStore, snaps raft.SnapshotStore) (conf raft.Configuration, err error) {
-	f := fsm.New(nil)
+// restoreNewest gives s a database with the state of the newest snapshot, if there is one. It checks all files first.
+func (s *Survivor) restoreNewest(disk raftlog.Disk, dir string, snaps raft.SnapshotStore) (conf raft.Configuration, err error) {
+	s.fsm = fsm.New(nil)
+	if snaps, err = openDatabase(s.fsm, disk, dir, database.Config{}, snaps, func() {}); err != nil {
+		return conf, err
+	}
+	listed, err := snaps.List()
+	if err == nil && len(listed) > 0 {
+		var r io.ReadCloser
+		if err = s.fsm.CheckCheckpoint(true); err == nil {
+			_, r, err = snaps.Open(listed[0].ID)
+		}
+		if err == nil {
+			err = s.fsm.Restore(r)
+		}
+		if err == nil {
+			s.snapshot, s.Index, s.Term, conf = listed[0].ID, listed[0].Index, listed[0].Term, listed[0].Configuration
+		}
+	}
+	if err != nil {
+		return conf, raftlog.BadSnapshotError("in "+dir, err)
+	}
+	return conf, nil
+}
+
+// load reads the newest snapshot, and applies the log entries after it. After an error s has the state before the error.
+func (s *Survivor) load(disk raftlog.Disk, dir string, logs raft.LogStore, snaps raft.SnapshotStore) (conf raft.Configuration, err error) {
 	defer func() {
 		if p := recover(); p != nil { // the state machine stops at an entry that it cannot read
 			err = wire.Errorf(wire.Code_INTERNAL, "%v", p)
 		}
-		s.State = f.TakeStore()
+		s.State = s.fsm.Store()
 	}()
-	if s.snapshot != "" {
-		meta, r, err := snaps.Open(s.snapshot)
-		if err == nil {
-			err = f.Restore(r)
-		}
-		if err != nil {
-			return conf, raftlog.BadSnapshotError(s.snapshot, err)
-		}
-		s.Index, s.Term, conf = meta.Index, meta.Term, meta.Configuration
+	if conf, err = s.restoreNewest(disk, dir, snaps); err != nil {
+		return conf, err
 	}
 	first, err := logs.FirstIndex()
 	if err != nil {
@@ -176,10 +204,10 @@ func (s *Survivor) load(dir string, logs raft.LogStore, snaps raft.SnapshotStore
 		}
 		switch l.Type {
 		case raft.LogCommand:
-			f.Apply(&l)
+			s.fsm.Apply(&l)
 		case raft.LogConfiguration:
 			conf = raft.DecodeConfiguration(l.Data)
-			f.StoreConfiguration(l.Index, conf)
+			s.fsm.StoreConfiguration(l.Index, conf)
 		}
 		s.Index, s.Term = l.Index, l.Term
 	}
@@ -225,7 +253,7 @@ func (o *Offline) Recover(s *Survivor, b store.Recovery, keys Keys) error {
 		}
 	}
 	if o.record.d.Recovering != "" && o.record.d.Recovering == groupIDOf(s.State) {
-		return o.writeRecovered(s.State, s.Index, s.Term, s.id, s.addr, false) // an interrupted run has written the snapshot already
+		return o.writeRecovered(s.fsm, s.Index, s.Term, s.id, s.addr, false) // an interrupted run has written the snapshot already
 	}
 	if s.State.Cells().Enabled() {
 		b.ClusterID = s.State.Cluster().GetClusterId()
@@ -236,7 +264,7 @@ func (o *Offline) Recover(s *Survivor, b store.Recovery, keys Keys) error {
 	if err := o.recoverState(s.State, &b, keys); err != nil {
 		return err
 	}
-	return o.writeRecovered(s.State, b.Index, s.Term, s.id, s.addr, true)
+	return o.writeRecovered(s.fsm, b.Index, s.Term, s.id, s.addr, true)
 }
 
 // replaceDamagedFiles sets the log and the snapshots aside, and leaves one snapshot of the survivor's state. Each step
@@ -263,7 +291,7 @@ func (o *Offline) replaceDamagedFiles(s *Survivor, now time.Time) error {
 	}
 	snaps, err := raftlog.OpenSnapshots(dir)
 	if err == nil {
-		err = writeRecoverySnapshot(snaps, s.Index, s.Term, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(s.id.ID), Address: raft.ServerAddress(s.addr)}, s.State)
+		err = writeRecoverySnapshot(snaps, s.Index, s.Term, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(s.id.ID), Address: raft.ServerAddress(s.addr)}, s.fsm)
 	}
 	if err != nil {
 		return wire.Errorf(wire.Code_INTERNAL, "the state that was read cannot be written: %w", err)
@@ -277,22 +305,9 @@ func (o *Offline) replaceDamagedFiles(s *Survivor, now time.Time) error {
 // restoredTerm is the term of a state that was restored into a new cluster.
 const restoredTerm = 1
 
-// newDiskDir is the directory that a new file system contains, for example a container's
-// volume.
-const newDiskDir = "lost+found"
-
-// Restore creates a single-node cluster at addr from a backup. It returns
-// BAD_REQUEST if the directory is not empty.
-func (o *Offline) Restore(st *store.Store, name, addr string, b store.Recovery, keys Keys) error {
-	held, err := os.ReadDir(o.lock.Dir())
-	if err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the data directory cannot be read: %w", err)
-	}
-	for _, e := range held {
-		if e.Name() != lockFile && e.Name() != newDiskDir {
-			return wire.Errorf(wire.Code_BAD_REQUEST, "%s is not empty (%s): a backup is restored into a new data directory", o.lock.Dir(), e.Name())
-		}
-	}
+// Restore creates a single-node cluster at addr from a draft.
+func (o *Offline) Restore(d *Draft, name, addr string, b store.Recovery, keys Keys) error {
+	st := d.Store()
 	id, err := o.lock.LoadOrCreateIdentity(name)
 	if err != nil {
 		return err
@@ -303,10 +318,10 @@ func (o *Offline) Restore(st *store.Store, name, addr string, b store.Recovery, 
 	if err := o.recoverState(st, &b, keys); err != nil {
 		return err
 	}
-	return o.writeRecovered(st, b.Index, restoredTerm, id, addr, true)
+	return d.Explain(o.writeRecovered(d.fsm, b.Index, restoredTerm, id, addr, true))
 }
 
-// recoverState changes the state in memory, and records that a recovery is in progress.
+// recoverState changes the state, which no snapshot has yet, and records that a recovery is in progress.
 func (o *Offline) recoverState(st *store.Store, b *store.Recovery, keys Keys) (err error) {
 	b.Nonce = b.ClusterID
 	if b.Root, err = keys(b.ClusterID, st.NextKeyringGeneration()); err != nil {
@@ -320,13 +335,14 @@ func (o *Offline) recoverState(st *store.Store, b *store.Recovery, keys Keys) (e
 
 // writeRecovered writes the recovered state to disk: the snapshot, the empty log, and
 // last the record that lets a node start.
-func (o *Offline) writeRecovered(st *store.Store, index, term uint64, id Identity, addr string, write bool) error {
+func (o *Offline) writeRecovered(f *fsm.FSM, index, term uint64, id Identity, addr string, write bool) error {
+	st := f.Store()
 	logs, stable, snaps, closer, err := o.disk.Open(o.lock.Dir())
 	if err != nil {
 		return err
 	}
 	if write {
-		err = writeRecoverySnapshot(snaps, index, term, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(id.ID), Address: raft.ServerAddress(addr)}, st)
+		err = writeRecoverySnapshot(snaps, index, term, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(id.ID), Address: raft.ServerAddress(addr)}, f)
 	}
 	if err == nil {
 		err = clearLog(logs, stable, term)
@@ -345,16 +361,13 @@ func (o *Offline) writeRecovered(st *store.Store, index, term uint64, id Identit
 	})
 }
 
-func writeRecoverySnapshot(snaps raft.SnapshotStore, index, term uint64, server raft.Server, st *store.Store) error {
+func writeRecoverySnapshot(snaps raft.SnapshotStore, index, term uint64, server raft.Server, f *fsm.FSM) error {
 	_, trans := raft.NewInmemTransport(server.Address)
 	sink, err := snaps.Create(1, index, term, raft.Configuration{Servers: []raft.Server{server}}, index, trans)
 	if err != nil {
 		return err
 	}
-	if err := fsm.WriteSnapshot(sink, st.Snapshot()); err != nil {
-		return errors.Join(err, sink.Cancel())
-	}
-	return sink.Close()
+	return f.WriteSnapshotTo(sink)
 }
 
 // clearLog removes every entry, and ensures that no term is used again.

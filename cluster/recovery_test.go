@@ -21,8 +21,11 @@ func TestRestoreOnNewDisk(t *testing.T) {
 	defer func() { _ = lock.Close() }()
 	off, err := OpenOffline(lock, nil)
 	must(t, err)
-	must(t, off.Restore(store.New(), "n1", "127.0.0.1:7401", store.Recovery{}, testKeys))
-	if err := off.Restore(store.New(), "n1", "127.0.0.1:7401", store.Recovery{}, testKeys); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
+	draft, err := off.NewDraft()
+	must(t, err)
+	defer draft.Close()
+	must(t, off.Restore(draft, "n1", "127.0.0.1:7401", store.Recovery{}, testKeys))
+	if _, err := off.NewDraft(); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 		t.Errorf("over another: %v", err)
 	}
 }

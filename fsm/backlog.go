@@ -1,9 +1,6 @@
 package fsm
 
-import (
-	"io"
-	"sync"
-)
+import "sync"
 
 // entryCost is the fixed cost of storing and replaying an entry, expressed as extra
 // bytes.
@@ -13,7 +10,7 @@ const entryCost = 256
 type Backlog struct {
 	Entries uint64
 	Bytes   uint64 // size of the entries, plus entryCost for each
-	// Snapshot is the size of that snapshot's file in bytes, 0 without one.
+	// Snapshot is the size of that snapshot's checkpoint in bytes, 0 without one.
 	Snapshot uint64
 }
 
@@ -58,22 +55,3 @@ func (b *backlog) sinceSnapshot() Backlog {
 
 // Backlog returns how much has been applied since the newest snapshot.
 func (f *FSM) Backlog() Backlog { return f.backlog.sinceSnapshot() }
-
-// byteCounter counts the bytes that are written to w or read from r.
-type byteCounter struct {
-	w io.Writer
-	r io.Reader
-	n uint64
-}
-
-func (m *byteCounter) Write(p []byte) (int, error) {
-	n, err := m.w.Write(p)
-	m.n += uint64(n)
-	return n, err
-}
-
-func (m *byteCounter) Read(p []byte) (int, error) {
-	n, err := m.r.Read(p)
-	m.n += uint64(n)
-	return n, err
-}

@@ -2,8 +2,9 @@
 // entries, applies them under a lock, takes and restores snapshots, and keeps the state
 // hashes by which replicas are compared.
 //
-// It defines two persisted formats: the log entry (entry.go) and the snapshot file
-// (snapshot_file.go). Both are versioned, and validated before use.
+// It defines three persisted formats: the log entry (entry.go), the Raft snapshot, which names a
+// checkpoint of the database (manifest.go), and the backup (backup_file.go). All are versioned,
+// and validated before use.
 //
 // It has no rules about sessions (see store), uses no time other than the entries' log
 // time, and proposes nothing (see cluster).

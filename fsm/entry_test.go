@@ -218,7 +218,7 @@ func TestLargestWriteFits(t *testing.T) {
 	cmds := sessionCommands(0, nil)
 	apply(t, f, 2, cmds[0], cmds[1])
 	apply(t, f, 3, w)
-	if _, err := ReadSnapshot(bytes.NewReader(snapshotFile(t, f))); err != nil {
+	if _, err := readSnapshot(bytes.NewReader(snapshotFile(t, f))); err != nil {
 		t.Fatal(err)
 	}
 }

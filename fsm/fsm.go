@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -20,9 +21,15 @@ import (
 type FSM struct {
 	log *slog.Logger
 
-	mu     sync.RWMutex // guards store (both the pointer and the Store) and hashes
-	store  *store.Store
+	// changing is held while the state changes, or is replaced. Its holder may read replica without mu.
+	changing sync.Mutex
+	mu       sync.RWMutex // guards replica (both its pointers and the Store) and hashes
+	replica
 	hashes hashHistory
+	closed bool // guarded by changing
+
+	dir       *database.Dir // nil until OpenDatabase, like snapshots
+	snapshots *snapshotStore
 
 	backlog   backlog
 	restoring atomic.Bool
@@ -38,12 +45,13 @@ var (
 	_ raft.ConfigurationStore = (*FSM)(nil)
 )
 
-// New returns an FSM over an empty store. A nil log discards all messages.
+// New returns an FSM over an empty store in memory, which takes no snapshots; see OpenDatabase. A nil log discards all
+// messages.
 func New(log *slog.Logger) *FSM {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &FSM{log: log, store: store.New()}
+	return &FSM{log: log, replica: replica{store: store.New()}}
 }
 
 // Apply applies one log entry and returns a []*wire.Result with one result per command.
@@ -60,10 +68,18 @@ func (f *FSM) Apply(l *raft.Log) any {
 			"would make it differ from the others. If a newer version wrote it, upgrade this node; if its disk is "+
 			"damaged, remove its data directory and let it join again under a new id.", l.Index, l.Term, err))
 	}
+	f.changing.Lock()
+	defer f.changing.Unlock()
+	if f.closed {
+		return []*wire.Result(nil)
+	}
+	if f.db != nil {
+		f.db.AwaitRoom() // before readers are locked out
+	}
 	results, events, keys := f.apply(l.Index, e)
 	f.backlog.addEntry(len(l.Data))
 	f.subs.notify(l.Index, events)
-	f.watchers.wake(f.store.PushedSessions(), events) // no lock: only this goroutine changes the store
+	f.watchers.wake(f.store.PushedSessions(), events)
 	if len(keys) > 0 {
 		f.keys.notify(l.Index, keys)
 	}
@@ -88,6 +104,8 @@ func (f *FSM) apply(index uint64, e *wire.Entry) ([]*wire.Result, []store.Event,
 // call it for changes that a snapshot covers; the snapshot's cluster row records the
 // voters.
 func (f *FSM) StoreConfiguration(index uint64, c raft.Configuration) {
+	f.changing.Lock()
+	defer f.changing.Unlock()
 	f.mu.Lock()
 	var events []store.Event
 	if index > f.store.Index() {
@@ -149,8 +167,8 @@ func (f *FSM) View(fn func(*store.Reader)) {
 	fn(f.store.Reader)
 }
 
-// TakeStore returns the state, for changes outside the log. f must not be used afterwards.
-func (f *FSM) TakeStore() *store.Store { return f.store }
+// Store returns the state, for changes outside the log. Raft must not be running.
+func (f *FSM) Store() *store.Store { return f.store }
 
 // HashAt returns the state hash after the last entry at or before index, and that
 // entry's index. Index 0 means the newest entry. Replicas are equal if they return the
@@ -166,45 +184,12 @@ func (f *FSM) HashAt(index uint64) (hash uint64, at uint64, ok bool) {
 	return p.hash, p.index, ok
 }
 
-// Snapshot takes a snapshot in O(1). Raft streams it from another goroutine.
-func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
-	f.mu.Lock() // a write lock, because a snapshot marks the store's trees as shared
-	defer f.mu.Unlock()
-	return &snapshot{f: f, snap: f.store.Snapshot().SingleUse(), at: f.backlog.total()}, nil
-}
-
 // WriteBackup writes a snapshot file of the current state to w. Entries continue to be
 // applied meanwhile.
 func (f *FSM) WriteBackup(w io.Writer) (store.BackupPart, error) {
 	f.mu.Lock() // a write lock, because a snapshot marks the store's trees as shared
 	s := f.store.Snapshot().SingleUse()
 	f.mu.Unlock()
+	defer s.Close()
 	return s.Part(), WriteSnapshot(w, s)
 }
-
-// snapshot implements raft.FSMSnapshot.
-type snapshot struct {
-	f    *FSM
-	snap *store.Snapshot
-	at   Backlog // the applied total when the snapshot was taken
-}
-
-// Persist writes the file to raft's sink.
-func (p *snapshot) Persist(sink raft.SnapshotSink) error {
-	file := byteCounter{w: sink}
-	if err := WriteSnapshot(&file, p.snap); err != nil {
-		p.f.log.Error("writing a snapshot failed", "index", p.snap.Index(), "err", err)
-		if cancelErr := sink.Cancel(); cancelErr != nil {
-			p.f.log.Error("discarding an unfinished snapshot failed", "err", cancelErr)
-		}
-		return err
-	}
-	err := sink.Close()
-	if err == nil {
-		p.f.backlog.recordSnapshot(p.at, file.n)
-	}
-	return err
-}
-
-// Release does nothing: the garbage collector frees the copy.
-func (p *snapshot) Release() {}

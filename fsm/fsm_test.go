@@ -1,10 +1,7 @@
 package fsm
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
-	"io"
 	"strings"
 	"sync"
 	"testing"
@@ -64,7 +61,7 @@ func TestRefusalsAreResults(t *testing.T) {
 }
 
 func TestSubscribe(t *testing.T) {
-	f := New(nil)
+	f := onDisk(t, nil, raft.NewInmemSnapshotStore())
 	var got []string
 	f.Subscribe(func(index uint64, ev []store.Event) {
 		f.View(func(s *store.Reader) { // outside the lock, and after the entry
@@ -74,9 +71,8 @@ func TestSubscribe(t *testing.T) {
 	f.Subscribe(func(index uint64, _ []store.Event) { got = append(got, fmt.Sprint("b", index)) })
 	apply(t, f, 4, initCommands()...)
 	apply(t, f, 6)
-	if err := f.Restore(io.NopCloser(bytes.NewReader(snapshotFile(t, f)))); err != nil {
-		t.Fatal(err)
-	}
+	takeSnapshot(t, f)
+	must(t, f.Restore(openNewest(t, f)))
 	want := fmt.Sprint([]string{
 		fmt.Sprint("a", 4, 4, []store.Event{{Kind: store.EventCluster}, {Kind: store.EventWorker, Worker: "w1"}}), "b4",
 		fmt.Sprint("a", 6, 6, []store.Event{}), "b6",
@@ -85,89 +81,6 @@ func TestSubscribe(t *testing.T) {
 	if fmt.Sprint(got) != want {
 		t.Fatalf("got  %v\nwant %v", got, want)
 	}
-}
-
-// sink is a raft.SnapshotSink in memory.
-type sink struct {
-	bytes.Buffer
-	fail              error
-	closed, cancelled bool
-}
-
-func (s *sink) Write(p []byte) (int, error) {
-	if s.fail != nil {
-		return 0, s.fail
-	}
-	return s.Buffer.Write(p)
-}
-func (s *sink) ID() string    { return "id" }
-func (s *sink) Close() error  { s.closed = true; return nil }
-func (s *sink) Cancel() error { s.cancelled = true; return nil }
-
-func TestSnapshotAndRestore(t *testing.T) {
-	a := populated(t, 50, 100)
-	snap, err := a.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
-	hash, at, _ := a.HashAt(0)
-	apply(t, a, 100, writeCommand(1, 2, []byte("later"))) // does not show in the snapshot
-	var file sink
-	if err := snap.Persist(&file); err != nil || !file.closed || file.cancelled {
-		t.Fatalf("persist: %v, closed %v, cancelled %v", err, file.closed, file.cancelled)
-	}
-	snap.Release()
-
-	b := populated(t, 1, 1)
-	if err := b.Restore(io.NopCloser(bytes.NewReader(file.Bytes()))); err != nil {
-		t.Fatal(err)
-	}
-	if h, i, ok := b.HashAt(0); h != hash || i != at || !ok {
-		t.Fatalf("restored %x at %d, want %x at %d", h, i, hash, at)
-	}
-	if h, i, ok := b.HashAt(at); h != hash || i != at || !ok {
-		t.Fatalf("the ring has %x at %d %v after a restore", h, i, ok)
-	}
-	if _, _, ok := b.HashAt(1); ok {
-		t.Fatal("the ring still has hashes from before the restore")
-	}
-	// Both apply further entries alike.
-	apply(t, b, 100, writeCommand(1, 2, []byte("later")))
-	ha, _, _ := a.HashAt(100)
-	if hb, _, _ := b.HashAt(100); ha != hb {
-		t.Fatal("the replicas part ways")
-	}
-}
-
-func TestPersistFailureCancels(t *testing.T) {
-	snap, err := populated(t, 1, 1).Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
-	file := sink{fail: errors.New("disk full")}
-	if err := snap.Persist(&file); !errors.Is(err, file.fail) || file.closed || !file.cancelled {
-		t.Fatalf("persist: %v, closed %v, cancelled %v", err, file.closed, file.cancelled)
-	}
-}
-
-// A bad file is found before anything is replaced (S11).
-func TestFailedRestoreChangesNothing(t *testing.T) {
-	f := populated(t, 5, 10)
-	hash, at, _ := f.HashAt(0)
-	file := snapshotFile(t, populated(t, 3000, 500))
-	file[len(file)-1] ^= 1 // in the last of several blocks
-	err := f.Restore(io.NopCloser(bytes.NewReader(file)))
-	if wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD {
-		t.Fatalf("restore: %v", err)
-	}
-	if h, i, _ := f.HashAt(0); h != hash || i != at {
-		t.Fatal("a failed restore changed the tables")
-	}
-	f.View(func(s *store.Reader) {
-		if s.Counts().Sessions != 5 {
-			t.Fatal("sessions are missing")
-		}
-	})
 }
 
 func TestHashAt(t *testing.T) {
@@ -257,9 +170,7 @@ func TestConcurrentReaders(t *testing.T) {
 				t.Fatal(err)
 			}
 			wg.Go(func() {
-				if err := snap.Persist(&sink{}); err != nil {
-					t.Error(err)
-				}
+				snap.Release()
 			})
 		}
 	}

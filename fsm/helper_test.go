@@ -2,11 +2,17 @@ package fsm
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"io"
+	"sync/atomic"
 	"testing"
+	"testing/iotest"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/state"
@@ -87,7 +93,7 @@ func apply(t testing.TB, f *FSM, index uint64, cmds ...*wire.Command) []*wire.Re
 // populated has n sessions with a value of size bytes each.
 func populated(t testing.TB, n, size int) *FSM {
 	t.Helper()
-	f := New(nil)
+	f := onDisk(t, vfs.NewMem(), raft.NewInmemSnapshotStore())
 	apply(t, f, 1, initCommands()...)
 	for i := range n {
 		value := make([]byte, size)
@@ -105,9 +111,91 @@ func snapshotFile(t testing.TB, f *FSM) []byte {
 	f.mu.Lock()
 	snap = f.store.Snapshot()
 	f.mu.Unlock()
+	defer snap.Close()
 	var b bytes.Buffer
 	if err := WriteSnapshot(&b, snap); err != nil {
 		t.Fatal(err)
 	}
 	return b.Bytes()
+}
+
+func readSnapshot(r io.Reader) (*store.Store, error) {
+	s := store.New()
+	return s, ReadSnapshot(r, s)
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// onDisk starts an FSM as a node does. A nil fs stands for a temporary directory.
+func onDisk(t testing.TB, fs vfs.FS, snaps raft.SnapshotStore) *FSM {
+	t.Helper()
+	f, cfg := New(nil), database.Config{Path: "state", FS: fs, OnFailure: func(err error) { t.Error(err) }}
+	if fs == nil {
+		cfg.Path = t.TempDir()
+	}
+	t.Cleanup(f.Close)
+	_, err := f.OpenDatabase(cfg, snaps, func() {})
+	must(t, err)
+	if f.snapshots.newest() != nil {
+		must(t, f.CheckCheckpoint(false))
+		must(t, f.Restore(openNewest(t, f)))
+	}
+	must(t, f.RemoveUnusedFiles())
+	return f
+}
+
+func newSink(t testing.TB, f *FSM) raft.SnapshotSink {
+	t.Helper()
+	_, index, _ := f.HashAt(0)
+	sink, err := f.snapshots.Create(1, index, snapshotTerms.Add(1), raft.Configuration{}, 0, nil)
+	must(t, err)
+	return sink
+}
+
+// snapshotTerms makes the ids of snapshots differ.
+var snapshotTerms atomic.Uint64
+
+func takeSnapshot(t testing.TB, f *FSM) {
+	t.Helper()
+	snap, err := f.Snapshot()
+	must(t, err)
+	defer snap.Release()
+	must(t, snap.Persist(newSink(t, f)))
+}
+
+func openNewest(t testing.TB, f *FSM) io.ReadCloser {
+	t.Helper()
+	listed, err := f.snapshots.List()
+	must(t, err)
+	_, stream, err := f.snapshots.Open(listed[0].ID)
+	must(t, err)
+	return stream
+}
+
+// streamOf returns the newest snapshot as a leader sends it.
+func streamOf(t testing.TB, f *FSM) []byte {
+	t.Helper()
+	stream := openNewest(t, f)
+	defer stream.Close()
+	b, err := io.ReadAll(stream)
+	must(t, err)
+	return b
+}
+
+// install does what Raft does with the stream of a leader.
+func install(t testing.TB, f *FSM, stream []byte) error {
+	t.Helper()
+	sink := newSink(t, f)
+	if _, err := io.Copy(sink, iotest.HalfReader(bytes.NewReader(stream))); err != nil {
+		return errors.Join(err, sink.Cancel())
+	}
+	if err := sink.Close(); err != nil {
+		return err
+	}
+	return f.Restore(openNewest(t, f))
 }

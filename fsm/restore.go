@@ -1,107 +1,119 @@
 package fsm
 
 import (
-	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"runtime"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/store"
 )
 
-// keptDivisor divides the byte budget. A state up to that size stays in memory, and readable, while
-// its replacement is loaded.
+// keptDivisor divides the byte budget. Redis keys up to that size stay in memory, and readable, while their
+// replacement is loaded.
 const keptDivisor = 8
 
-// reopener is a snapshot file that can be read a second time.
-type reopener interface {
-	Reopen() (io.ReadCloser, error)
-}
-
-// Restore replaces the state with a snapshot, after verifying all of it (S11). On error the state is
-// unchanged.
+// Restore replaces the state with a new database, which has the files of a snapshot's checkpoint (D4). rc comes from the
+// store that OpenDatabase has returned. It reads only the small tables and the Redis keys. On error the state is unchanged.
 //
-// If the present state is large, and rc has the method Reopen() (io.ReadCloser, error), the two states
-// are never in memory together: Restore verifies the file, drops the present state, and reads the file
-// again. Readers wait meanwhile. It panics if the verified file cannot be loaded.
+// If the Redis keys are large, the two states are never in memory together. Readers then wait, and Restore panics if the
+// new state cannot be read.
 func (f *FSM) Restore(rc io.ReadCloser) error {
+	defer rc.Close()
+	if w, ok := rc.(raft.ReadCloserWrapper); ok {
+		rc = w.WrappedReadCloser()
+	}
+	stream, ok := rc.(*snapshotStream)
+	if !ok {
+		return errors.New("restore: the snapshot is not one of this node's database")
+	}
 	f.restoring.Store(true)
 	defer f.restoring.Store(false)
-	file := &byteCounter{r: rc}
-	var err error
-	if again := reopenerOf(rc); again != nil && f.hasLargeState() {
-		err = f.loadInPlace(file, again)
-		_ = rc.Close() // the state has changed already
-	} else {
-		var s *store.Store
-		s, err = ReadSnapshot(file)
-		if err = cmp.Or(err, rc.Close()); err == nil {
-			f.mu.Lock()
-			f.setStore(s)
-			f.mu.Unlock()
-		}
+	f.changing.Lock()
+	defer f.changing.Unlock()
+	if f.closed {
+		return raft.ErrRaftShutdown
 	}
-	if err != nil {
-		return fmt.Errorf("restore: %w", err)
+	if err := f.restore(stream.manifest); err != nil {
+		return damagedCheckpointError(err)
 	}
-	index := f.store.Index() // no lock: only this goroutine changes the store
-	f.backlog.recordSnapshot(f.backlog.total(), file.n)
-	f.log.Info("restored a snapshot", "index", index)
-	f.subs.notify(index, []store.Event{{Kind: store.EventRestored}})
-	f.watchers.wakeAll()
-	f.keys.notify(index, []store.KeyEvent{{Kind: store.KeysMissed}})
+	f.backlog.recordSnapshot(f.backlog.total(), uint64(stream.manifest.Checkpoint.Bytes()))
+	f.log.Info("restored a snapshot", "index", f.store.Index())
+	f.notifyRestored()
 	return nil
 }
 
 // Restoring reports whether Restore is running. It never waits for the state's lock.
 func (f *FSM) Restoring() bool { return f.restoring.Load() }
 
-// reopenerOf returns rc, or the file inside Raft's wrapper, if it can be reopened. Otherwise it returns nil.
-func reopenerOf(rc io.ReadCloser) reopener {
-	if w, ok := rc.(raft.ReadCloserWrapper); ok {
-		rc = w.WrappedReadCloser()
-	}
-	again, _ := rc.(reopener)
-	return again
+func (f *FSM) notifyRestored() {
+	f.subs.notify(f.store.Index(), []store.Event{{Kind: store.EventRestored}})
+	f.watchers.wakeAll()
+	f.keys.notify(f.store.Index(), []store.KeyEvent{{Kind: store.KeysMissed}})
 }
 
-func (f *FSM) hasLargeState() (large bool) {
-	f.View(func(s *store.Reader) {
-		used, limit := s.ByteBudget()
-		large = used > limit/keptDivisor
-	})
-	return large
-}
-
-// loadInPlace verifies file, and then replaces the state with the content of the reopened file.
-func (f *FSM) loadInPlace(file io.Reader, again reopener) error {
-	if err := verifySnapshot(file); err != nil {
-		return err
+// restore replaces the state by that of m, or by an empty one if m is nil.
+func (f *FSM) restore(m *manifest) error {
+	var from *database.Checkpoint
+	if m != nil {
+		from = &m.Checkpoint
 	}
-	second, err := again.Reopen()
+	db, err := f.dir.Open(from)
 	if err != nil {
 		return err
 	}
-	defer second.Close()
-	f.log.Info("dropping the state to make room for a snapshot; this node pauses until that is loaded")
-	f.mu.Lock() // not deferred: after the panic below no reader may continue
+	old := replica{db: f.db}
+	if _, keyBytes := f.store.KeyCount(); keyBytes <= f.store.Cluster().GetByteBudget()/keptDivisor {
+		next, err := openReplica(db, m)
+		if err != nil {
+			return err
+		}
+		f.mu.Lock()
+		f.setReplica(next)
+	} else {
+		f.mu.Lock() // not deferred: after a panic no reader may continue
+		f.replaceInPlace(db, m)
+	}
+	f.mu.Unlock()
+	old.close()
+	return nil
+}
+
+// replaceInPlace drops the state before it reads the next. f.mu is held.
+func (f *FSM) replaceInPlace(db *database.DB, m *manifest) {
+	f.log.Info("dropping the Redis keys to make room for those of a snapshot; this node pauses until they are loaded")
 	f.store = nil
-	runtime.GC() // the new state reuses the memory
-	s, err := ReadSnapshot(second)
+	runtime.GC() // the new keys reuse the memory
+	next, err := openReplica(db, m)
 	if err != nil {
 		panic(fmt.Sprintf("baton: cannot load a snapshot whose checksums are right: %v. This node stops, because it has "+
 			"dropped its state. If it does not start again, remove its data directory and let it join again under a new id.", err))
 	}
-	f.setStore(s)
-	f.mu.Unlock()
-	return nil
+	f.setReplica(next)
 }
 
-// setStore replaces the state. f.mu is held.
-func (f *FSM) setStore(s *store.Store) {
-	f.store = s
+// openReplica returns the store in db, which must be the one that m describes, if m is not nil. On error it closes db.
+func openReplica(db *database.DB, m *manifest) (r replica, err error) {
+	r.db = db
+	err = db.Try(func() (err error) {
+		r.store, err = store.Open(db)
+		return err
+	})
+	if err == nil && m != nil && (r.store.Index() != m.Index || r.store.Hash() != m.Hash) {
+		err = fmt.Errorf("it has the hash %016x at index %d, instead of %016x at %d", r.store.Hash(), r.store.Index(), m.Hash, m.Index)
+	}
+	if err != nil {
+		db.Close()
+	}
+	return r, err
+}
+
+// setReplica replaces the state. f.mu is held.
+func (f *FSM) setReplica(r replica) {
+	f.replica = r
 	f.hashes.reset()
-	f.hashes.add(point{s.Index(), s.Hash()})
+	f.hashes.add(point{r.store.Index(), r.store.Hash()})
 }

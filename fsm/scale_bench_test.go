@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -57,7 +56,7 @@ func (c *crowd) apply(b *testing.B, cmds ...*wire.Command) time.Duration {
 
 // newCrowd opens n sessions; the first active of them stay attached.
 func newCrowd(b *testing.B, n, active int) *crowd {
-	c := &crowd{f: New(nil), seqs: make([]uint64, active), value: make([]byte, 64)}
+	c := &crowd{f: onDisk(b, nil, raft.NewInmemSnapshotStore()), seqs: make([]uint64, active), value: make([]byte, 64)}
 	c.apply(b, initCommands()...)
 	for from := 0; from < n; from += scaleStep {
 		var cmds []*wire.Command
@@ -122,7 +121,7 @@ func percentile(took []time.Duration, p float64) float64 {
 // BenchmarkScale runs with BATON_SCALE sessions (default 1,000,000) and with a tenth as
 // many; a tenth of the sessions are attached. It measures the cost of a write, the heap
 // per session, the time to apply an entry of 64 writes with and without a concurrent
-// snapshot, and the time to read a snapshot.
+// snapshot, and the time to restore a snapshot.
 //
 //	BATON_SCALE=1000000 go test ./fsm -run '^$' -bench Scale -benchtime 300000x -timeout 30m
 func BenchmarkScale(b *testing.B) {
@@ -154,13 +153,10 @@ func benchScale(b *testing.B, n int) {
 	}
 	b.StopTimer()
 
-	var file bytes.Buffer
 	snap, err := c.f.Snapshot()
-	if err != nil {
-		b.Fatal(err)
-	}
+	must(b, err)
 	written := make(chan error, 1)
-	go func() { written <- WriteSnapshot(&file, snap.(*snapshot).snap) }()
+	go func() { written <- snap.Persist(newSink(b, c.f)) }()
 	var busy []time.Duration
 	for err = nil; ; {
 		busy = append(busy, c.writes(b, rng))
@@ -175,12 +171,10 @@ func benchScale(b *testing.B, n int) {
 		b.Fatal(err)
 	}
 	begun := time.Now()
-	s, err := ReadSnapshot(bytes.NewReader(file.Bytes()))
-	if err != nil || s.Counts().Sessions != n {
-		b.Fatalf("%v: another state came back", err)
-	}
+	must(b, c.f.Restore(openNewest(b, c.f)))
+	snap.Release()
 	b.ReportMetric(time.Since(begun).Seconds(), "restore-s")
-	b.ReportMetric(float64(file.Len())/float64(n), "file-B/session")
+	b.ReportMetric(float64(c.f.Backlog().Snapshot)/float64(n), "disk-B/session")
 	b.ReportMetric(perSession, "heap-B/session")
 	b.ReportMetric(float64(spent.Nanoseconds())/float64(len(quiet)*scaleStep), "ns/write")
 	b.ReportMetric(percentile(quiet, 0.99), "entry-p99-us")

@@ -53,7 +53,7 @@ func BenchmarkStageSnapshot(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		file := snapshotFile(b, f)
-		s, err := ReadSnapshot(bytes.NewReader(file))
+		s, err := readSnapshot(bytes.NewReader(file))
 		if err != nil || s.Hash() != f.store.Hash() {
 			b.Fatalf("%v: another state came back", err)
 		}

@@ -1,8 +1,6 @@
 package fsm
 
 import (
-	"bytes"
-	"io"
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -31,9 +29,8 @@ func TestWatchSession(t *testing.T) {
 	wantSignal("pushes", true)
 	apply(t, f, 12, writeCommand(0, 5, nil))
 	wantSignal("the next entry", false)
-	if err := f.Restore(io.NopCloser(bytes.NewReader(snapshotFile(t, f)))); err != nil {
-		t.Fatal(err)
-	}
+	takeSnapshot(t, f)
+	must(t, f.Restore(openNewest(t, f)))
 	wantSignal("a snapshot", true)
 	apply(t, f, 13, &wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: "s000000", Epoch: 2, Owner: owner}}})
 	wantSignal("the close", true)

@@ -212,6 +212,9 @@ func (n *Node) openIdentity(context.Context) (err error) {
 	}
 	n.afterClose.add(func() {
 		n.jobs.Wait()
+		if n.cluster != nil {
+			_ = n.cluster.Close() // after all parts that read the state
+		}
 		_ = n.lock.Close() // last: no other process may open the data until all goroutines have ended
 	})
 	if n.embedding != nil {
@@ -334,7 +337,7 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	n.onClose.add(func() { _ = n.cluster.Close() }) // ends the director, and fails pending proposals
+	n.onClose.add(func() { _ = n.cluster.Stop() }) // ends the director, and fails pending proposals
 	n.roster = &roster.Roster{Self: n.id, View: n.cluster.FSM().View, Servers: n.cluster.Servers, Peers: n.peers}
 	n.joining.Store(n.cluster)
 	return nil

@@ -76,8 +76,8 @@ func InspectSnapshot(r io.Reader) (SnapshotInfo, error) {
 	var infos []SnapshotInfo
 	var sum uint64
 	err := backup.ReadArchive(r, func(file backup.Info, r io.Reader) error {
-		s, err := fsm.ReadSnapshot(r)
-		if err != nil {
+		s := store.NewOutline()
+		if err := fsm.ReadSnapshot(r, s); err != nil {
 			return err
 		}
 		info := snapshotInfo(s)
@@ -184,6 +184,7 @@ func Recover(c NewCluster, dry bool) (Recovery, error) {
 	if err != nil {
 		return out, err
 	}
+	defer s.Close()
 	out = Recovery{Node: s.Name, Lost: []string{}, Log: LogEnd{s.Term, s.Index}, Before: snapshotInfo(s.State)}
 	if s.Damage != nil {
 		out.Damage = wire.AsError(s.Damage).Message
@@ -218,14 +219,6 @@ func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
-	st, err := c.readCell(r)
-	if err != nil {
-		return SnapshotInfo{}, err
-	}
-	recovery := c.recovery()
-	if recovery.ClusterID, err = c.checkClusterID(st); err != nil {
-		return SnapshotInfo{}, err
-	}
 	lock, err := cluster.LockDir(c.Data)
 	if err != nil {
 		return SnapshotInfo{}, err
@@ -235,31 +228,46 @@ func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
-	if err := off.Restore(st, c.Name, c.MgmtAddr, recovery, keys); err != nil {
+	draft, err := off.NewDraft()
+	if err != nil {
 		return SnapshotInfo{}, err
 	}
-	info := snapshotInfo(st)
-	return info, rememberLimits(lock, st.Reader)
+	defer draft.Close()
+	st, recovery := draft.Store(), c.recovery()
+	if err := c.readCell(draft.UntilFailure(r), st); err != nil {
+		return SnapshotInfo{}, draft.Explain(err)
+	}
+	if recovery.ClusterID, err = c.checkClusterID(st); err != nil {
+		return SnapshotInfo{}, err
+	}
+	if err := off.Restore(draft, c.Name, c.MgmtAddr, recovery, keys); err != nil {
+		return SnapshotInfo{}, err
+	}
+	return snapshotInfo(st), rememberLimits(lock, st.Reader)
 }
 
-// readCell returns the state that Restore begins with.
-func (c NewCluster) readCell(r io.Reader) (st *store.Store, err error) {
-	wanted := cmp.Or(c.Cell, wire.FirstCellName)
-	err = backup.ReadArchive(r, func(file backup.Info, r io.Reader) (err error) {
-		if st == nil && (file.Cell == "" || file.Cell == wanted || c.Empty) {
-			st, err = fsm.ReadSnapshot(r)
+// readCell fills an empty store with the state that Restore begins with.
+func (c NewCluster) readCell(r io.Reader, st *store.Store) error {
+	wanted, found, into := cmp.Or(c.Cell, wire.FirstCellName), false, st
+	if c.Empty {
+		into = store.NewOutline()
+	}
+	err := backup.ReadArchive(r, func(file backup.Info, r io.Reader) error {
+		if found || file.Cell != "" && file.Cell != wanted && !c.Empty {
+			return nil
 		}
-		return err
+		found = true
+		return fsm.ReadSnapshot(r, into)
 	})
 	switch {
 	case err != nil:
-		return nil, err
-	case st != nil && c.Empty:
-		return st.EmptyCell(c.Cell)
-	case st == nil || c.Cell != "" && c.Cell != cmp.Or(st.Cells().Own().GetName(), wire.FirstCellName):
-		return nil, wire.Errorf(wire.Code_UNKNOWN_CELL, "the backup does not have cell %s: use another, or --empty if that cell has none", wanted)
+		return err
+	case found && c.Empty:
+		return st.BecomeEmptyCell(into, c.Cell)
+	case !found || c.Cell != "" && c.Cell != cmp.Or(st.Cells().Own().GetName(), wire.FirstCellName):
+		return wire.Errorf(wire.Code_UNKNOWN_CELL, "the backup does not have cell %s: use another, or --empty if that cell has none", wanted)
 	}
-	return st, nil
+	return nil
 }
 
 // checkClusterID returns the decoded ClusterID, or nil for a new cluster.

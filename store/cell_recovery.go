@@ -22,19 +22,19 @@ func init() {
 // purgeMax bounds the sessions that one PurgeSessions examines (S6).
 const purgeMax = 1024
 
-// EmptyCell returns a state of the cell with the given name that has no slots and no sessions. It stands in for a backup
-// of that cell, and needs RecoverAsNewCluster. EmptyCell fails with UNKNOWN_CELL if s does not list the cell.
-func (s *Store) EmptyCell(name string) (*Store, error) {
-	cells := s.Cells()
+// BecomeEmptyCell gives an empty store the state of the cell with the given name, without slots and sessions. That stands
+// in for a backup of the cell, and needs RecoverAsNewCluster. It fails with UNKNOWN_CELL if other does not list the cell.
+func (s *Store) BecomeEmptyCell(other *Store, name string) error {
+	cells := other.Cells()
 	list := cells.List()
 	i := slices.IndexFunc(list.GetMembers(), func(m *wire.CellMember) bool { return m.GetName() == name })
 	if i < 0 {
-		return nil, wire.Errorf(wire.Code_UNKNOWN_CELL, "the backup does not list a cell %q: use a later backup", name)
+		return wire.Errorf(wire.Code_UNKNOWN_CELL, "the backup does not list a cell %q: use a later backup", name)
 	}
-	empty, own, from := New(), &wire.CellRecord{Id: list.Members[i].GetId(), Name: name}, s.Cluster()
-	tx := empty.machine.Begin(s.Index(), 0)
-	tx.RaiseEpochs(s.Epochs())
-	tx.AdvanceTime(s.TimeUS())
+	own, from := &wire.CellRecord{Id: list.Members[i].GetId(), Name: name}, other.Cluster()
+	tx := s.machine.Begin(other.Index(), 0)
+	tx.RaiseEpochs(other.Epochs())
+	tx.AdvanceTime(other.TimeUS())
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
 		row.ClusterId, row.ByteBudget, row.FeatureLevel, row.LeaseUs = from.ClusterId, from.ByteBudget, from.FeatureLevel, from.LeaseUs
 		row.DiskBudget, row.Keys, row.WallClock = from.DiskBudget, from.Keys, from.WallClock
@@ -49,8 +49,8 @@ func (s *Store) EmptyCell(name string) (*Store, error) {
 		}
 	}
 	tx.RebuildClaims()
-	empty.machine.Commit()
-	return empty, nil
+	s.machine.Commit()
+	return nil
 }
 
 // takeParcelsBack turns the parcels of a recovered cell into sessions again: the target may have lost them, and otherwise

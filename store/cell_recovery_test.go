@@ -415,7 +415,8 @@ func TestRestoredFirstCellRegainsItsSettings(t *testing.T) {
 		c.must(0, &wire.SetCellState{Cell: 2, State: wire.CellState_CELL_STATE_LEAVING})
 		c.exchange()
 		if c.load(0, backup); empty {
-			s, _ := c.cells[1].EmptyCell(wire.FirstCellName)
+			s := New()
+			_ = s.BecomeEmptyCell(c.cells[1].Store, wire.FirstCellName)
 			c.load(0, records(t, s.Snapshot()))
 		}
 		c.recover(0)

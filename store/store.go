@@ -21,6 +21,9 @@ func storeOf(m *state.Machine) *Store { return &Store{m.Reader(), m} }
 // New returns an empty store in memory, with no cluster id and log time 0.
 func New() *Store { return storeOf(state.New()) }
 
+// NewOutline returns a store that serves only to Load and describe a snapshot, in little memory; see state.NewOutline.
+func NewOutline() *Store { return storeOf(state.NewOutline()) }
+
 // Open returns the store in an engine, which is empty or holds the state after some entry. It reads no session.
 func Open(e table.Engine) (*Store, error) {
 	m, err := state.Open(e)

@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -17,9 +18,12 @@ import (
 func (g *Group) compactLoop(ctx context.Context) {
 	turn := xxhash.Sum64String(g.cfg.ID) % snapshotTurns
 	wait := g.cfg.Timings.Compact
+	var before Backlog
 	for env.Sleep(ctx, g.cfg.Clock, wait) == nil {
 		wait = g.cfg.Timings.Compact
-		if b := g.fsm.Backlog(); !g.cfg.LogLimits.snapshotDue(b, turn) || !g.cfg.LogLimits.snapshotDue(b.dividedBy(snapshotPatience), turn) && g.followerNeedsLog(ctx, b) {
+		b := g.fsm.Backlog()
+		due := g.cfg.LogLimits.snapshotDue(b, b.Entries-before.Entries <= 1, turn)
+		if before = b; !due {
 			continue
 		}
 		if err := g.TakeSnapshot(); err != nil && ctx.Err() == nil {
@@ -29,43 +33,51 @@ func (g *Group) compactLoop(ctx context.Context) {
 	}
 }
 
-// followerNeedsLog reports whether this node leads and another server lacks entries that the next
-// snapshot would trim, or the entry before them. A server that installs a large snapshot is
-// behind by the entries written meanwhile. Without them it would need the next snapshot too,
-// and in a busy cluster would never catch up.
-func (g *Group) followerNeedsLog(ctx context.Context, b Backlog) bool {
-	return g.LeaderTerm() != nil && slices.ContainsFunc(g.requestStatuses(ctx), func(a statusResponse) bool {
-		return a.behind >= g.cfg.LogLimits.entriesKept(b) || a.err != nil && !errors.Is(a.err, transport.ErrAway) // a server that timed out is slow, not gone
+// followerNeedsLog reports whether this node leads and another server lacks more than kept entries, or the entry before
+// them. A server that installs a large snapshot is behind by the entries written meanwhile. Without them it would need
+// the next snapshot too, and in a busy cluster would never catch up.
+func (g *Group) followerNeedsLog(kept uint64) bool {
+	return g.LeaderTerm() != nil && slices.ContainsFunc(g.requestStatuses(g.ctx), func(a statusResponse) bool {
+		return a.behind >= kept || a.err != nil && !errors.Is(a.err, transport.ErrAway) // a server that timed out is slow, not gone
 	})
 }
 
-// snapshotDue reports whether the log has grown enough for a snapshot. A snapshot
-// writes the whole state, so it is due only when the log is half as large as
-// the last snapshot. Its cost is then proportional to the writes, and a restart
-// spends about as long on the log as on the snapshot. So that the nodes do not
-// all snapshot at once, each waits up to a quarter longer, depending on turn
-// (less than snapshotTurns). Raft's own rule counts entries; with a million
-// sessions, snapshots were a third of a node's work.
-func (l LogLimits) snapshotDue(b Backlog, turn uint64) bool {
-	half := b.Snapshot / 2
-	return (b.Entries >= l.Entries || b.Bytes >= l.Bytes) && b.Bytes >= half+half*turn/(4*snapshotTurns)
+// snapshotDue reports whether the log has grown enough for a snapshot. A snapshot writes only what has changed, so the
+// limits bound what a restart must apply. A quiet log needs less, because the node then has the time. So that the nodes do
+// not all write at once, each waits up to a quarter longer, depending on turn (less than snapshotTurns).
+func (l LogLimits) snapshotDue(b Backlog, quiet bool, turn uint64) bool {
+	reaches := func(n, limit uint64) bool { return n >= limit+limit*turn/(4*snapshotTurns) }
+	return reaches(b.Entries, l.Entries) || reaches(b.Bytes, l.Bytes) || quiet && b.Bytes >= l.Bytes/quietDivisor
 }
 
-// entriesKept returns how many entries stay in the log after a snapshot. It keeps
-// fewer if entries are large, but at least as many as a follower can fetch
-// faster than a snapshot.
-func (l LogLimits) entriesKept(b Backlog) uint64 {
+// entriesKept returns how many entries stay in the log after a snapshot: fewer if entries are large, and more if the
+// snapshot is, so that a follower that was briefly away need not fetch it. While a follower is known to need the log, it
+// may grow as large as the snapshot.
+func (l LogLimits) entriesKept(b Backlog, needed bool) uint64 {
 	if b.Entries == 0 {
 		return l.Trailing
 	}
-	return min(l.Trailing, max(l.TrailingBytes, b.Snapshot/2)/(b.Bytes/b.Entries))
+	entryBytes := b.Bytes / b.Entries
+	if needed {
+		return max(neededFactor*max(l.Bytes, l.TrailingBytes), b.Snapshot) / entryBytes
+	}
+	return max(min(l.Trailing, l.TrailingBytes/entryBytes), b.Snapshot/10/entryBytes)
+}
+
+// KeepLog keeps all entries in the log until release is called.
+func (g *Group) KeepLog() (release func()) {
+	g.logKeepers.Add(1)
+	return func() { g.logKeepers.Add(-1) }
 }
 
 // TakeSnapshot takes a snapshot now, and waits for it. It is not an error if
-// nothing has changed since the last snapshot.
+// nothing has been applied since the start.
 func (g *Group) TakeSnapshot() error {
-	conf := g.raft.ReloadableConfig()
-	conf.TrailingLogs = g.cfg.LogLimits.entriesKept(g.fsm.Backlog())
+	conf, b := g.raft.ReloadableConfig(), g.fsm.Backlog()
+	conf.TrailingLogs = g.cfg.LogLimits.entriesKept(b, g.followerNeedsLog(g.cfg.LogLimits.entriesKept(b, false)))
+	if g.logKeepers.Load() > 0 {
+		conf.TrailingLogs = math.MaxUint64
+	}
 	if err := g.raft.ReloadConfig(conf); err != nil {
 		return err
 	}

@@ -4,42 +4,39 @@ import "testing"
 
 const snapshotEntries, snapshotBytes = 8192, 64 << 20
 
-func TestSnapshotIsDueForHalfAsMuchLogAsState(t *testing.T) {
+func TestSnapshotIsDue(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		b    Backlog
-		due  bool
-		last bool // also on the node whose turn is last
+		b          Backlog
+		quiet, due bool
+		last       bool // also on the node whose turn is last
 	}{
-		{Backlog{}, false, false},
-		{Backlog{Entries: snapshotEntries - 1, Bytes: snapshotBytes - 1}, false, false},
-		{Backlog{Entries: snapshotEntries, Bytes: 1}, true, true},
-		{Backlog{Entries: 1, Bytes: snapshotBytes}, true, true},
-		{Backlog{Entries: 10 * snapshotEntries, Bytes: 1 << 20, Snapshot: 2<<20 + 2}, false, false},
-		{Backlog{Entries: 10 * snapshotEntries, Bytes: 1 << 20, Snapshot: 2 << 20}, true, false},
-		{Backlog{Entries: 10 * snapshotEntries, Bytes: 5 << 18, Snapshot: 2 << 20}, true, true},
-		{Backlog{Entries: 100, Bytes: snapshotBytes, Snapshot: 4 * snapshotBytes}, false, false},
+		{b: Backlog{}, quiet: true},
+		{b: Backlog{Entries: snapshotEntries - 1, Bytes: snapshotBytes - 1}},
+		{b: Backlog{Entries: snapshotEntries, Bytes: 1}, due: true},
+		{b: Backlog{Entries: 1, Bytes: snapshotBytes, Snapshot: 1 << 40}, due: true},
+		{b: Backlog{Entries: 1, Bytes: snapshotBytes * 5 / 4}, due: true, last: true},
+		{b: Backlog{Entries: 1, Bytes: snapshotBytes / quietDivisor}, quiet: true, due: true, last: true},
 	} {
-		if due, last := defaultLogLimits.snapshotDue(c.b, 0), defaultLogLimits.snapshotDue(c.b, snapshotTurns-1); due != c.due || last != c.last {
+		if due, last := defaultLogLimits.snapshotDue(c.b, c.quiet, 0), defaultLogLimits.snapshotDue(c.b, c.quiet, snapshotTurns-1); due != c.due || last != c.last {
 			t.Errorf("%+v: due is %v, %v", c.b, due, last)
 		}
 	}
 }
 
-// TestLargeEntriesDoNotStay: where entries have megabytes, the disk must not hold thousands of
-// them.
-func TestLargeEntriesDoNotStay(t *testing.T) {
+// TestEntriesKept: where entries have megabytes, the disk must not hold thousands of them, unless the snapshot is far larger.
+func TestEntriesKept(t *testing.T) {
 	for _, c := range []struct {
-		backlog Backlog
-		want    uint64
+		backlog        Backlog
+		want, ifNeeded uint64
 	}{
-		{Backlog{}, 4096},
-		{Backlog{Entries: 8192, Bytes: 8192 << 10}, 4096},
-		{Backlog{Entries: 100, Bytes: 100 << 20}, 256},
-		{Backlog{Entries: 100, Bytes: 100 << 20, Snapshot: 1 << 30}, 512},
+		{Backlog{}, 4096, 4096},
+		{Backlog{Entries: 8192, Bytes: 8192 << 10}, 4096, 1 << 20},
+		{Backlog{Entries: 100, Bytes: 100 << 20}, 256, 1024},
+		{Backlog{Entries: 100, Bytes: 100 << 20, Snapshot: 10 << 30}, 1024, 10240},
 	} {
-		if got := defaultLogLimits.entriesKept(c.backlog); got != c.want {
-			t.Errorf("%d entries stay after %+v, want %d", got, c.backlog, c.want)
+		if got, needed := defaultLogLimits.entriesKept(c.backlog, false), defaultLogLimits.entriesKept(c.backlog, true); got != c.want || needed != c.ifNeeded {
+			t.Errorf("%d or %d entries stay after %+v, want %d or %d", got, needed, c.backlog, c.want, c.ifNeeded)
 		}
 	}
 }

@@ -32,6 +32,8 @@ type Group struct {
 	opened   atomic.Pointer[raft.Raft]
 	hadState bool // the log was not empty when this process started
 	boundary raftlog.Boundary
+	// logKeepers counts the calls of KeepLog that are not released.
+	logKeepers atomic.Int64
 
 	prop    *proposer
 	lead    leadership
@@ -327,8 +329,11 @@ func (g *Group) close() error {
 	// queued leadership transfer (hashicorp/raft 1.8.0), for which closeAll waits.
 	g.cancel()
 	_ = g.trans.Close()
-	return wire.Errorf(wire.Code_INTERNAL, "the disk hangs: this node was stopped, but not closed cleanly")
+	return ErrDiskHangs
 }
+
+// ErrDiskHangs is the error of a Close that has given up.
+var ErrDiskHangs = wire.Errorf(wire.Code_INTERNAL, "the disk hangs: this node was stopped, but not closed cleanly")
 
 // closeAll closes the group's parts, each before its dependencies.
 func (g *Group) closeAll() error {

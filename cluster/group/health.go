@@ -3,7 +3,6 @@ package group
 import (
 	"context"
 	"fmt"
-	"io"
 	"sync"
 	"time"
 
@@ -161,29 +160,6 @@ func (s *guardedSnapshots) Create(version raft.SnapshotVersion, index, term uint
 		return nil, err
 	}
 	return &guardedSink{sink, s.health, s.guard, s.boundary, raftlog.Position{Index: index, Term: term}}, nil
-}
-
-// Open returns a file with the method Reopen, so that the state machine can verify a snapshot before
-// it drops its state.
-func (s *guardedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	meta, file, err := s.SnapshotStore.Open(id)
-	if err != nil {
-		return nil, nil, err
-	}
-	return meta, snapshotFile{file, s.SnapshotStore, id}, nil
-}
-
-// snapshotFile is an open snapshot.
-type snapshotFile struct {
-	io.ReadCloser
-	store raft.SnapshotStore
-	id    string
-}
-
-// Reopen opens the snapshot a second time.
-func (f snapshotFile) Reopen() (io.ReadCloser, error) {
-	_, file, err := f.store.Open(f.id)
-	return file, err
 }
 
 type guardedSink struct {

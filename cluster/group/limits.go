@@ -36,19 +36,21 @@ const (
 	snapshotTurns = 256
 	// snapshotRetry is the pause after a failed snapshot.
 	snapshotRetry = time.Minute
-	// snapshotPatience is the factor by which the log may exceed its limits while
+	// neededFactor is the factor by which the log may exceed its limits while
 	// a follower still needs its entries.
-	snapshotPatience = 4
+	neededFactor = 4
+	// quietDivisor divides LogLimits.Bytes while nearly nothing is appended.
+	quietDivisor = 16
 )
 
 // LogLimits bounds the length of the log.
 type LogLimits struct {
 	// A snapshot is due when Entries entries or Bytes bytes have been appended
-	// since the last snapshot, and at least half that snapshot's size.
+	// since the last snapshot.
 	Entries, Bytes uint64
 	// Up to Trailing entries, and about TrailingBytes of them, stay in the log after a
 	// snapshot, so that a follower that was briefly away needs no snapshot. Most entries have
-	// a few KiB, and the largest 4 MiB.
+	// a few KiB, and the largest 4 MiB. A large snapshot keeps entries up to a tenth of its size.
 	Trailing, TrailingBytes uint64
 }
 

@@ -52,9 +52,3 @@ type Backlog struct {
 	Bytes    uint64
 	Snapshot uint64 // the size of that snapshot in bytes; 0 if there is none
 }
-
-// dividedBy returns b with Entries and Bytes divided by n.
-func (b Backlog) dividedBy(n uint64) Backlog {
-	b.Entries, b.Bytes = b.Entries/n, b.Bytes/n
-	return b
-}

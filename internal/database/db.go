@@ -128,11 +128,14 @@ func (db *DB) read(from pebble.Reader, key []byte) ([]byte, bool) {
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, false
 	}
+	if err == nil {
+		value = bytes.Clone(value)
+		err = closer.Close() // if a separated value is damaged, Get returns an empty one, and only Close has the error
+	}
 	if err != nil {
 		db.abort(err)
 	}
-	defer closer.Close()
-	return bytes.Clone(value), true
+	return value, true
 }
 
 // Get implements table.Source.

@@ -223,7 +223,7 @@ func TestDamagedBlockNeverReadsAsMissing(t *testing.T) {
 	scan := func(src table.Source) { src.Scan(nil, nil, func(_, _ []byte) bool { return true }) }
 	get := func(src table.Source) {
 		for i := range rows {
-			if _, ok := src.Get(numbered(i)); !ok {
+			if value, _ := src.Get(numbered(i)); len(value) == 0 {
 				t.Errorf("row %d is missing", i)
 				return
 			}
@@ -291,7 +291,7 @@ func TestTransfer(t *testing.T) {
 			got, err = r.Finish()
 		}
 		if err != nil {
-			r.Cancel()
+			r.Close()
 		}
 		return got, err
 	}

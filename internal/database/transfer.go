@@ -42,7 +42,7 @@ func (s *Sender) Close() {
 	}
 }
 
-// Receiver writes what a Sender has read to a new checkpoint. After an error it can only be cancelled.
+// Receiver writes what a Sender has read to a new checkpoint. After an error it can only be closed.
 type Receiver struct {
 	dir        *Dir
 	checkpoint *Checkpoint
@@ -51,7 +51,7 @@ type Receiver struct {
 	left       int64 // of that file
 }
 
-// NewReceiver returns a receiver for the files of another node's checkpoint. The caller finishes or cancels it.
+// NewReceiver returns a receiver for the files of another node's checkpoint. The caller closes it.
 func (d *Dir) NewReceiver(files []File) (*Receiver, error) {
 	for _, f := range files {
 		if f.Name == "" || f.Name[0] == '.' || strings.ContainsAny(f.Name, `/\`) || f.Bytes < 0 {
@@ -60,7 +60,7 @@ func (d *Dir) NewReceiver(files []File) (*Receiver, error) {
 	}
 	r := &Receiver{dir: d, checkpoint: &Checkpoint{Name: d.newName("checkpoint"), Files: files}}
 	if err := d.copyFiles(nil, r.checkpoint.Name); err != nil {
-		r.Cancel()
+		r.Close()
 		return nil, err
 	}
 	return r, nil
@@ -112,7 +112,7 @@ func (r *Receiver) completeFile() error {
 	return err
 }
 
-// Finish returns the checkpoint, verified and durable. The caller holds it.
+// Finish returns the checkpoint, verified and durable.
 func (r *Receiver) Finish() (*Checkpoint, error) {
 	if err := r.advance(); err != nil {
 		return nil, err
@@ -123,8 +123,8 @@ func (r *Receiver) Finish() (*Checkpoint, error) {
 	return r.checkpoint, errors.Join(r.dir.syncDir(r.dir.path(r.checkpoint.Name)), r.dir.syncDir(r.dir.cfg.Path))
 }
 
-// Cancel deletes what has arrived.
-func (r *Receiver) Cancel() {
+// Close deletes what has arrived, unless the checkpoint is held.
+func (r *Receiver) Close() {
 	if r.file != nil {
 		_ = r.file.Close()
 	}

@@ -154,7 +154,7 @@ func (tx *Tx) Push(s *Session, payload []byte) {
 		l.oldestUS, l.shiftUS = untilUS, 0
 	}
 	l.Last++
-	pushes.In(&l.rows).Put(tx, &push{l.Last, untilUS - l.shiftUS, payload})
+	pushes.In(&l.rows).PutBlind(tx, &push{l.Last, untilUS - l.shiftUS, payload}, nil)
 	l.all, l.Outbox = l.all.Plus(PushSize(payload)), l.Outbox.Plus(PushSize(payload))
 	for l.all.Exceeds(wire.PastPushesMax, wire.PastPushBytesMax) && l.history().Count > 0 {
 		l.removeOldest(tx)

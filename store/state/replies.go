@@ -202,6 +202,6 @@ func (tx *Tx) DropReplies(s *Session, w *Window, dropped Replies) {
 
 // AddReply adds a reply to its window.
 func (tx *Tx) AddReply(s *Session, w *Window, p *Reply) {
-	replies.In(&s.Rows).Put(tx, p)
+	replies.In(&s.Rows).PutBlind(tx, p, nil) // a second reply to one seq would be a duplicate
 	w.Last, w.Replies = max(w.Last, p.Seq), w.Replies.Plus(p.Size())
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/proto"
@@ -25,7 +26,7 @@ type Snapshot struct {
 	singleUse, written bool
 }
 
-// Snapshot takes a snapshot in constant time (S11). It must not run concurrently with a reader.
+// Snapshot takes a snapshot in constant time (S11). It must not run concurrently with a reader. The caller closes it.
 func (m *Machine) Snapshot() *Snapshot {
 	r := &m.reader
 	quotas, _ := r.KeyQuotas()
@@ -86,6 +87,13 @@ func (p *Snapshot) WriteRecords(write func(record []byte) error) (err error) {
 	})
 	emit(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_End{End: &wire.SnapshotEnd{Records: records, StateHash: p.hash, LastSpace: p.tables.LastSpace()}}})
 	return err
+}
+
+// NewOutline returns an empty state that keeps nothing for each session. After Load it has the hash, the counts and the
+// small tables of a snapshot, and must not be changed.
+func NewOutline() *Machine {
+	ids := slices.Concat(Sessions.IDs(), Closed.IDs(), Records.IDs(), []byte{usageOfIdentity.ID, usageOfAddress.ID})
+	return open(table.Open(table.NewSieve(ids...)), keyspace.New())
 }
 
 // Load fills an empty state with the records of a Snapshot. next returns io.EOF after the last record. Load verifies each

@@ -20,6 +20,9 @@ func (r *Reader) View() View { return View{r.tables.View(), r.Index()} }
 // Close frees the view. Call it once; the view and its sessions must not be read afterwards.
 func (v View) Close() { v.tables.Close() }
 
+// Audit reads all rows of the view; see table.Reader.Audit. It omits the keyspace.
+func (v View) Audit(pace func(bytes int) error) error { return v.tables.Audit(pace) }
+
 // Index returns the log index of the view's entry.
 func (v View) Index() uint64 { return v.index }
 

@@ -61,6 +61,8 @@ type declared interface {
 	check(key Key, value []byte) error
 	adopt(tx *Tx, key Key, value []byte, s Shift)
 	spacesOf(key Key, value []byte) []*Space
+	audit(a *audit, in *Space, sum *tally, key, value []byte, indexed bool) ([]*Space, error)
+	subtractDerived(a *audit) error
 	fillCache(r *Reader)
 	sweep(w Writable, now Times, spaceOf func(holder string) *Space)
 	suspend(tx *Tx, in *Space)

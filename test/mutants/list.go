@@ -79,11 +79,11 @@ var All = []Mutant{
 	},
 	{
 		Name: "crumbs", Fault: "a snapshot's block may hold any number of parts", Package: "fsm", Tests: "TestCrumbsAllocateLittle",
-		Edits: []Edit{{"fsm/snapshot_file.go", "blockItemsMax = itemsMax + blockBytes/2", "blockItemsMax = 1 << 40"}},
+		Edits: []Edit{{"fsm/backup_file.go", "blockItemsMax = itemsMax + blockBytes/2", "blockItemsMax = 1 << 40"}},
 	},
 	{
-		Name: "snapshots-by-count", Fault: "snapshots are taken however large the state", Package: "cluster/group", Tests: "TestSnapshotIsDueForHalfAsMuchLogAsState",
-		Edits: []Edit{{"cluster/group/compact.go", " && b.Bytes >= half+half*turn/(4*snapshotTurns)", " && half >= 0"}},
+		Name: "log-ignores-the-database", Fault: "a large database keeps no more log than a small one", Package: "cluster/group", Tests: "TestEntriesKept",
+		Edits: []Edit{{"cluster/group/compact.go", ", b.Snapshot/10/entryBytes)", ", 0)"}},
 	},
 	{
 		Name: "leads-while-it-closes", Fault: "a leader that closes leads until its snapshot is written", Package: "cluster", Tests: "TestCloseDuringSnapshot",
@@ -166,7 +166,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "snapshot-unchecked", Fault: "a damaged block of a snapshot is restored", Package: "fsm",
-		Edits: []Edit{{"fsm/snapshot_file.go", "if xxhash.Sum64(b.comp.Bytes()) != binary.BigEndian.Uint64(header[8:]) {", "if false {"}},
+		Edits: []Edit{{"fsm/backup_file.go", "if xxhash.Sum64(b.comp.Bytes()) != binary.BigEndian.Uint64(header[8:]) {", "if false {"}},
 	},
 	{
 		Name: "activation-with-a-gap", Fault: "an activation advances past what it has not seen", Package: "internal/worker",

@@ -17,7 +17,7 @@ var elastic = []Mutant{
 		Edits: []Edit{{"cluster/group/stop.go", "if staying > voters/2 {", "if staying >= voters/2 {"}},
 	},
 	{
-		Name: "restore-drops-unverified", Fault: "a large state is dropped for a snapshot that was not verified", Package: "fsm", Tests: "TestLargeStateSurvivesABadSnapshot",
-		Edits: []Edit{{"fsm/restore.go", "if err := verifySnapshot(file); err != nil {", "if err := verifySnapshot(file); err != nil && false {"}},
+		Name: "restore-drops-unverified", Fault: "a state is dropped for a snapshot that was not verified", Package: "fsm", Tests: "TestBadStreamChangesNothing",
+		Edits: []Edit{{"internal/database/transfer.go", "err == nil && got != want {", "err == nil && got.Bytes != want.Bytes {"}},
 	},
 }

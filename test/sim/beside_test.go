@@ -46,6 +46,7 @@ func (m platterMeta) CommitState(s types.PersistentState) error {
 	if unlucky {
 		d.session++
 		d.doomedList = false
+		d.cutDatabase(100)
 	}
 	d.mu.Unlock()
 	if unlucky {

@@ -25,22 +25,17 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// saveCell returns the state in a backup of one cell.
-func (s *stage) saveCell(name string) *store.Store {
+// saveCell returns a backup of one cell.
+func (s *stage) saveCell(name string) []byte {
 	var file bytes.Buffer
 	_, err := s.admin.InCell(name).SaveSnapshot(s.c.within(patience), &file)
 	must(s.t, err)
-	var state *store.Store
-	must(s.t, backup.ReadArchive(&file, func(_ backup.Info, r io.Reader) (err error) {
-		state, err = fsm.ReadSnapshot(r)
-		return err
-	}))
-	return state
+	return file.Bytes()
 }
 
-// restoreCell replaces a cell's machines by new ones, the first of which has the state, as server.Restore writes it.
+// restoreCell replaces a cell's machines by new ones, the first of which has the saved state, as server.Restore writes it.
 // It does not start them.
-func (s *stage) restoreCell(name string, state *store.Store) []*machine {
+func (s *stage) restoreCell(name string, saved []byte) []*machine {
 	s.note("restore the cell %s", name)
 	lost := s.machinesOf(name)
 	for _, m := range lost {
@@ -58,9 +53,13 @@ func (s *stage) restoreCell(name string, state *store.Store) []*machine {
 	must(s.t, err)
 	identity, err := pki.Load(s.pki(), first.name)
 	must(s.t, err)
+	draft, err := offline.NewDraft()
+	must(s.t, err)
+	defer draft.Close()
+	must(s.t, backup.ReadArchive(bytes.NewReader(saved), func(_ backup.Info, r io.Reader) error { return fsm.ReadSnapshot(r, draft.Store()) }))
 	now := first.clock.Wall().UnixMicro()
-	recovery := store.Recovery{ClusterID: state.Cluster().GetClusterId(), Floor: uint64(now), WallUS: now}
-	must(s.t, offline.Restore(state, first.name, first.mgmt(), recovery, func(clusterID []byte, generation uint64) ([]byte, error) {
+	recovery := store.Recovery{ClusterID: draft.Store().Cluster().GetClusterId(), Floor: uint64(now), WallUS: now}
+	must(s.t, offline.Restore(draft, first.name, first.mgmt(), recovery, func(clusterID []byte, generation uint64) ([]byte, error) {
 		return identity.NewRoot(clusterID, generation, rand.Reader)
 	}))
 	must(s.t, lock.Close())

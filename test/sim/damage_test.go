@@ -109,6 +109,8 @@ func makeCrashImages(t *testing.T) crashImages {
 			_, err := session.Put(s.c.within(patience), ballastKey, bytes.Repeat([]byte{1}, ballast))
 			must(s.t, err)
 		}
+		_, err = session.Put(s.c.within(patience), "large", make([]byte, 2000)) // the database keeps it apart
+		must(s.t, err)
 		for _, m := range s.machines { // until each log is compacted
 			for snapshots := filepath.Join(s.dir, m.name, "snapshots", "*[0-9]"); ; time.Sleep(time.Second) {
 				if found, _ := filepath.Glob(snapshots); len(found) > 0 {

@@ -42,6 +42,8 @@ type platter struct {
 	stable map[string][]byte
 	snaps  []*snapshot // the newest last
 
+	database *databaseFiles
+
 	session  int           // rises with each start of a process: an earlier one does nothing more
 	fail     error         // what writes come to
 	stall    chan struct{} // closed: writes go on
@@ -108,7 +110,7 @@ type extent struct {
 func newPlatter(seed uint64, told func(string), die func()) *platter {
 	return &platter{
 		rng: rand.New(rand.NewPCG(seed, 77)), files: map[string]*file{}, stable: map[string][]byte{},
-		lucky: true, told: told, die: die,
+		database: newDatabaseFiles(), lucky: true, told: told, die: die,
 	}
 }
 
@@ -122,7 +124,7 @@ func (d *platter) Open(dir string) (raft.LogStore, raft.StableStore, raft.Snapsh
 	}
 	if d.node != nil && !bytes.Equal(d.node, node) { // the node has set its files aside
 		d.files, d.meta, d.stable, d.snaps, d.flipped, d.lostFile = map[string]*file{}, types.PersistentState{}, map[string][]byte{}, nil, nil, false
-		if !d.rotten {
+		if d.database = newDatabaseFiles(); !d.rotten {
 			d.wrong = needless
 		}
 		d.told("set-aside")
@@ -199,6 +201,8 @@ func (d *platter) unplug(power bool) {
 	d.repairLocked()
 	if power {
 		d.powerCut()
+	} else {
+		d.cutDatabase(100)
 	}
 }
 
@@ -214,6 +218,7 @@ const (
 // powerCut is drawn. d.mu is held.
 func (d *platter) powerCut() {
 	mode := d.rng.IntN(cutModes)
+	d.cutDatabase([cutModes]int{0, 100, 50, 90}[mode])
 	for _, name := range slices.Sorted(maps.Keys(d.files)) {
 		f := d.files[name]
 		if len(f.dirty)+len(f.lost) > 0 {

@@ -15,11 +15,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Raft's names for the suffix of an unfinished snapshot, and a snapshot's data file.
-const (
-	unfinishedSuffix = ".tmp"
-	stateFile        = "state.bin"
-)
+// unfinishedSuffix ends the name that Raft gives an unfinished snapshot.
+const unfinishedSuffix = ".tmp"
 
 // snapshotsKept keeps the newest snapshot and its predecessor.
 const snapshotsKept = 2
@@ -34,7 +31,7 @@ func OpenSnapshots(dir string) (raft.SnapshotStore, error) {
 	if err := checkSnapshotDirs(dir, files); err != nil {
 		return nil, err
 	}
-	tidy := &tidySnapshots{SnapshotStore: files, dir: filepath.Join(dir, SnapshotDir), writing: map[string]bool{}, flush: flushRange}
+	tidy := &tidySnapshots{SnapshotStore: files, dir: filepath.Join(dir, SnapshotDir), writing: map[string]bool{}}
 	if err := tidy.removeUnfinished(); err != nil {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "an unfinished snapshot under %s cannot be removed: %w", dir, err)
 	}
@@ -48,7 +45,6 @@ type tidySnapshots struct {
 	dir     string
 	mu      sync.Mutex
 	writing map[string]bool // ids of the snapshots that are being written
-	flush   func(file *os.File, from, to int64)
 }
 
 // removeUnfinished removes all unfinished snapshots that are not being written.
@@ -82,9 +78,7 @@ func (s *tidySnapshots) Create(version raft.SnapshotVersion, index, term uint64,
 		return nil, errors.Join(err, s.removeLocked())
 	}
 	s.writing[sink.ID()] = true
-	// If the file cannot be opened, early writeback is skipped.
-	file, _ := os.Open(filepath.Join(s.dir, sink.ID()+unfinishedSuffix, stateFile))
-	return &tidySink{sink, s, writeback{file: file, flush: s.flush}}, nil
+	return &tidySink{sink, s}, nil
 }
 
 // finishWrite records that a snapshot is no longer being written, and removes
@@ -102,24 +96,15 @@ func (s *tidySnapshots) finishWrite(id string, err error) error {
 type tidySink struct {
 	raft.SnapshotSink
 	store *tidySnapshots
-	early writeback
-}
-
-func (s *tidySink) Write(p []byte) (int, error) {
-	n, err := s.SnapshotSink.Write(p)
-	s.early.addWritten(n)
-	return n, err
 }
 
 func (s *tidySink) Close() error {
-	s.early.close()
 	err := s.SnapshotSink.Close()
 	return errors.Join(err, s.store.finishWrite(s.ID(), err))
 }
 
 // Cancel discards the snapshot. It fails only if the files cannot be removed.
 func (s *tidySink) Cancel() error {
-	s.early.close()
 	return s.store.finishWrite(s.ID(), s.SnapshotSink.Cancel())
 }
 

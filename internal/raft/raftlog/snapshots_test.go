@@ -91,31 +91,3 @@ func TestUnfinishedSnapshotsAreRemoved(t *testing.T) {
 		t.Errorf("%v %v", kept, err)
 	}
 }
-
-// TestSnapshotGoesToTheDiskEarly: when a snapshot is synced at its end, little of it is left to
-// be written. The log's writes would wait for that.
-func TestSnapshotGoesToTheDiskEarly(t *testing.T) {
-	snaps, err := OpenSnapshots(t.TempDir())
-	must(t, err)
-	begun := int64(0)
-	snaps.(*tidySnapshots).flush = func(file *os.File, from, to int64) {
-		if from != begun {
-			t.Errorf("from %d on, after %d", from, begun)
-		}
-		begun = to
-		flushRange(file, from, to)
-	}
-	_, trans := raft.NewInmemTransport("")
-	sink, err := snaps.Create(1, 10, 1, raft.Configuration{}, 1, trans)
-	must(t, err)
-	block, size := make([]byte, 256<<10), int64(0)
-	for range 50 {
-		n, err := sink.Write(block)
-		must(t, err)
-		size += int64(n)
-	}
-	if size-begun > writebackBytes {
-		t.Errorf("of %d bytes %d are on their way", size, begun)
-	}
-	must(t, sink.Close())
-}

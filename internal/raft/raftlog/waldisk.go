@@ -158,10 +158,13 @@ func (l *walLog) open(path string, store VoteStore, meta *walMeta, snaps raft.Sn
 	return l.checkEntries(found.last, snapshot)
 }
 
+// checkedEntriesMax bounds the entries before the snapshot that a start reads. A large database keeps many more.
+const checkedEntriesMax = 4096
+
 func isSegmentName(name string) bool { return strings.HasSuffix(name, segmentPattern[1:]) }
 
-// checkEntries checks that the library's log ends at end, as the segments do. It reads the last entry, and those
-// that a snapshot covers: Raft reads the others when it starts.
+// checkEntries checks that the library's log ends at end, as the segments do. It reads the first and the last
+// entry, and the newest of those that a snapshot covers: Raft reads the later ones when it starts.
 func (l *walLog) checkEntries(end, snapshot uint64) error {
 	first, err := l.FirstIndex()
 	if err != nil {
@@ -177,6 +180,8 @@ func (l *walLog) checkEntries(end, snapshot uint64) error {
 	for index := first; index != 0 && index <= last; index++ {
 		if index > max(first, snapshot) {
 			index = last
+		} else if index > first && index+checkedEntriesMax < snapshot {
+			index = min(snapshot-checkedEntriesMax, last)
 		}
 		if err := l.GetLog(index, new(raft.Log)); err != nil {
 			return fmt.Errorf("entry %d: %w", index, err)

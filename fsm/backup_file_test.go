@@ -27,7 +27,7 @@ func TestFileRoundTrip(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			file := snapshotFile(t, f)
-			s, err := ReadSnapshot(bytes.NewReader(file))
+			s, err := readSnapshot(bytes.NewReader(file))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -60,7 +60,7 @@ func TestFileGolden(t *testing.T) {
 		if got := binary.BigEndian.Uint32(file[len(fileMagic):]); got != uint32(version) {
 			t.Errorf("%s has format %d", name, got)
 		}
-		s, err := ReadSnapshot(bytes.NewReader(file))
+		s, err := readSnapshot(bytes.NewReader(file))
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
@@ -79,7 +79,7 @@ func TestFileGolden(t *testing.T) {
 // refused checks that the reader rejects the file with the typed error.
 func refused(t *testing.T, name string, file []byte) {
 	t.Helper()
-	s, err := ReadSnapshot(bytes.NewReader(file))
+	s, err := readSnapshot(bytes.NewReader(file))
 	if s != nil || !typed(err) {
 		t.Errorf("%s: ReadSnapshot: %v", name, err)
 	}
@@ -105,7 +105,7 @@ func TestNewerFiles(t *testing.T) {
 		"field":           fileOf([]byte{1<<3 | 2, 3, 0xFA, 0x3F, 0}), // the first record, with field 1023
 		"kind of records": fileOf([]byte{0xFA, 0x3F, 0}),
 	} {
-		if _, err := ReadSnapshot(bytes.NewReader(file)); wire.CodeOf(err) != wire.Code_WRONG_VERSION {
+		if _, err := readSnapshot(bytes.NewReader(file)); wire.CodeOf(err) != wire.Code_WRONG_VERSION {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -179,7 +179,7 @@ func TestLyingLengthsAllocateLittle(t *testing.T) {
 		file = append(file, make([]byte, 100)...)
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		_, err := ReadSnapshot(bytes.NewReader(file))
+		_, err := readSnapshot(bytes.NewReader(file))
 		runtime.ReadMemStats(&after)
 		if wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD {
 			t.Errorf("%v: %v", lengths, err)
@@ -271,7 +271,7 @@ func FuzzReadSnapshot(f *testing.F) {
 				}
 			}
 		}
-		s, err := ReadSnapshot(bytes.NewReader(b))
+		s, err := readSnapshot(bytes.NewReader(b))
 		if err != nil && !typed(err) {
 			t.Fatalf("not the typed error: %v", err)
 		}
@@ -297,7 +297,7 @@ func BenchmarkReadSnapshot(b *testing.B) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	for range b.N {
-		if _, err := ReadSnapshot(bytes.NewReader(file)); err != nil {
+		if _, err := readSnapshot(bytes.NewReader(file)); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -333,7 +333,7 @@ func TestUnacknowledgedAnswers(t *testing.T) {
 			for i, ops := range writes {
 				apply(t, f, uint64(i)+3, &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 1, Seq: uint64(i) + 1, Ops: ops}}})
 			}
-			s, err := ReadSnapshot(bytes.NewReader(snapshotFile(t, f)))
+			s, err := readSnapshot(bytes.NewReader(snapshotFile(t, f)))
 			if err != nil {
 				t.Fatal(err)
 			}

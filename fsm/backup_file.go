@@ -17,7 +17,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The snapshot file, version 5. Numbers are big-endian.
+// A backup is a snapshot as one file, which does not depend on the format of the database. Version 5. Numbers are big-endian.
 //
 //	magic    8 bytes "BATONSNP"
 //	version  u32
@@ -127,54 +127,24 @@ func (b *blockWriter) writeBlock() error {
 	return err
 }
 
-// ReadSnapshot reads a snapshot file into a new store, and verifies every block and the
+// ReadSnapshot reads a snapshot file into an empty store, and verifies every block and the
 // state hash. An unusable file yields a *wire.Error with SNAPSHOT_BAD, or WRONG_VERSION
-// if only a newer build can read it. Decoding blocks and building rows run on separate
-// goroutines.
-func ReadSnapshot(r io.Reader) (*store.Store, error) {
-	b := blockReader{r: r}
-	if err := b.readHeader(); err != nil {
-		return nil, err
-	}
-	a := b.startReadAhead()
-	defer a.stop()
-	s, err := store.Load(a.next)
-	switch {
-	case err == nil || wire.CodeOf(err) == wire.Code_SNAPSHOT_BAD:
-		return s, err
-	case wire.CodeOf(err) == wire.Code_WRONG_VERSION:
-		return nil, errNewerFile(err)
-	}
-	return nil, errBadFile("%v: restore another snapshot, or let this node join again", err)
-}
-
-// verifySnapshot reads a snapshot file in constant memory. It checks the checksums, that this build
-// can read every record, and that no record is missing. Only ReadSnapshot checks the state hash.
-func verifySnapshot(r io.Reader) error {
+// if only a newer build can read it; the store must not be used then. Decoding blocks and
+// building rows run on separate goroutines.
+func ReadSnapshot(r io.Reader, into *store.Store) error {
 	b := blockReader{r: r}
 	if err := b.readHeader(); err != nil {
 		return err
 	}
-	var count uint64
-	var end *wire.SnapshotEnd // of the last record so far
-	for {
-		records, err := b.readRecords()
-		switch {
-		case errors.Is(err, io.EOF) && (end == nil || end.GetRecords() != count-1):
-			return errBadFile("%d records are not followed by a matching end record", count)
-		case errors.Is(err, io.EOF):
-			return nil
-		case wire.CodeOf(err) == wire.Code_WRONG_VERSION:
-			return errNewerFile(err)
-		case err != nil:
-			return err
-		}
-		for _, rec := range records {
-			if level := rec.GetBegin().GetFeatureLevel(); level > wire.FeatureLevel {
-				return errNewerFile(fmt.Errorf("feature level %d, this build knows %d", level, wire.FeatureLevel))
-			}
-			count, end = count+1, rec.GetEnd()
-		}
+	a := b.startReadAhead()
+	defer a.stop()
+	switch err := into.Load(a.next); {
+	case err == nil || wire.CodeOf(err) == wire.Code_SNAPSHOT_BAD:
+		return err
+	case wire.CodeOf(err) == wire.Code_WRONG_VERSION:
+		return errNewerFile(err)
+	default:
+		return errBadFile("%v: restore another snapshot", err)
 	}
 }
 

@@ -1,0 +1,174 @@
+package cluster
+
+import (
+	"context"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// The peer calls with which a node fetches a snapshot to repair its database. Raft sends one only to a server that lacks entries.
+var (
+	methodOpenSnapshot = peer.Method[openSnapshotReq, *raft.SnapshotMeta]{Name: "snapshot.open", ServedBy: peer.NodeOfOwnCell}
+	methodReadSnapshot = peer.Method[readSnapshotReq, *wrapperspb.BytesValue]{Name: "snapshot.read", ServedBy: peer.NodeOfOwnCell}
+)
+
+type openSnapshotReq struct {
+	AtLeast uint64 `json:"at_least"` // the lowest Raft index that is of use
+}
+
+type readSnapshotReq struct {
+	ID     string `json:"id"`
+	Offset int64  `json:"offset"` // where the previous read has ended
+}
+
+const (
+	loanChunkBytes = 256 << 10
+	// loanTimeout bounds each call, and the time between two.
+	loanTimeout = 30 * time.Second
+)
+
+// lender lends this node's newest snapshot to other nodes. Each has at most one loan.
+type lender struct {
+	snaps raft.SnapshotStore
+	take  func() error // takes a new snapshot
+	clock env.Clock
+
+	mu     sync.Mutex
+	loans  map[string]*loan // by node id; a loan is not listed while it is read
+	closed bool
+}
+
+type loan struct {
+	stream io.ReadCloser
+	next   readSnapshotReq
+	left   int64
+	expiry env.Timer
+}
+
+func (l *lender) serveOpen(ctx context.Context, req openSnapshotReq) (*raft.SnapshotMeta, error) {
+	node := peer.CallerOf(ctx).Node
+	l.end(node)
+	listed, err := l.snaps.List()
+	if err == nil && (len(listed) == 0 || listed[0].Index < req.AtLeast) {
+		if err = l.take(); err == nil {
+			listed, err = l.snaps.List()
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if len(listed) == 0 || listed[0].Index < req.AtLeast {
+		return nil, wire.Errorf(wire.Code_RETRY, "it has not applied entry %d yet", req.AtLeast)
+	}
+	meta, stream, err := l.snaps.Open(listed[0].ID)
+	if err == nil {
+		l.keep(node, &loan{stream: stream, next: readSnapshotReq{ID: meta.ID}, left: meta.Size})
+	}
+	return meta, err
+}
+
+func (l *lender) serveRead(ctx context.Context, req readSnapshotReq) (*wrapperspb.BytesValue, error) {
+	node := peer.CallerOf(ctx).Node
+	o := l.withdraw(node)
+	if o == nil {
+		return nil, wire.Errorf(wire.Code_RETRY, "the snapshot is no longer open")
+	}
+	chunk := make([]byte, min(o.left, loanChunkBytes))
+	_, err := io.ReadFull(o.stream, chunk)
+	if req != o.next {
+		err = wire.Errorf(wire.Code_RETRY, "the snapshot is open at another place")
+	}
+	o.next.Offset, o.left = o.next.Offset+int64(len(chunk)), o.left-int64(len(chunk))
+	if err != nil || o.left == 0 {
+		_ = o.stream.Close()
+	} else {
+		l.keep(node, o)
+	}
+	return wrapperspb.Bytes(chunk), err
+}
+
+// keep lists a loan until it is read again, or has timed out.
+func (l *lender) keep(node string, o *loan) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed || l.loans[node] != nil {
+		_ = o.stream.Close()
+		return
+	}
+	l.loans[node], o.expiry = o, l.clock.AfterFunc(loanTimeout, func() { l.end(node) })
+}
+
+// withdraw returns a node's loan, or nil. The caller keeps it again, or closes its stream.
+func (l *lender) withdraw(node string) *loan {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	o := l.loans[node]
+	if delete(l.loans, node); o != nil {
+		o.expiry.Stop()
+	}
+	return o
+}
+
+func (l *lender) end(node string) {
+	if o := l.withdraw(node); o != nil {
+		_ = o.stream.Close()
+	}
+}
+
+func (l *lender) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, o := range l.loans {
+		o.expiry.Stop()
+		_ = o.stream.Close()
+	}
+	clear(l.loans)
+	l.closed = true
+}
+
+// borrowedSnapshot reads the stream of another node's snapshot.
+type borrowedSnapshot struct {
+	meta   *raft.SnapshotMeta
+	fetch  func(readSnapshotReq) (*wrapperspb.BytesValue, error)
+	offset int64  // of the end of chunk
+	chunk  []byte // what Read has not returned yet
+}
+
+// borrowSnapshot opens a snapshot of the node at addr that has at least the Raft index atLeast.
+func borrowSnapshot(ctx context.Context, peers *peer.Peers, addr string, atLeast uint64) (*borrowedSnapshot, error) {
+	call, cancel := context.WithTimeout(ctx, loanTimeout)
+	defer cancel()
+	meta, err := methodOpenSnapshot.Call(call, peers, addr, openSnapshotReq{atLeast})
+	if err != nil {
+		return nil, err
+	}
+	return &borrowedSnapshot{meta: meta, fetch: func(req readSnapshotReq) (*wrapperspb.BytesValue, error) {
+		call, cancel := context.WithTimeout(ctx, loanTimeout)
+		defer cancel()
+		return methodReadSnapshot.Call(call, peers, addr, req)
+	}}, nil
+}
+
+func (b *borrowedSnapshot) Read(p []byte) (int, error) {
+	if len(b.chunk) == 0 {
+		if b.offset >= b.meta.Size {
+			return 0, io.EOF
+		}
+		resp, err := b.fetch(readSnapshotReq{b.meta.ID, b.offset})
+		if err != nil {
+			return 0, err
+		}
+		b.chunk, b.offset = resp.GetValue(), b.offset+int64(len(resp.GetValue()))
+	}
+	n := copy(p, b.chunk)
+	b.chunk = b.chunk[n:]
+	return n, nil
+}

@@ -1,0 +1,126 @@
+package cluster
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// methodHash returns the state hash at an index, or RETRY.
+var methodHash = peer.Method[uint64, uint64]{Name: "scrub.hash", ServedBy: peer.NodeOfOwnCell}
+
+// repairPoll is the time between two requests for an audit's progress, and the time that other nodes get to apply an entry.
+const repairPoll = time.Second
+
+// repairer compares the state of a running node with that of the other servers, and replaces its database by theirs.
+type repairer struct {
+	cfg   *Config
+	fsm   *fsm.FSM
+	group *group.Group
+	log   func() raft.LogStore
+}
+
+// otherServers returns the other servers that may be alive, the leader last.
+func (r *repairer) otherServers() []Server {
+	others := slices.DeleteFunc(r.group.Servers(), func(s Server) bool { return s.ID == r.cfg.ID || r.group.SeemsDead(s.ID) })
+	leader, _ := r.group.Leader()
+	if i := slices.IndexFunc(others, func(s Server) bool { return s.ID == leader }); i >= 0 {
+		others[i], others[len(others)-1] = others[len(others)-1], others[i]
+	}
+	return others
+}
+
+func (r *repairer) serveHash(_ context.Context, index uint64) (uint64, error) {
+	hash, _, ok := r.fsm.HashAt(index)
+	if !ok || index == 0 {
+		return 0, wire.Errorf(wire.Code_RETRY, "index %d is not applied here yet, or too long ago", index)
+	}
+	return hash, nil
+}
+
+// compareHashes returns an error if a majority of the voters, and at least two, agree on another state hash than this
+// node's. It also returns these voters.
+func (r *repairer) compareHashes(ctx context.Context) ([]Server, error) {
+	own, index, _ := r.fsm.HashAt(0)
+	voters := slices.DeleteFunc(r.group.Servers(), func(s Server) bool { return !s.Voter })
+	if len(voters) < 2 || env.Sleep(ctx, r.cfg.Clock, repairPoll) != nil {
+		return nil, nil
+	}
+	byHash := map[uint64][]Server{}
+	for _, s := range slices.DeleteFunc(r.otherServers(), func(s Server) bool { return !s.Voter }) {
+		call, cancel := context.WithTimeout(ctx, r.cfg.Timings.Call)
+		hash, err := methodHash.Call(call, r.cfg.Peers, s.Addr, index)
+		if cancel(); err != nil {
+			continue
+		}
+		if hash == own {
+			break
+		}
+		if byHash[hash] = append(byHash[hash], s); len(byHash[hash]) > len(voters)/2 {
+			return byHash[hash], fmt.Errorf("the state hash at index %d is %016x, and %016x on most voters", index, own, hash)
+		}
+	}
+	return nil, nil
+}
+
+// findIntactServer has the other servers audit their rows, one after the other. It returns the first that finds nothing.
+func (r *repairer) findIntactServer(ctx context.Context) []Server {
+	token := rand.Text()
+	for _, s := range r.otherServers() {
+		var audit Audit
+		for err := error(nil); err == nil && !audit.Done; {
+			call, cancel := context.WithTimeout(ctx, r.cfg.Timings.Call)
+			audit, err = methodAudit.Call(call, r.cfg.Peers, s.Addr, token)
+			if cancel(); err == nil && !audit.Done {
+				err = env.Sleep(ctx, r.cfg.Clock, repairPoll)
+			}
+		}
+		if audit.Done && audit.Problem == "" {
+			return []Server{s}
+		}
+	}
+	return nil
+}
+
+// replaceDatabase replaces the database by that of the first source which sends one, and returns its address. The node
+// serves meanwhile. Log and vote stay, and so does the former database until the new one has caught up.
+func (r *repairer) replaceDatabase(ctx context.Context, sources []Server) (from string, err error) {
+	release := r.group.KeepLog()
+	err = errors.New("no other node has the data: restore a backup")
+	for _, s := range sources {
+		if from, err = s.Addr, r.replaceFrom(ctx, s.Addr); err == nil {
+			break
+		}
+	}
+	if release(); err != nil {
+		return "", err
+	}
+	return from, r.group.TakeSnapshot() // the newest has the damaged files too
+}
+
+func (r *repairer) replaceFrom(ctx context.Context, addr string) error {
+	in, err := borrowSnapshot(ctx, r.cfg.Peers, addr, max(r.group.SnapshotEnd().Index, 1))
+	if err != nil {
+		return err
+	}
+	next, err := r.fsm.ReceiveReplacement(in, in.meta.Index)
+	if err != nil {
+		return err
+	}
+	defer next.Close()
+	if err := r.group.WaitApplied(ctx, next.Index()); err != nil {
+		return err
+	}
+	return next.Install(r.log())
+}

@@ -1,0 +1,109 @@
+package fsm
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/internal/database"
+	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
+)
+
+// ErrCheckpointDamaged is in the chain of the errors which say that the checkpoint of the newest snapshot cannot be used.
+// Log and vote are not affected, so the snapshot of another node can replace it.
+var ErrCheckpointDamaged = errors.New("the database's files are damaged")
+
+func damagedCheckpointError(why error) error { return fmt.Errorf("%w: %w", ErrCheckpointDamaged, why) }
+
+// replica is a store, with the database that holds its tables.
+type replica struct {
+	store *store.Store
+	db    *database.DB // nil if the store is in memory
+}
+
+func (r replica) close() {
+	if r.db != nil {
+		r.db.Close()
+	}
+}
+
+// OpenDatabase moves the state, which is empty, to the disk. It returns the snapshot store to use in place of snaps,
+// which from then on holds only the names of checkpoints. If there is a snapshot, the caller restores the newest. Call
+// Close even after an error.
+//
+// onDamage is called when a snapshot cannot be sent because of its files. It must not block.
+func (f *FSM) OpenDatabase(cfg database.Config, snaps raft.SnapshotStore, onDamage func()) (_ raft.SnapshotStore, err error) {
+	if f.dir, err = database.OpenDir(cfg); err != nil {
+		return nil, err
+	}
+	f.snapshots = &snapshotStore{SnapshotStore: snaps, dir: f.dir, onDamage: onDamage}
+	if err := f.snapshots.holdNewest(false); err != nil || f.snapshots.newest() != nil {
+		return f.snapshots, err
+	}
+	return f.snapshots, f.restore(nil)
+}
+
+// CheckCheckpoint checks the files of the newest snapshot: all of them, or as many as a start can afford. Its error
+// wraps ErrCheckpointDamaged.
+func (f *FSM) CheckCheckpoint(all bool) error {
+	if m := f.snapshots.newest(); m != nil {
+		if err := f.dir.CheckAtStart(&m.Checkpoint, all); err != nil {
+			return damagedCheckpointError(err)
+		}
+	}
+	return nil
+}
+
+// RemoveUnusedFiles deletes the databases of earlier processes, and the checkpoints of older snapshots.
+func (f *FSM) RemoveUnusedFiles() error { return f.dir.RemoveUnused() }
+
+// RequireFullCheck makes the next start check all files.
+func (f *FSM) RequireFullCheck() { f.dir.RequireFullCheck() }
+
+// DatabaseStats returns zero if the state is in memory.
+func (f *FSM) DatabaseStats() database.Stats {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	if f.db == nil {
+		return database.Stats{}
+	}
+	return f.db.Stats()
+}
+
+// CheckFiles reads the files of the database and of its checkpoints; see database.Dir.CheckFiles.
+func (f *FSM) CheckFiles(pace database.Pace) (inUse bool, err error) {
+	f.mu.RLock()
+	db := f.db
+	f.mu.RUnlock()
+	if inUse, err = f.dir.CheckFiles(db, pace); err != nil {
+		return inUse, err
+	}
+	return false, f.snapshots.checkManifest()
+}
+
+// Audit reads all rows of the present state, and returns a table.Mismatch unless its hash and its indexes follow from
+// them. Entries continue to be applied meanwhile.
+func (f *FSM) Audit(pace database.Pace) error {
+	var view state.View
+	f.View(func(s *store.Reader) { view = s.View() })
+	defer view.Close()
+	return view.Audit(pace)
+}
+
+// Close closes the database. The state is empty afterwards, so nothing that serves others may still read it.
+func (f *FSM) Close() {
+	f.changing.Lock()
+	defer f.changing.Unlock()
+	if f.closed || f.dir == nil {
+		return
+	}
+	f.closed = true
+	f.mu.Lock()
+	old := f.replica
+	f.replica = replica{store: store.New()}
+	f.mu.Unlock()
+	old.close()
+	f.dir.Close()
+}

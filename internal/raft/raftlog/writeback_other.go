@@ -1,7 +1,0 @@
-//go:build !linux
-
-package raftlog
-
-import "os"
-
-func flushRange(*os.File, int64, int64) {}

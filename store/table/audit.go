@@ -1,0 +1,149 @@
+package table
+
+import (
+	"fmt"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// Mismatch says which part of an engine does not agree with its rows.
+type Mismatch string
+
+func (m Mismatch) Error() string { return string(m) }
+
+// audit adds up what the rows of an engine imply.
+type audit struct {
+	r    *Reader
+	pace func(bytes int) error
+	list derived
+	// excess is, by id, a checksum of the index entries and sums that the rows imply, minus that of those that are there.
+	excess [256]uint64
+}
+
+// Audit reads all rows, in constant memory, and returns a Mismatch unless hashes, charges, indexes and sums follow from
+// them. It calls pace with the size of each row, and stops at its error.
+func (r *Reader) Audit(pace func(bytes int) error) error {
+	a, all := &audit{r: r, pace: pace}, tally{}
+	for _, t := range tables {
+		if d := t.describe(); !d.inSpace {
+			if err := a.scan(Key{d.id}, func(key, value []byte) error { return a.addHolder(t, &all, key, value) }); err != nil {
+				return err
+			}
+		}
+	}
+	if all != r.totals.tally {
+		return Mismatch("the rows do not have the state's hash and size")
+	}
+	err := a.subtractDerived(expiryID, entryChecksum)
+	for _, t := range tables {
+		if err == nil {
+			err = t.subtractDerived(a)
+		}
+	}
+	return err
+}
+
+func (a *audit) scan(prefix Key, visit func(key, value []byte) error) (err error) {
+	a.r.src.Scan(prefix, prefix.PrefixEnd(), func(key, value []byte) bool {
+		if err = visit(key, value); err == nil {
+			err = a.pace(len(key) + len(value))
+		}
+		return err == nil
+	})
+	return err
+}
+
+// addHolder adds a row that is in no space, and checks its spaces.
+func (a *audit) addHolder(t declared, all *tally, key, value []byte) error {
+	spaces, err := t.audit(a, nil, all, key, value, true)
+	for _, s := range spaces {
+		if err != nil || s.id == 0 {
+			continue
+		}
+		prefix, got := s.prefix(nil), tally{}
+		err = a.scan(prefix, func(full, value []byte) error {
+			inner, err := tableOf(full[len(prefix):])
+			if err != nil || !inner.describe().inSpace {
+				return Mismatch(fmt.Sprintf("the row %q belongs to no table", full))
+			}
+			_, err = inner.audit(a, s, &got, full[len(prefix):], value, !t.describe().suspended)
+			return err
+		})
+		if err == nil && got != s.tally {
+			err = Mismatch(fmt.Sprintf("the rows of %q do not have its hash and size", s.holder))
+		}
+	}
+	return err
+}
+
+// audit adds a row, whose key begins with the table's id, to sum. It returns the row's spaces.
+func (t *Table[V]) audit(a *audit, in *Space, sum *tally, key, value []byte, indexed bool) ([]*Space, error) {
+	v, err := t.Decode(key[1:], value)
+	if err != nil {
+		return nil, Mismatch(err.Error())
+	}
+	if sum.add(key, value, t.charge(v)); indexed {
+		a.list = t.In(in).derive(a.list, key[1:], v)
+		list := a.list
+		for range t.Indexes {
+			a.expectEntry(list.cutKey(), in)
+		}
+		for range t.Sums {
+			if key, counts := list.cutTerm(); key != nil {
+				a.excess[key[0]] += countsChecksum(key, counts)
+			}
+		}
+		a.expectEntry(list.cutKey(), in)
+	}
+	if t.Spaces == nil {
+		return nil, nil
+	}
+	return t.Spaces(v), nil
+}
+
+func (a *audit) expectEntry(key Key, in *Space) {
+	if key != nil {
+		a.excess[key[0]] += entryChecksum(key, []byte(in.Holder()))
+	}
+}
+
+func entryChecksum(key, value []byte) uint64 {
+	var t tally
+	t.add(key, value, 0)
+	return t.hash
+}
+
+// countsChecksum is linear in counts, so the checksum of a sum is the sum of the checksums of its terms.
+func countsChecksum(key []byte, counts Counts) (sum uint64) {
+	factor := xxhash.Sum64(key) | 1
+	for _, n := range counts {
+		sum = (sum + uint64(n)) * factor
+	}
+	return sum
+}
+
+func (t *Table[V]) subtractDerived(a *audit) error {
+	for _, x := range t.Indexes {
+		if err := a.subtractDerived(x.ID, entryChecksum); err != nil {
+			return err
+		}
+	}
+	for _, s := range t.Sums {
+		if err := a.subtractDerived(s.ID, func(key, value []byte) uint64 { return countsChecksum(key, decodeCounts(value)) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// subtractDerived compares an index or a sum with what the rows imply.
+func (a *audit) subtractDerived(id byte, checksum func(key, value []byte) uint64) error {
+	err := a.scan(Key{id}, func(key, value []byte) error {
+		a.excess[id] -= checksum(key, value)
+		return nil
+	})
+	if err == nil && a.excess[id] != 0 {
+		return Mismatch(fmt.Sprintf("the index or sum with the id %d does not agree with the rows", id))
+	}
+	return err
+}

@@ -1,0 +1,68 @@
+package sim
+
+import (
+	"math/rand/v2"
+	"strings"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/internal/database"
+)
+
+// databaseFiles holds the files of the product's database, with what has been synced of them.
+type databaseFiles struct {
+	*vfs.MemFS
+	linking sync.Mutex // a link and a copy of a MemFS must not overlap
+}
+
+func newDatabaseFiles() *databaseFiles { return &databaseFiles{MemFS: vfs.NewCrashableMem()} }
+
+func (f *databaseFiles) Link(from, to string) error {
+	f.linking.Lock()
+	defer f.linking.Unlock()
+	return f.MemFS.Link(from, to)
+}
+
+// cutDatabase gives the next process a copy of the database's files, so that the present one no longer changes them.
+// The copy has a share of what was not synced. d.mu is held.
+func (d *platter) cutDatabase(percent int) {
+	old := d.database
+	old.linking.Lock()
+	defer old.linking.Unlock()
+	rng := rand.New(rand.NewPCG(d.rng.Uint64(), 0)) // the copy draws in the order of maps
+	d.database = &databaseFiles{MemFS: old.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng})}
+}
+
+var _ cluster.TunedDisk = (*platter)(nil)
+
+// TuneDatabase gives each start a tiny cache, and write-backs of another size. A disk that fails takes no new rows.
+func (d *platter) TuneDatabase(cfg *database.Config) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	cfg.CacheBytes, cfg.ChangedBytes = 64<<10, 16<<10<<d.rng.IntN(5)
+	cfg.FS = errorfs.Wrap(d.database, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind != errorfs.OpCreate || !strings.HasSuffix(op.Path, ".sst") || !strings.Contains(op.Path, "working") {
+			return nil
+		}
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if d.told("write-back"); d.part == partAll {
+			return d.fail
+		}
+		return nil
+	}))
+}
+
+// LogLimits makes snapshots frequent on most disks, and the log so short that they are sent.
+func (d *platter) LogLimits() group.LogLimits {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.rng.IntN(4) == 0 {
+		return group.LogLimits{}
+	}
+	return group.LogLimits{Entries: 1024, Bytes: 4 << 20, Trailing: 256, TrailingBytes: 1 << 20}
+}
