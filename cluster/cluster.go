@@ -166,7 +166,9 @@ func (c *Cluster) Stop() error {
 // Close stops this node, and closes its database. The state is empty afterwards, so close all ports before.
 func (c *Cluster) Close() error {
 	err := c.Stop()
-	if !errors.Is(err, group.ErrDiskHangs) {
+	if errors.Is(err, group.ErrDiskHangs) {
+		go c.fsm.Close() // it ends when the disk responds, or with the process
+	} else {
 		c.fsm.Close()
 	}
 	return err

@@ -121,7 +121,10 @@ func snapshotFile(t testing.TB, f *FSM) []byte {
 
 func readSnapshot(r io.Reader) (*store.Store, error) {
 	s := store.New()
-	return s, ReadSnapshot(r, s)
+	if err := ReadSnapshot(r, s); err != nil {
+		return nil, err
+	}
+	return s, nil
 }
 
 func must(t testing.TB, err error) {
