@@ -11,6 +11,11 @@ MODULES  := . test/jepsen-lite tools
 PROTOS   := wire/code.proto wire/log.proto wire/client.proto wire/peer.proto wire/cell.proto wire/gateway.proto
 VERSION  ?= dev
 LINT     ?= lint
+CAPACITY ?=
+
+# With cgo, pebble would compile C. Only the race detector needs it.
+export CGO_ENABLED = 0
+race race-others: export CGO_ENABLED = 1
 
 .PHONY: help
 help: ## show this list
@@ -217,6 +222,10 @@ test-redis: build ## Express, Django, PHP, scs, ioredis and go-redis against thr
 test-damage: ## each kind of file of a voter is damaged in each way while all nodes crash: in the simulation, then on real processes
 	$(GOTEST) -count=1 -run 'TestDamagedVoter$$' ./test/sim
 	$(GOTEST) -count=1 -v ./test/damage
+
+.PHONY: test-capacity
+test-capacity: ## three nodes of 512 MiB hold 2 million sessions and ten of 100 MB, through kills, a new node and a restore; Linux, up to 45 minutes and 50 GB
+	$(GO) run ./test/capacity $(CAPACITY)
 
 .PHONY: test-upgrade
 test-upgrade: ## a live cluster from the commit in RELEASE, or HEAD, to a higher feature level, back, forward, finalized, and to two cells

@@ -42,6 +42,7 @@ func (st *Status) Advice() (out []string) {
 		for _, dir := range n.SetAside {
 			out = append(out, fmt.Sprintf("%s had damaged files, and has replaced them: check its disk, then delete %s", n.Name, dir))
 		}
+		out = append(out, n.Storage.advice(n.Name)...)
 		if n.ClockAheadUS != 0 {
 			out = append(out, fmt.Sprintf("the clock of %s differs from those of most nodes by %s: set it right", n.Name, (time.Duration(n.ClockAheadUS)*time.Microsecond).Round(time.Second)))
 		}

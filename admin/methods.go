@@ -26,6 +26,7 @@ const CellPathPrefix = "/cells/"
 var (
 	MethodStatus             = Method[struct{}, Status]{Path: "/v1/status"}
 	MethodMembers            = Method[struct{}, []Member]{Path: "/v1/members"}
+	MethodAudit              = Method[AuditRequest, []NodeAudit]{Path: "/v1/audit"}
 	MethodVerify             = Method[struct{}, Verdict]{Path: "/v1/verify"}
 	MethodOwnershipIntervals = Method[struct{}, []OwnershipInterval]{Path: "/v1/ownership-intervals"}
 	MethodFailovers          = Method[struct{}, []Failover]{Path: "/v1/failovers", Leader: true}

@@ -122,6 +122,7 @@ type NodeStatus struct {
 	Version      string     `json:"version"`
 	Batch        Batch      `json:"batch"`
 	Conns        ConnCounts `json:"conns"`
+	Storage      Storage    `json:"storage"`
 	// Apps counts the apps that are connected to the node's web port.
 	Apps int `json:"apps,omitempty"`
 	// CertificateEnd is when the node's certificate expires, zero if the node is unreachable.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,29 +21,32 @@ const verifyEvery = 2 * time.Second
 // from checking the ledger.
 type verdictJSON struct {
 	admin.Verdict
-	Lost       *int `json:"lost,omitempty"`
-	Duplicated *int `json:"duplicated,omitempty"`
-	StaleReads *int `json:"stale_reads,omitempty"`
+	Audits     []admin.NodeAudit `json:"audits,omitempty"` // with --deep
+	Lost       *int              `json:"lost,omitempty"`
+	Duplicated *int              `json:"duplicated,omitempty"`
+	StaleReads *int              `json:"stale_reads,omitempty"`
 }
 
 func newVerifyCmd(con *console) *cobra.Command {
 	var (
-		u           clientFlags
-		once, watch bool
-		ledger      string
+		u                 clientFlags
+		once, watch, deep bool
+		ledger            string
 	)
 	cmd := &cobra.Command{
 		Use:   "verify",
 		Short: "Check a live cluster: one owner everywhere, one state on all replicas",
 		Long: "Compares the nodes' state hashes at one log index and their records of the sessions that they served.\n" +
+			"With --deep each node also reads its whole database, and compares it with its checksums and its hash.\n" +
 			"With a ledger that bench wrote, it also reads every session of it again and compares.\nExit 5 on a violation.",
-		Example: "  baton verify --json\n  baton verify --watch\n  baton verify --ledger bench.ledger",
+		Example: "  baton verify --json\n  baton verify --deep\n  baton verify --watch\n  baton verify --ledger bench.ledger",
 		Args:    cobra.NoArgs,
 	}
 	u.addFlags(cmd)
 	f := cmd.Flags()
 	f.BoolVar(&once, "once", false, "check once (the default)")
 	f.BoolVar(&watch, "watch", false, "check again and again until Ctrl-C or a violation")
+	f.BoolVar(&deep, "deep", false, "also read all files and rows of each node; takes about a minute for each million sessions")
 	f.StringVar(&ledger, "ledger", "", "file that bench --ledger or demo --ledger wrote")
 	cmd.MarkFlagsMutuallyExclusive("once", "watch")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
@@ -53,7 +57,7 @@ func newVerifyCmd(con *console) *cobra.Command {
 				return usageError{err, "baton verify"}
 			}
 		}
-		check := func() error { return runVerify(ctx, con, &u, h) }
+		check := func() error { return runVerify(ctx, con, &u, h, deep) }
 		if !watch {
 			return check()
 		}
@@ -63,7 +67,13 @@ func newVerifyCmd(con *console) *cobra.Command {
 }
 
 // runVerify checks once and prints the verdict.
-func runVerify(ctx context.Context, con *console, u *clientFlags, h *checker.History) error {
+func runVerify(ctx context.Context, con *console, u *clientFlags, h *checker.History, deep bool) (err error) {
+	var audits []admin.NodeAudit
+	if deep {
+		if audits, err = runAudit(ctx, con, u); err != nil {
+			return err
+		}
+	}
 	var v admin.Verdict
 	if err := u.callAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
 		if v, err = a.Verify(ctx); err == nil && h != nil {
@@ -74,6 +84,7 @@ func runVerify(ctx context.Context, con *console, u *clientFlags, h *checker.His
 		return err
 	}
 	out := verdictJSON{Verdict: v}
+	out.addAudits(audits)
 	var unread error
 	if h != nil {
 		var found checker.Findings
@@ -95,6 +106,45 @@ func runVerify(ctx context.Context, con *console, u *clientFlags, h *checker.His
 		return violation{fmt.Sprintf("verify found %d violations", max(1, len(out.Violations)))}
 	}
 	return checkCellsReached(out.UnreachableCells)
+}
+
+// auditReportEvery is the time between two lines of progress.
+const auditReportEvery = 10 * time.Second
+
+// runAudit waits for the audits of all nodes, however long they take.
+func runAudit(ctx context.Context, con *console, u *clientFlags) (audits []admin.NodeAudit, err error) {
+	reported := time.Now()
+	err = u.callAdmin(ctx, func(_ context.Context, a *admin.Client) (err error) {
+		audits, err = a.Audit(ctx, func(nodes []admin.NodeAudit) {
+			if time.Since(reported) >= auditReportEvery {
+				reported = time.Now()
+				fmt.Fprintln(con.Stderr, "read so far:"+formatAudits(nodes))
+			}
+		})
+		return err
+	})
+	return audits, err
+}
+
+func formatAudits(nodes []admin.NodeAudit) (text string) {
+	for _, n := range nodes {
+		if !n.Unreachable {
+			text += fmt.Sprintf(" %s=%s", n.Node, formatSize(n.Bytes))
+		}
+	}
+	return text
+}
+
+func (v *verdictJSON) addAudits(audits []admin.NodeAudit) {
+	v.Audits = audits
+	for _, a := range audits {
+		if a.Problem != "" {
+			v.OK, v.Violations = false, append(v.Violations, fmt.Sprintf("the database of %s is damaged: %s; baton status shows whether it has been repaired", a.Node, a.Problem))
+		}
+		if a.Unreachable && !slices.Contains(v.Unreachable, a.Node) {
+			v.Unreachable = append(v.Unreachable, a.Node)
+		}
+	}
 }
 
 // fetchCellsOfNodes returns the cell of each node, by name. It returns nil if the cluster has never had a second cell.
@@ -130,6 +180,9 @@ func printVerdict(con *console, w io.Writer, v verdictJSON) {
 			fmt.Fprintf(w, "; hashes%s at index %d:", of, h.Index)
 		}
 		fmt.Fprintf(w, " %s=%s", h.Node, h.Hash)
+	}
+	if v.Audits != nil {
+		fmt.Fprint(w, "; read from disk:", formatAudits(v.Audits))
 	}
 	if v.Lost != nil {
 		fmt.Fprintf(w, "; ledger: lost %d, duplicated %d, stale reads %d", *v.Lost, *v.Duplicated, *v.StaleReads)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"io"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -64,20 +63,7 @@ type Cluster struct {
 // (the log file is locked), INTERNAL (the log is damaged or missing). For damage
 // they wrap raftlog.ErrDamaged; see Damaged. On an
 // error nothing is left running.
-//
-// If only the database's files are damaged, Open waits for those of another node.
 func Open(ctx context.Context, config Config) (*Cluster, error) {
-	c, err := open(ctx, config)
-	if errors.Is(err, errCheckAgain) {
-		return open(ctx, config)
-	}
-	return c, err
-}
-
-// errCheckAgain marks the failure to read a file that the start had not checked. The next start checks all files.
-var errCheckAgain = errors.New("a file that was not checked is damaged")
-
-func open(ctx context.Context, config Config) (*Cluster, error) {
 	cfg, err := config.withDefaults()
 	if err != nil {
 		return nil, err
@@ -104,7 +90,7 @@ func open(ctx context.Context, config Config) (*Cluster, error) {
 			"a new cluster was being made in %s when that was interrupted: run `baton recover` again (or, after `snapshot restore`, remove the directory and restore again)", cfg.Dir)
 	}
 	c.keyspace = service.New(service.Config{View: c.fsm.View, Peers: cfg.Peers, Clock: cfg.Clock, CallTimeout: cfg.Timings.Call})
-	c.group = group.New(c.groupConfig(ctx), machine{c.fsm})
+	c.group = group.New(c.groupConfig(), machine{c.fsm})
 	c.ctx = c.group.Context()
 	c.Levels = &Levels{cfg: &c.cfg, record: c.record, group: c.group, view: c.fsm.View}
 	c.timeKeeper = &timeKeeper{self: cfg.ID, group: c.group, view: c.fsm.View, clock: cfg.Clock, log: cfg.Log, votersChanged: make(chan struct{}, 1)}
@@ -139,10 +125,6 @@ func (c *Cluster) openGroup() error {
 	c.Scrub = &Scrub{fsm: c.fsm, repair: repair, clock: c.cfg.Clock, log: c.cfg.Log, wake: make(chan struct{}, 1), tokens: map[string]uint64{}}
 	c.lender.take, c.lender.clock, c.lender.loans = c.group.TakeSnapshot, c.cfg.Clock, map[string]*loan{}
 	if err := c.group.Open(); err != nil {
-		if errors.Is(err, fsm.ErrCheckpointDamaged) {
-			c.fsm.RequireFullCheck()
-			err = &wire.Error{Code: wire.CodeOf(err), Message: wire.AsError(err).Message, Cause: errors.Join(errCheckAgain, err)}
-		}
 		c.fsm.Close()
 		return err
 	}
@@ -152,7 +134,7 @@ func (c *Cluster) openGroup() error {
 	methodOpenSnapshot.Register(c.cfg.Services, c.lender.serveOpen)
 	methodReadSnapshot.Register(c.cfg.Services, c.lender.serveRead)
 	methodHash.Register(c.cfg.Services, repair.serveHash)
-	methodAudit.Register(c.cfg.Services, func(_ context.Context, token string) (Audit, error) { return c.Scrub.Audit(token), nil })
+	MethodAudit.Register(c.cfg.Services, func(_ context.Context, token string) (Audit, error) { return c.Scrub.Audit(token), nil })
 	c.group.Go(func() { c.Scrub.run(c.ctx) })
 	return nil
 }
@@ -174,14 +156,10 @@ func (c *Cluster) Close() error {
 	return err
 }
 
-// groupConfig returns a configuration whose disk is opened within ctx.
-func (c *Cluster) groupConfig(ctx context.Context) group.Config {
+func (c *Cluster) groupConfig() group.Config {
 	cfg := c.cfg
-	disk := diskFunc(func(string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
-		return c.openStores(ctx)
-	})
 	return group.Config{
-		ID: cfg.ID, Advertise: cfg.Advertise, Dir: cfg.Dir, Disk: disk, WasMember: c.record.isMember(),
+		ID: cfg.ID, Advertise: cfg.Advertise, Dir: cfg.Dir, Disk: diskWithDatabase{c}, WasMember: c.record.isMember(),
 		Timings: cfg.Timings, LogLimits: cfg.log, ConfirmedReads: cfg.ConfirmedReads,
 		TargetVoters: cfg.TargetVoters, TargetFixed: cfg.targetGiven, ReplaceAfter: cfg.ReplaceAfter,
 		Peers: cfg.Peers, Services: cfg.Services, RaftDial: cfg.RaftDial, Members: c.transportMembers, Find: c.queryPeer, Alive: cfg.Alive,

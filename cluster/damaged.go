@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
 	"sync"
 
+	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
@@ -28,6 +30,7 @@ type DamagedConfig struct {
 	Cell            string // as configured
 	Join            []string
 	Timings         Timings
+	Disk            raftlog.Disk
 	Network         env.Network
 	Clock           env.Clock
 	Log             *slog.Logger
@@ -37,6 +40,8 @@ type DamagedConfig struct {
 // entries could become leader (P2). A leader that is elected without it has all of them. Then the node sets its
 // files aside, and joins under a new id.
 //
+// If only the database is damaged, the node fetches the snapshot of any other node instead, and keeps its id.
+//
 // Until then it changes no file: if too many nodes are damaged, an operator recovers from what is left.
 type Damaged struct {
 	cfg DamagedConfig
@@ -45,10 +50,12 @@ type Damaged struct {
 	// formerID is empty if it is unknown, and so are the fields of record.
 	formerID string
 	record   recordData
+	keepsLog bool // only the database is known to be damaged
 
 	mu      sync.Mutex
 	addrs   []string
-	waiting string // describes the last round of queries
+	intact  []string // those that have responded in the last round, and are not damaged
+	waiting string   // describes the last round of queries
 }
 
 // NewDamaged returns cfg.Cause, with advice, if the node has never known another node.
@@ -59,6 +66,7 @@ func NewDamaged(cfg DamagedConfig) (*Damaged, error) {
 	if d.formerID = former.ID; err == nil {
 		d.record = record
 	}
+	d.keepsLog = errors.Is(cfg.Cause, fsm.ErrCheckpointDamaged)
 	d.addAddrs(slices.Concat(cfg.Join, d.record.Peers)...)
 	if found && err == nil && len(d.addrs) == 0 {
 		return nil, AloneError(cfg.Cause, cfg.Lock.dir)
@@ -77,6 +85,9 @@ func (d *Damaged) ClusterID() []byte {
 	id, _ := hex.DecodeString(d.record.ClusterID)
 	return slices.Clip(id)
 }
+
+// Group returns the name of the node's cell, as Record.Cell does, and the id of its log. They are empty if unknown.
+func (d *Damaged) Group() (cell string, logID []byte) { return d.record.Cell, d.record.LogID }
 
 // Describe says what is damaged, and what the node waits for.
 func (d *Damaged) Describe() string {
@@ -110,28 +121,60 @@ func (d *Damaged) addAddrs(addrs ...string) {
 	}
 }
 
-// AwaitRepair waits for a leader, and then turns the data directory into that of a new node which can only join that
-// leader's cell. It fails with the damage's code if ctx ends first.
-func (d *Damaged) AwaitRepair(ctx context.Context, peers *peer.Peers) error {
-	d.cfg.Log.Error("this node's files are damaged: it waits for a leader, and then joins as a new server", "err", d.cfg.Cause)
+// AwaitRepair replaces a damaged database, and reports that with keptLog. After other damage it waits for a leader, and
+// then turns the data directory into that of a new node which can only join that leader's cell. It fails with the
+// damage's code if ctx ends first.
+func (d *Damaged) AwaitRepair(ctx context.Context, peers *peer.Peers) (keptLog bool, err error) {
+	if d.keepsLog {
+		d.cfg.Log.Error("this node's database is damaged: it fetches that of another node, and keeps its log and its vote", "err", d.cfg.Cause)
+	} else {
+		d.cfg.Log.Error("this node's files are damaged: it waits for a leader, and then joins as a new server", "err", d.cfg.Cause)
+	}
 	for remind := d.cfg.Clock.Now() + findWarn; ; {
-		if leader := d.findLeader(ctx, peers); leader != nil {
-			return d.setAside(leader)
+		leader := d.findLeader(ctx, peers)
+		if d.keepsLog && d.replaceDatabase(ctx, peers, leader != nil) {
+			return true, nil
+		}
+		if leader != nil && !d.keepsLog {
+			return false, d.setAside(leader)
 		}
 		if now := d.cfg.Clock.Now(); now >= remind && ctx.Err() == nil {
 			remind = now + findRemind
 			d.cfg.Log.Warn("no cluster yet", "why", d.Describe())
 		}
 		if env.Sleep(ctx, d.cfg.Clock, d.cfg.Timings.Find) != nil {
-			return wire.Errorf(wire.CodeOf(d.cfg.Cause), "%s", d.Describe()).WithCause(d.cfg.Cause)
+			return false, wire.Errorf(wire.CodeOf(d.cfg.Cause), "%s", d.Describe()).WithCause(d.cfg.Cause)
 		}
 	}
+}
+
+// replaceDatabase asks the nodes that have responded for their snapshot. That needs no leader: each has only committed entries.
+func (d *Damaged) replaceDatabase(ctx context.Context, peers *peer.Peers, hasLeader bool) bool {
+	d.mu.Lock()
+	addrs := slices.Clone(d.intact)
+	d.mu.Unlock()
+	if len(addrs) == 0 {
+		return false
+	}
+	from, err := replaceSnapshot(ctx, d.cfg.Disk, d.cfg.Lock.dir, peers, addrs)
+	switch {
+	case err == nil:
+		d.cfg.Log.Info("fetched the snapshot of another node", "from", from)
+	case errors.Is(err, raftlog.ErrDamaged):
+		d.keepsLog = false
+	case hasLeader:
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.waiting = err.Error()
+	}
+	return err == nil
 }
 
 // findLeader queries all known nodes once, and returns the response of the leader of this node's cell, or nil.
 func (d *Damaged) findLeader(ctx context.Context, peers *peer.Peers) *wire.FindResp {
 	d.mu.Lock()
 	known := slices.Clone(d.addrs)
+	d.intact = nil
 	d.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, d.cfg.Timings.Call)
 	defer cancel()
@@ -150,6 +193,11 @@ func (d *Damaged) findLeader(ctx context.Context, peers *peer.Peers) *wire.FindR
 				case d.isOwnLeader(resp):
 					leaders[i] = resp
 					cancel()
+				}
+				if err == nil && !resp.GetDamaged() {
+					d.mu.Lock()
+					d.intact = append(d.intact, addr)
+					d.mu.Unlock()
 				}
 				d.addAddrs(append(resp.GetReferrals(), resp.GetLeaderAddr())...)
 			}

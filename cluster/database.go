@@ -3,16 +3,16 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"path/filepath"
-	"slices"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
-	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -38,26 +38,21 @@ func openDatabase(f *fsm.FSM, disk raftlog.Disk, dir string, cfg database.Config
 	return snaps, nil
 }
 
-// diskFunc is a raftlog.Disk.
-type diskFunc func(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error)
+// diskWithDatabase is a raftlog.Disk that also opens a state machine's database, and checks the newest checkpoint.
+type diskWithDatabase struct{ c *Cluster }
 
-func (f diskFunc) Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
-	return f(dir)
-}
-
-// openStores opens Raft's stores and the database. If the checkpoint of the newest snapshot is damaged, it waits for the
-// snapshot of another node, until ctx ends.
-func (c *Cluster) openStores(ctx context.Context) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
-	logs, stable, snaps, closer, err := c.cfg.Disk.Open(c.cfg.Dir)
+func (d diskWithDatabase) Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
+	c := d.c
+	logs, stable, snaps, closer, err := c.cfg.Disk.Open(dir)
 	if err != nil {
 		return nil, nil, nil, nil, err
 	}
 	cfg := database.Config{CacheBytes: c.cfg.CacheBytes, Log: c.cfg.Log, OnFailure: func(err error) {
 		c.group.StopOnFatalError(wire.Errorf(wire.Code_INTERNAL, "the database cannot be written: %v; this node stops: check the disk", err))
 	}}
-	if c.lender.snaps, err = openDatabase(c.fsm, c.cfg.Disk, c.cfg.Dir, cfg, snaps, c.Scrub.wakeUp); err == nil {
+	if c.lender.snaps, err = openDatabase(c.fsm, c.cfg.Disk, dir, cfg, snaps, c.Scrub.wakeUp); err == nil {
 		if err = c.fsm.CheckCheckpoint(false); err != nil {
-			err = c.replaceSnapshot(ctx, stable, raftlog.BadSnapshotError("in "+c.cfg.Dir, err))
+			err = raftlog.BadSnapshotError("in "+dir, err)
 		}
 	}
 	if err != nil {
@@ -67,66 +62,65 @@ func (c *Cluster) openStores(ctx context.Context) (raft.LogStore, raft.StableSto
 	return logs, stable, c.lender.snaps, closer, nil
 }
 
-// replaceSnapshot adds a snapshot of another node that is at least as new as this node's. Log and vote stay, so the node
-// goes on under its id, and the damaged files stay until the new ones are verified. It returns damage if that is not
-// about the files' content, or if the node has never had a peer.
-func (c *Cluster) replaceSnapshot(ctx context.Context, stable raft.StableStore, damage error) error {
-	listed, err := c.lender.snaps.List()
+// replaceSnapshot gives a data directory a snapshot of the first node at addrs that has one at least as new as its own,
+// and returns that address. Log and vote stay, and so do the damaged files until the new ones are verified. The
+// error wraps raftlog.ErrDamaged if they cannot stay.
+func replaceSnapshot(ctx context.Context, disk raftlog.Disk, dir string, peers *peer.Peers, addrs []string) (from string, err error) {
+	_, stable, snaps, closer, err := disk.Open(dir)
+	if err != nil {
+		return "", err
+	}
+	defer closer.Close()
+	f := fsm.New(nil)
+	defer f.Close()
 	term, _ := stable.GetUint64([]byte(raftlog.TermKey))
-	if err != nil || term == 0 || !errors.Is(damage, raftlog.ErrDamaged) {
-		return damage
+	listed, err := snaps.List()
+	if err == nil {
+		snaps, err = openDatabase(f, disk, dir, database.Config{}, snaps, func() {})
 	}
-	addrs := slices.Clone(c.record.peers())
-	for _, s := range listed[0].Configuration.Servers {
-		if string(s.ID) != c.cfg.ID {
-			addrs = append(addrs, string(s.Address))
-		}
+	if err == nil && (term == 0 || len(listed) == 0) {
+		err = raftlog.DamagedFileError(dir, "its vote or its snapshot is missing")
 	}
-	if len(addrs) == 0 {
-		return damage
+	if err != nil {
+		return "", err
 	}
-	addrs = slices.Compact(slices.Sorted(slices.Values(append(addrs, c.cfg.Join...))))
-	addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr == c.cfg.Advertise })
-	c.cfg.Log.Error("the database's files are damaged: this node fetches those of another node, and keeps its log and its vote", "err", damage)
-	for remind := c.cfg.Clock.Now() + findWarn; ; {
-		var errs []error
-		for _, addr := range addrs {
-			if err = c.fetchSnapshot(ctx, addr, listed[0].Index, stable, term); err == nil {
-				c.Scrub.noteRepair(addr)
-				return nil
-			}
-			errs = append(errs, wire.Errorf(wire.CodeOf(err), "%s: %s", addr, shortCause(err)))
+	var errs []error
+	for _, addr := range addrs {
+		in, err := borrowSnapshot(ctx, peers, addr, listed[0].Index)
+		if err == nil {
+			err = stable.SetUint64([]byte(raftlog.TermKey), max(term, in.meta.Term)) // as Raft does
 		}
-		if now := c.cfg.Clock.Now(); now >= remind && ctx.Err() == nil {
-			remind = now + findRemind
-			c.cfg.Log.Warn("no other node has sent its database yet: start one whose files are intact, or see `baton recover`", "err", errors.Join(errs...))
+		if err == nil {
+			err = storeSnapshot(snaps, in.meta, in)
 		}
-		if env.Sleep(ctx, c.cfg.Clock, c.cfg.Timings.Find) != nil {
-			return wire.Errorf(wire.Code_SNAPSHOT_BAD, "%s; no other node has sent its database", wire.AsError(damage).Message)
+		if err == nil {
+			return addr, nil
 		}
+		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
 	}
+	return "", fmt.Errorf("no node has sent its snapshot: %w", errors.Join(errs...))
 }
 
-// fetchSnapshot stores the snapshot of the node at addr, as Raft stores that of a leader. term is this node's.
-func (c *Cluster) fetchSnapshot(ctx context.Context, addr string, atLeast uint64, stable raft.StableStore, term uint64) error {
-	in, err := borrowSnapshot(ctx, c.cfg.Peers, addr, atLeast)
-	if err != nil {
-		return err
-	}
-	m := in.meta
-	if err := stable.SetUint64([]byte(raftlog.TermKey), max(term, m.Term)); err != nil {
-		return err
-	}
+func storeSnapshot(snaps raft.SnapshotStore, m *raft.SnapshotMeta, stream io.Reader) error {
 	_, trans := raft.NewInmemTransport("") // it only encodes the addresses
-	sink, err := c.lender.snaps.Create(m.Version, m.Index, m.Term, m.Configuration, m.ConfigurationIndex, trans)
+	sink, err := snaps.Create(m.Version, m.Index, m.Term, m.Configuration, m.ConfigurationIndex, trans)
 	if err != nil {
 		return err
 	}
-	if _, err := io.Copy(sink, in); err != nil {
+	if _, err := io.Copy(sink, stream); err != nil {
 		return errors.Join(err, sink.Cancel())
 	}
 	return sink.Close()
 }
 
+// DatabaseStats describes a node's database, its newest snapshot, and its checks.
+type DatabaseStats struct {
+	database.Stats
+	Backlog fsm.Backlog
+	Scrub   ScrubStatus
+}
+
 // DatabaseStats describes this node's database.
-func (c *Cluster) DatabaseStats() database.Stats { return c.fsm.DatabaseStats() }
+func (c *Cluster) DatabaseStats() DatabaseStats {
+	return DatabaseStats{c.fsm.DatabaseStats(), c.fsm.Backlog(), c.Scrub.Status()}
+}

@@ -81,7 +81,7 @@ func (r *repairer) findIntactServer(ctx context.Context) []Server {
 		var audit Audit
 		for err := error(nil); err == nil && !audit.Done; {
 			call, cancel := context.WithTimeout(ctx, r.cfg.Timings.Call)
-			audit, err = methodAudit.Call(call, r.cfg.Peers, s.Addr, token)
+			audit, err = MethodAudit.Call(call, r.cfg.Peers, s.Addr, token)
 			if cancel(); err == nil && !audit.Done {
 				err = env.Sleep(ctx, r.cfg.Clock, repairPoll)
 			}

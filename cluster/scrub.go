@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-cluster/baton/fsm"
@@ -26,8 +27,8 @@ const (
 	auditTokensMax = 64
 )
 
-// methodAudit is Scrub.Audit.
-var methodAudit = peer.Method[string, Audit]{Name: "scrub.audit", ServedBy: peer.NodeOfOwnCell}
+// MethodAudit is the peer call of Scrub.Audit.
+var MethodAudit = peer.Method[string, Audit]{Name: "scrub.audit", ServedBy: peer.NodeOfOwnCell}
 
 // Scrub checks the database of a running node, and has it repaired. Each pass compares the files with their checksums,
 // and the state hash with that of other nodes. An audit is a pass that also computes hash and indexes anew from the rows.
@@ -45,6 +46,7 @@ type Scrub struct {
 	tokens        map[string]uint64
 	wanted, begun uint64
 	audited       Audit // the present one, or the last
+	auditedBytes  atomic.Uint64
 }
 
 // ScrubStatus describes the checks of a node's database since its start.
@@ -88,7 +90,7 @@ func (s *Scrub) Audit(token string) Audit {
 	if s.tokens[token] > s.begun {
 		return Audit{}
 	}
-	return s.audited
+	return Audit{s.audited.Done, s.auditedBytes.Load(), s.audited.Problem}
 }
 
 // wakeUp begins a pass at full speed, also in place of a slow one.
@@ -105,7 +107,8 @@ func (s *Scrub) update(change func()) {
 	change()
 }
 
-func (s *Scrub) noteRepair(from string) {
+// NoteRepair records that damaged files have been replaced by those of from.
+func (s *Scrub) NoteRepair(from string) {
 	s.log.Warn("the damaged files were replaced: check this node's disk", "from", from)
 	s.update(func() { s.status.Repairs, s.status.Problem = s.status.Repairs+1, "" })
 }
@@ -144,6 +147,7 @@ func (s *Scrub) pass(ctx context.Context, hurry, audit bool) bool {
 	s.update(func() {
 		if asked = hurry && s.wanted > s.begun; asked {
 			s.begun, s.audited = s.wanted, Audit{}
+			s.auditedBytes.Store(0)
 		}
 	})
 	audit = audit || asked
@@ -171,14 +175,14 @@ func (s *Scrub) pass(ctx context.Context, hurry, audit bool) bool {
 func (s *Scrub) newPace(ctx context.Context, hurry, asked bool) database.Pace {
 	unpaid := 0
 	return func(bytes int) error {
+		if asked {
+			s.auditedBytes.Add(uint64(bytes))
+		}
 		if unpaid += bytes; unpaid < scrubBytesPerSecond/16 {
 			return nil
 		}
 		read := unpaid
-		if unpaid = 0; asked {
-			s.update(func() { s.audited.Bytes += uint64(read) })
-		}
-		switch {
+		switch unpaid = 0; {
 		case hurry:
 			return ctx.Err()
 		case len(s.wake) > 0:
@@ -225,7 +229,7 @@ func (s *Scrub) handle(ctx context.Context, problem error, inUse bool, sources [
 		from, err = s.repair.replaceDatabase(ctx, sources)
 	}
 	if err == nil {
-		s.noteRepair(from)
+		s.NoteRepair(from)
 	} else if ctx.Err() == nil {
 		s.log.Error("the damage is not repaired yet", "err", err)
 	}

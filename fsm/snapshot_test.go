@@ -93,7 +93,7 @@ func TestBadStreamChangesNothing(t *testing.T) {
 		"flipped in a file": flip(len(good) / 2), "flipped in the manifest": flip(40), "cut": good[:len(good)-1], "empty": nil,
 		"a backup": snapshotFile(t, source), "newer": manifest{FeatureLevel: wire.FeatureLevel + 1}.encode(),
 	} {
-		if listed, _ := f.snapshots.List(); install(t, f, stream) == nil || len(listed) > 0 {
+		if install(t, f, stream) == nil || f.snapshots.newest() != nil {
 			t.Errorf("%s: the snapshot is accepted", name)
 		}
 		wantState(t, f, hash, at)

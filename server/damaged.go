@@ -13,37 +13,37 @@ import (
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
-// repairDamagedNode runs a node whose files are damaged until it can join its cluster as a new server; see
+// repairDamagedNode runs a node whose files are damaged until it has replaced them; see
 // cluster.Damaged. Meanwhile its ports only report the damage. cfg has its defaults.
-func repairDamagedNode(ctx context.Context, cfg Config, cause error) error {
+func repairDamagedNode(ctx context.Context, cfg Config, cause error) (keptLog bool, err error) {
 	var onReturn closers
 	defer onReturn.run()
 	identity, err := pki.Load(cfg.PKI, cfg.Name)
 	if err != nil {
-		return err
+		return false, err
 	}
 	timings, err := cluster.Profile(cfg.profile()).Timings()
 	if err != nil {
-		return err
+		return false, err
 	}
 	lock, err := cluster.LockDir(cfg.Data)
 	if err != nil {
-		return err
+		return false, err
 	}
 	onReturn.add(func() { _ = lock.Close() })
 	mgmt, err := peer.ListenMgmt(peer.MgmtConfig{
 		Network: cfg.Network, Clock: cfg.Clock, Addr: cfg.MgmtAddr, Log: cfg.Log, TLS: identity.PeerServer(rpcnet.ALPNPeer, rpcnet.ALPNAdmin),
 	})
 	if err != nil {
-		return err
+		return false, err
 	}
 	node, err := cluster.NewDamaged(cluster.DamagedConfig{
 		Lock: lock, Cause: cause, Name: cfg.Name, Advertise: advertisedAddr(cfg.AdvertiseMgmt, cfg.AdvertiseHost, mgmt.Addr()),
-		Cell: cfg.Cell, Join: cfg.Join, Timings: timings, Network: cfg.Network, Clock: cfg.Clock, Log: cfg.Log,
+		Cell: cfg.Cell, Join: cfg.Join, Timings: timings, Disk: cfg.Disk, Network: cfg.Network, Clock: cfg.Clock, Log: cfg.Log,
 	})
 	if err != nil {
 		_ = mgmt.Close()
-		return err
+		return false, err
 	}
 	peers := serveDamagedNode(cfg, identity, node, mgmt, &onReturn)
 	if cfg.HTTPAddr != "" {
@@ -53,7 +53,7 @@ func repairDamagedNode(ctx context.Context, cfg Config, cause error) error {
 			Sources:   func() *monitor.Sources { return nil }, Tail: cfg.tail, Network: cfg.Network, Clock: cfg.Clock, Log: cfg.Log,
 		}).Listen()
 		if err != nil {
-			return err
+			return false, err
 		}
 		onReturn.add(closePort)
 	}
@@ -64,8 +64,10 @@ func repairDamagedNode(ctx context.Context, cfg Config, cause error) error {
 func serveDamagedNode(cfg Config, identity *pki.Identity, node *cluster.Damaged, mgmt *peer.Mgmt, onReturn *closers) *peer.Peers {
 	services := peer.NewServices()
 	node.RegisterPeerCalls(services)
+	cell, logID := node.Group()
 	peers := peer.New(peer.Config{
-		Self: node.ID, ClusterID: node.ClusterID, Services: services, Network: cfg.Network, Clock: cfg.Clock,
+		Self: node.ID, ClusterID: node.ClusterID, Cell: cell, LogID: func() []byte { return logID },
+		Services: services, Network: cfg.Network, Clock: cfg.Clock,
 		TLS: identity.PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer, Identify: pki.Identify, Log: cfg.Log,
 	})
 	api := peer.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

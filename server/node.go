@@ -118,7 +118,8 @@ type Node struct {
 // SNAPSHOT_BAD, INTERNAL (the data is damaged, and no leader was found).
 //
 // If the node's files are damaged, Open waits until the other nodes have a leader. It then moves
-// the files to a subdirectory of Data, and joins under a new id.
+// the files to a subdirectory of Data, and joins under a new id. If only its database is damaged, it
+// fetches that of another node, and keeps its id.
 //
 // With a Config that has only a Mux, the node is embedded: see [Config].
 func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
@@ -139,10 +140,15 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	case embedded != nil:
 		return nil, cluster.AloneError(err, cfg.Data)
 	}
-	if err := repairDamagedNode(ctx, cfg, err); err != nil {
-		return nil, err
+	for keptLog := true; keptLog && errors.Is(err, raftlog.ErrDamaged); { // the log may turn out to be damaged too
+		if keptLog, err = repairDamagedNode(ctx, cfg, err); err != nil {
+			return nil, err
+		}
+		if n, err = openNode(ctx, cfg, nil); err == nil && keptLog {
+			n.cluster.Scrub.NoteRepair("another node")
+		}
 	}
-	return openNode(ctx, cfg, nil)
+	return n, err
 }
 
 // openNode is Open for a checked configuration, without the repair of damaged files.

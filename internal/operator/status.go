@@ -24,6 +24,7 @@ type LocalStatus struct {
 	ClockUS  int64              `json:"clock_ahead_us,omitempty"`
 	Apps     int                `json:"apps,omitempty"`
 	SetAside []string           `json:"set_aside,omitempty"`
+	Storage  admin.Storage      `json:"storage"`
 	Backup   admin.BackupStatus `json:"backup,omitzero"`
 }
 
@@ -83,7 +84,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 			}
 			ns.Sessions, ns.Attached = counts.Owned[w.GetId()], counts.OwnedAttached[w.GetId()]
 			ns.Reachable, ns.AppliedIndex, ns.FsyncP99US, ns.LogWrites, ns.Batch = asked, l.Applied, l.FsyncP99, l.Writes, l.Batch
-			ns.LeaseLeftUS, ns.Apps, ns.SetAside = l.LeaseUS, l.Apps, l.SetAside
+			ns.LeaseLeftUS, ns.Apps, ns.SetAside, ns.Storage = l.LeaseUS, l.Apps, l.SetAside, l.Storage
 			ns.Conns, ns.CertificateEnd, ns.ClockAheadUS = l.Conns, l.CertEnd, l.ClockUS
 			out.Nodes = append(out.Nodes, ns)
 		}

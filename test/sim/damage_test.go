@@ -164,6 +164,8 @@ func TestDamagedVoter(t *testing.T) {
 		}
 	}
 	t.Run("recover", func(t *testing.T) { testRecoverDamaged(t, images) })
+	t.Run("scrub", func(t *testing.T) { testScrub(t, images) })
+	t.Run("snapshot of the leader", func(t *testing.T) { testDamagedSnapshotOfTheLeader(t, images) })
 }
 
 func (s *stage) restartDamaged(roles map[rune]*machine, order string, file damage.File, way damage.Way) {
@@ -189,6 +191,9 @@ func (s *stage) restartDamaged(roles map[rune]*machine, order string, file damag
 		}
 	}
 	s.healthy()
+	if after := raftFiles(s.t, dir); strings.HasPrefix(path, filepath.Join(dir, "state")) && after[filepath.Join(dir, "node.json")] != before[filepath.Join(dir, "node.json")] {
+		s.violation("the node has given up its id, although its log and its vote were intact")
+	}
 }
 
 // raftFiles returns the content of a node's identity, log and snapshots.

@@ -47,7 +47,7 @@ func TestServerLinksNoS3Client(t *testing.T) {
 	t.Chdir(root)
 	out, err := exec.Command("go", "list", "-deps", "./server").Output()
 	must(t, err)
-	if strings.Contains(string(out), "minio") {
+	if strings.Contains(string(out), "minio-go") {
 		t.Error("package server links minio-go")
 	}
 }

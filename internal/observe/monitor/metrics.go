@@ -1,11 +1,12 @@
 package monitor
 
 import (
-	"os"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -82,7 +83,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricMethodTime, metricMethodErrors, metricPanics, metricCutOff, metricMoves, metricMovePause, metricClientPause, metricFailovers, metricJournal,
 		metricBuild, metricFeatureLevel, metricLag, metricGatewayConns, metricRedisCommands, metricRedisFailed,
 		metricBackupLast, metricBackupInterval, metricBackupFailures,
-	}, cellMetrics...) {
+	}, slices.Concat(cellMetrics, databaseMetrics)...) {
 		ch <- d
 	}
 }
@@ -103,7 +104,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		to.gauge(metricDisk, float64(free))
 	}
 	to.gauge(metricSetAside, float64(len(cluster.SetAsideDirs(m.cfg.Data))))
-	if limit := memoryLimit(os.DirFS("/")); limit > 0 {
+	if limit := env.MemoryLimit(); limit > 0 {
 		to.gauge(metricMemory, float64(limit))
 	}
 	src := m.cfg.Sources()
@@ -124,6 +125,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	src.collectGateways(to)
 	src.collectBackups(to)
 	src.collectCells(to)
+	src.collectDatabase(to)
 	found := src.Detection()
 	to.counter(metricAlarms, uint64(found.FalseAlarms))
 	to.counter(metricFences, uint64(found.Fences))

@@ -60,6 +60,7 @@ type Sources struct {
 		Outcomes() map[wire.Code]uint64
 		Count(worker.Outcome) uint64
 	}
+	Database  func() cluster.DatabaseStats
 	Meter     *meter.Meter
 	Journal   func() journal.Stats
 	Tasks     func() task.Stats

@@ -1,4 +1,4 @@
-package monitor
+package env
 
 import (
 	"testing"
@@ -16,6 +16,9 @@ func TestMemoryLimit(t *testing.T) {
 		"a machine":      {fstest.MapFS{"proc/meminfo": machine}, 4 << 20},
 		"a container": {fstest.MapFS{
 			"proc/meminfo": machine, "proc/self/cgroup": file("0::/\n"), "sys/fs/cgroup/memory.max": file("1048576\n"),
+		}, 1 << 20},
+		"a container with the first version of cgroups": {fstest.MapFS{
+			"proc/meminfo": machine, "proc/self/cgroup": file("4:memory:/box\n0::/\n"), "sys/fs/cgroup/memory/memory.limit_in_bytes": file("1048576\n"),
 		}, 1 << 20},
 		"a service in a slice with a limit": {fstest.MapFS{
 			"proc/meminfo": machine, "proc/self/cgroup": file("1:name=systemd:/x\n0::/app.slice/baton.service\n"),

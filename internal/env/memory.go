@@ -1,14 +1,18 @@
-package monitor
+package env
 
 import (
 	"fmt"
 	"io/fs"
+	"os"
 	"path"
 	"strings"
 )
 
-// memoryLimit returns the memory of the machine in bytes, or the limit of the process's cgroup
-// (v2) if that is less, or 0 if neither is known. root is the file system "/".
+// MemoryLimit returns the memory of the machine in bytes, or the limit of the process's cgroup if that is less. It
+// returns 0 if neither is known, as on other systems than Linux.
+func MemoryLimit() uint64 { return memoryLimit(os.DirFS("/")) }
+
+// memoryLimit is MemoryLimit for the file system "/".
 func memoryLimit(root fs.FS) (limit uint64) {
 	read := func(file, format string) {
 		var n uint64
@@ -26,9 +30,14 @@ func memoryLimit(root fs.FS) (limit uint64) {
 	read("proc/meminfo", "MemTotal: %d kB")
 	groups, _ := fs.ReadFile(root, "proc/self/cgroup")
 	for line := range strings.Lines(string(groups)) {
+		dir, file := "sys/fs/cgroup", "memory.max"
 		group, ok := strings.CutPrefix(strings.TrimSpace(line), "0::")
+		if !ok { // version 1 of cgroups
+			dir, file = "sys/fs/cgroup/memory", "memory.limit_in_bytes"
+			_, group, ok = strings.Cut(strings.TrimSpace(line), ":memory:")
+		}
 		for ok {
-			read(path.Join("sys/fs/cgroup", group, "memory.max"), "%d")
+			read(path.Join(dir, group, file), "%d")
 			ok, group = len(group) > 1, path.Dir(group)
 		}
 	}
