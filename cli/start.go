@@ -32,7 +32,7 @@ type startFlags struct {
 	expect, targetVoters                         int
 	replaceAfter                                 time.Duration
 	roles                                        []string
-	capacity, byteBudget, diskBudget             uint64
+	capacity, byteBudget, diskBudget, memory     uint64
 	confirmedReads, spread                       bool
 	lease, handlerTimeout, taskGrace, sleepAfter time.Duration
 	joinTokenFile                                string
@@ -145,8 +145,9 @@ func (s *startFlags) addWebFlags(f *pflag.FlagSet) {
 func (s *startFlags) addTuningFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.profile, "profile", defaultProfile, "timing: local, lan or wan")
 	f.DurationVar(&s.lease, "lease", 0, "how long leases last, 200ms to 5s, set by the first leader; then see baton limits set (0: as the profile has it)")
-	f.Var((*sizeFlag)(&s.byteBudget), "byte-budget", "total size of the awake sessions and Redis keys, for example 8GiB, set by the first leader (0: the default)")
-	f.Var((*sizeFlag)(&s.diskBudget), "disk-budget", "total size of all sessions, items and Redis keys, for example 100GiB, set by the first leader (0: the default)")
+	f.Var((*sizeFlag)(&s.byteBudget), "byte-budget", "total size of the awake sessions and Redis keys, for example 8GiB, set by the first leader (0: a quarter of its memory)")
+	f.Var((*sizeFlag)(&s.diskBudget), "disk-budget", "total size of all sessions, items and Redis keys, for example 100GiB, set by the first leader (0: a quarter of its disk)")
+	f.Var((*sizeFlag)(&s.memory), "memory-limit", "the memory that this node may count on, for example 2GiB; its cache follows from it (0: that of the machine or container)")
 	f.DurationVar(&s.sleepAfter, "sleep-after", server.SleepAfterDefault, "how long a session is idle before it sleeps without an owner (negative: never)")
 	f.BoolVar(&s.confirmedReads, "confirmed-reads", false, "have every read confirmed by a majority of the voters: where a hypervisor stops machines without their noticing, on every node")
 	f.BoolVar(&s.spread, "spread", true, "while this node leads, move sessions gradually to nodes that have less than their share; set it alike on all nodes")
@@ -354,7 +355,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 		AdvertiseHost: s.advertiseHost, AdvertiseUser: s.advertiseUser, AdvertiseMgmt: s.advertiseMgmt, PKI: s.pki, Zone: s.zone, Profile: s.profile,
 		HTTPAddr: s.http, TargetVoters: s.targetVoters, ReplaceDeadAfter: s.replaceAfter, NoSpreading: !s.spread,
 		Join: s.join, Expect: s.expect, Mux: mux, ByteBudget: s.byteBudget, ConfirmedReads: s.confirmedReads, UserRate: int64(s.userRate),
-		Lease: s.lease, HandlerTimeout: s.handlerTimeout, TaskGrace: s.taskGrace, SleepAfter: s.sleepAfter, DiskBudget: s.diskBudget,
+		Lease: s.lease, HandlerTimeout: s.handlerTimeout, TaskGrace: s.taskGrace, SleepAfter: s.sleepAfter, DiskBudget: s.diskBudget, MemoryLimit: s.memory,
 		Web:      s.webConfig(p.page),
 		OnKill:   func() { os.Exit(killedCode) },
 		NonVoter: !slices.Contains(s.roles, "server"), Capacity: s.capacity, Version: p.version(),

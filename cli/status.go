@@ -148,9 +148,9 @@ func printStatus(con *console, st admin.Status) {
 				state += "?"
 			}
 			rows = append(rows, []string{n.Cell, n.Name, n.ID, state, strconv.FormatBool(n.Voter), formatInt(n.Incarnation), formatInt(n.Sessions), formatInt(n.Attached),
-				formatInt(n.AppliedIndex), formatMicros(n.LeaseLeftUS), formatMicros(n.FsyncP99US), formatEndpoint(n.Endpoint), formatVersions(n)})
+				formatInt(n.AppliedIndex), formatMicros(n.LeaseLeftUS), formatMicros(n.FsyncP99US), formatSize(n.Storage.DiskFreeBytes), formatEndpoint(n.Endpoint), formatVersions(n)})
 		}
-		printTableByCell(w, "NAME ID STATE VOTER INCARNATION SESSIONS ATTACHED APPLIED LEASE_LEFT FSYNC_P99 ENDPOINT VERSION", rows)
+		printTableByCell(w, "NAME ID STATE VOTER INCARNATION SESSIONS ATTACHED APPLIED LEASE_LEFT FSYNC_P99 DISK_FREE ENDPOINT VERSION", rows)
 		for _, a := range st.Advice() {
 			fmt.Fprintln(w, a)
 		}

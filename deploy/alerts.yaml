@@ -52,13 +52,34 @@ groups:
       - alert: BatonKeysAreFull
         expr: max by (job, cell, prefix) (baton_key_quota_bytes{what="used"}) / max by (job, cell, prefix) (baton_key_quota_bytes{what="limit"}) > 0.8
         annotations: { summary: "The Redis keys {{ $labels.prefix }}* use over 80 % of their limit. Past it writes are refused: see baton limits set --help." }
-      - alert: BatonDiskIsFull # without room for another snapshot, and 1 GB of the log
-        expr: baton_disk_free_bytes - ignoring (what) baton_byte_budget_bytes{what="used"} < 1e9
-        annotations: { summary: "The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B left beside the next snapshot. A node whose disk is full stops, and the others fill as fast." }
+      - alert: BatonDiskIsFull # without room for a second database, which a snapshot or a repair brings, and for the reserve
+        expr: baton_disk_free_bytes - baton_database_bytes < 1.5e9
+        annotations: { summary: "The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B left beside a second database. When 1 GiB is free, no session of its cell can grow." }
+      - alert: BatonCompactionsLag
+        expr: baton_database_compaction_debt_bytes > 4e9 or rate(baton_database_stalls_total[5m]) > 0.1
+        for: 15m
+        annotations: { summary: "The disk of {{ $labels.instance }} does not keep up with the writes: give it a faster one, or add a cell." }
+      - alert: BatonCacheMisses
+        expr: >-
+          rate(baton_database_cache_lookups_total{outcome="miss"}[15m]) > 10000
+          and ignoring (outcome) rate(baton_database_cache_lookups_total{outcome="miss"}[15m]) > ignoring (outcome) rate(baton_database_cache_lookups_total{outcome="hit"}[15m])
+        for: 30m
+        annotations: { summary: "{{ $labels.instance }} reads most blocks from its files: if its disk is busy, give it more memory." }
+      - alert: BatonSnapshotsFail
+        expr: baton_snapshot_backlog_bytes > 1e9
+        for: 5m
+        annotations: { summary: "{{ $labels.instance }} takes no snapshots, so its log grows and a restart takes long: its log says why." }
+      - alert: BatonDatabaseIsDamaged
+        expr: baton_scrub_damage > 0
+        for: 15m
+        annotations: { summary: "The database of {{ $labels.instance }} is damaged, and no other node has replaced it: baton status says what was found." }
+      - alert: BatonDatabaseWasRepaired
+        expr: baton_scrub_repairs_total > 0
+        annotations: { summary: "{{ $labels.instance }} had damaged files in its database, and has replaced them: check its disk." }
       - alert: BatonMemoryIsFull
         expr: process_resident_memory_bytes / baton_memory_limit_bytes > 0.85
         for: 1m
-        annotations: { summary: "{{ $labels.instance }} takes {{ $value | humanizePercentage }} of the memory of its machine or container. All nodes hold the same data and may be killed together: give them more memory, or close sessions." }
+        annotations: { summary: "{{ $labels.instance }} takes {{ $value | humanizePercentage }} of the memory of its machine or container. All nodes hold the same data and may be killed together: give them more memory, or lower the byte budget." }
       - alert: BatonIsSlow
         expr: histogram_quantile(0.99, sum by (le, job, instance) (rate(baton_commit_seconds_bucket[5m]))) > 0.25
         for: 5m

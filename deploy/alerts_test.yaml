@@ -39,12 +39,12 @@ tests:
       - { series: 'baton_handler_panics_total{job="baton", instance="n1"}', values: '0x20 1x20' }
       - { series: 'baton_disk_free_bytes{job="baton", instance="n1"}', values: '3e9x40' }
       - { series: 'baton_disk_free_bytes{job="baton", instance="n2"}', values: '5e9x40' }
-      - { series: 'baton_byte_budget_bytes{job="baton", instance="n1", what="used"}', values: '2.5e9x40' }
-      - { series: 'baton_byte_budget_bytes{job="baton", instance="n2", what="used"}', values: '2.5e9x40' }
+      - { series: 'baton_database_bytes{job="baton", instance="n1"}', values: '2.5e9x40' }
+      - { series: 'baton_database_bytes{job="baton", instance="n2"}', values: '2.5e9x40' }
     alert_rule_test:
       - { eval_time: 4m, alertname: BatonHandlerPanics }
       - { eval_time: 6m, alertname: BatonHandlerPanics, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "A handler of the application panicked at n1: the stack is in its log." } } ] }
-      - { eval_time: 6m, alertname: BatonDiskIsFull, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "The disk of n1 has 476.8MiB left beside the next snapshot. A node whose disk is full stops, and the others fill as fast." } } ] }
+      - { eval_time: 6m, alertname: BatonDiskIsFull, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "The disk of n1 has 476.8MiB left beside a second database. When 1 GiB is free, no session of its cell can grow." } } ] }
   - name: hourly backups fail from 1h to 2h30m, under two leaders; another cluster has no schedule
     interval: 1m
     input_series:
@@ -72,7 +72,7 @@ tests:
       - { series: 'baton_memory_limit_bytes{job="baton", instance="n1"}', values: '1e9x20' }
       - { series: 'baton_memory_limit_bytes{job="baton", instance="n2"}', values: '1e9x20' }
     alert_rule_test:
-      - { eval_time: 2m, alertname: BatonMemoryIsFull, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "n1 takes 90% of the memory of its machine or container. All nodes hold the same data and may be killed together: give them more memory, or close sessions." } } ] }
+      - { eval_time: 2m, alertname: BatonMemoryIsFull, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "n1 takes 90% of the memory of its machine or container. All nodes hold the same data and may be killed together: give them more memory, or lower the byte budget." } } ] }
   - name: of three cells one is down, one has lost a voter and its backups, and one is well
     interval: 15s
     input_series:

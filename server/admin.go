@@ -63,7 +63,7 @@ func (n *Node) checkReady() error {
 func (n *Node) localStatus() operator.LocalStatus {
 	left, _ := n.keeper.LeaseLeft(n.worker.Incarnation())
 	l := operator.LocalStatus{Faults: n.Faults(), LeaseUS: left.Microseconds(), ClockUS: n.members.ClockAhead().Microseconds()}
-	l.SetAside = cluster.SetAsideDirs(n.cfg.Data)
+	l.SetAside, l.Storage = cluster.SetAsideDirs(n.cfg.Data), n.storage()
 	l.CertEnd, _ = n.identity.NotAfter()
 	if n.apps != nil {
 		l.Apps = n.apps.Stats().Connected

@@ -23,9 +23,8 @@ import (
 	"strings"
 	"time"
 
-	"go.opentelemetry.io/otel/trace"
-
 	"github.com/hashicorp/raft"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/cluster"
@@ -169,10 +168,15 @@ type Config struct {
 	// admin.Client.SetLimits does.
 	Lease time.Duration
 	// ByteBudget bounds the total size of the awake sessions, without the items of their collections, and of the
-	// Redis keys, in bytes. Like Lease, it applies to the whole cluster.
+	// Redis keys, in bytes. Like Lease, it applies to the whole cluster. A new cluster gets a quarter of the
+	// MemoryLimit of its first leader.
 	ByteBudget uint64
-	// DiskBudget is like ByteBudget, but also counts sleeping sessions and items.
+	// DiskBudget is like ByteBudget, but also counts sleeping sessions and items. A new cluster gets a quarter of
+	// the disk of its first leader.
 	DiskBudget uint64
+	// MemoryLimit is the memory that the node may count on, in bytes. The size of its cache follows from it; it is not
+	// enforced. 0: that of the machine or, if it is less, of the container. Only Linux reports them.
+	MemoryLimit uint64
 	// SleepAfter is how long a session of this node is idle before it sleeps. It then has no owner and takes no memory,
 	// until a client, a call, a message or an alarm wakes it. A session with live state stays awake; see [Mux.OnFreeze].
 	// Near ByteBudget sessions sleep sooner. 0: a minute; negative: never.
@@ -271,6 +275,7 @@ func (c *Config) setDefaults() {
 		c.Authorize = noAuthorize
 	}
 	c.HandlerTimeout = max(cmp.Or(c.HandlerTimeout, HandlerTimeoutDefault), 0)
+	c.MemoryLimit = cmp.Or(c.MemoryLimit, env.MemoryLimit())
 	c.SleepAfter = cmp.Or(c.SleepAfter, SleepAfterDefault)
 	c.TaskGrace = cmp.Or(c.TaskGrace, TaskGraceDefault)
 	c.ReplaceDeadAfter = cmp.Or(c.ReplaceDeadAfter, cluster.ReplaceAfterDefault)

@@ -31,7 +31,7 @@ func (n *Node) HTTPAddr() string { return n.httpAddr }
 // node that does not find its cluster can report that.
 func (n *Node) openMonitor(context.Context) error {
 	n.monitor = monitor.New(monitor.Config{
-		ID: n.id, Name: n.cfg.Name, Version: n.cfg.Version, Data: n.cfg.Data, Addr: n.cfg.HTTPAddr,
+		ID: n.id, Name: n.cfg.Name, Version: n.cfg.Version, Data: n.cfg.Data, Addr: n.cfg.HTTPAddr, MemoryLimit: n.cfg.MemoryLimit,
 		CertificateEnds: n.identity.NotAfter, Lifecycle: n.lifecycleFault, Sources: n.monitorSources,
 		Tail: n.cfg.tail, Network: n.cfg.Network, Clock: n.cfg.Clock, Log: n.cfg.Log,
 	})

@@ -23,23 +23,25 @@ type clusterLimit struct {
 	readable   func(uint64) string
 }
 
-func clusterLimits(leaseUS, byteBudget, diskBudget, initialLeaseUS uint64) []clusterLimit {
+func clusterLimits(cfg Config) []clusterLimit {
+	leaseUS, byteBudget, diskBudget := uint64(cfg.Lease.Microseconds()), cfg.ByteBudget, cfg.DiskBudget
+	cfg.Lease = 0
 	return []clusterLimit{{
-		name: "byte-budget", configured: byteBudget, initial: wire.ByteBudgetDefault,
+		name: "byte-budget", configured: byteBudget, initial: cfg.memory().ByteBudget(),
 		inForce: func(st *store.Reader) uint64 { return st.Cluster().GetByteBudget() },
 		command: func(by string) *wire.Command {
 			return &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: byteBudget, By: by}}}
 		},
 		readable: func(v uint64) string { return fmt.Sprint(v) },
 	}, {
-		name: "disk-budget", configured: diskBudget, initial: wire.DiskBudgetDefault,
+		name: "disk-budget", configured: diskBudget, initial: cfg.disk().Budget(),
 		inForce: func(st *store.Reader) uint64 { return st.Cluster().GetDiskBudget() },
 		command: func(by string) *wire.Command {
 			return &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{DiskBudget: diskBudget, By: by}}}
 		},
 		readable: func(v uint64) string { return fmt.Sprint(v) },
 	}, {
-		name: "lease", configured: leaseUS, initial: initialLeaseUS,
+		name: "lease", configured: leaseUS, initial: uint64(cfg.leaseDuration().Microseconds()),
 		inForce: func(st *store.Reader) uint64 { return uint64(st.LeaseDuration().Microseconds()) },
 		command: func(by string) *wire.Command {
 			return &wire.Command{Kind: &wire.Command_SetLease{SetLease: &wire.SetLease{LeaseUs: leaseUS, By: by}}}
@@ -56,7 +58,7 @@ const limitsFile = "limits.json"
 // configured with them, so that a different value in that node's configuration changes them.
 func rememberLimits(lock *cluster.DirLock, st *store.Reader) error {
 	configured := map[string]uint64{}
-	for _, l := range clusterLimits(0, 0, 0, 0) {
+	for _, l := range clusterLimits(Config{}) {
 		configured[l.name] = l.inForce(st)
 	}
 	return lock.WriteFile(limitsFile, configured)
@@ -95,9 +97,7 @@ func (n *Node) applyLimits(ctx context.Context) error {
 	if err != nil {
 		n.cfg.Log.Warn("the limits that the node last started with cannot be read, so its flags change no limit", "err", err)
 	}
-	initial := n.cfg
-	initial.Lease = 0
-	for _, l := range clusterLimits(uint64(n.cfg.Lease.Microseconds()), n.cfg.ByteBudget, n.cfg.DiskBudget, uint64(initial.leaseDuration().Microseconds())) {
+	for _, l := range clusterLimits(n.cfg) {
 		var inForce uint64
 		var isNew bool
 		n.cluster.FSM().View(func(st *store.Reader) { inForce, isNew = l.inForce(st), st.Worker(n.id) == nil })

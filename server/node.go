@@ -197,6 +197,7 @@ func (n *Node) start(ctx context.Context) error {
 		n.applyLimits,     // a conflicting limit ends the start before the worker registers
 		n.scheduleBackups, // needs the cluster's id
 		n.register,        // obtain an incarnation: sessions are served from here on
+		n.watchResources,  // it reports under that incarnation
 		n.openRedis,       // last, because its clients are served at once
 	}
 	for _, step := range steps {
@@ -336,7 +337,9 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 		Voter: !n.cfg.NonVoter, Profile: cluster.Profile(n.cfg.profile()), Network: n.cfg.Network, Clock: n.cfg.Clock,
 		Mgmt: n.mgmt, Peers: n.peers, Services: n.services, RaftDial: tlsDialer(n.cfg.Network, n.identity, rpcnet.ALPNRaft),
 		Alive: n.members.Alive, Where: n.members.AddrIfAlive,
-		Disk: n.cfg.Disk, ByteBudget: n.cfg.ByteBudget, DiskBudget: n.cfg.DiskBudget, Lease: n.cfg.leaseDuration(), ConfirmedReads: n.cfg.ConfirmedReads,
+		Disk: n.cfg.Disk, CacheBytes: n.cfg.memory().CacheBytes(),
+		ByteBudget: cmp.Or(n.cfg.ByteBudget, n.cfg.memory().ByteBudget()), DiskBudget: cmp.Or(n.cfg.DiskBudget, n.cfg.disk().Budget()),
+		Lease: n.cfg.leaseDuration(), ConfirmedReads: n.cfg.ConfirmedReads,
 		Birth: func(id []byte) ([]*wire.Command, error) { return keyring.FirstGeneration(n.identity, id) },
 		Log:   n.cfg.Log, OnFatal: n.fail, OnIsolated: n.onIsolated,
 	})

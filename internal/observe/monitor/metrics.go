@@ -6,7 +6,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/baton-cluster/baton/cluster"
-	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -104,8 +103,8 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		to.gauge(metricDisk, float64(free))
 	}
 	to.gauge(metricSetAside, float64(len(cluster.SetAsideDirs(m.cfg.Data))))
-	if limit := env.MemoryLimit(); limit > 0 {
-		to.gauge(metricMemory, float64(limit))
+	if m.cfg.MemoryLimit > 0 {
+		to.gauge(metricMemory, float64(m.cfg.MemoryLimit))
 	}
 	src := m.cfg.Sources()
 	if src == nil {

@@ -29,6 +29,7 @@ type Config struct {
 	ID, Name, Version string // of this node
 	Data              string // its data directory
 	Addr              string // host:port of the HTTP port
+	MemoryLimit       uint64 // in bytes; 0 if unknown
 	// CertificateEnds returns when the node's certificate and that of its authority expire.
 	CertificateEnds func() (leaf, authority time.Time)
 	// Lifecycle returns the fault "starting" or "stopped", or nil while the node serves.

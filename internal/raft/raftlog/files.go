@@ -20,6 +20,15 @@ func SyncDir(dir string) error {
 	return err
 }
 
+// DiskBytes returns the size of the file system of dir, or 0 if it is unknown.
+func DiskBytes(dir string) uint64 {
+	var st unix.Statfs_t
+	if unix.Statfs(dir, &st) != nil {
+		return 0
+	}
+	return uint64(st.Blocks) * uint64(st.Bsize)
+}
+
 // FreeBytes returns the available bytes in the file system of dir.
 func FreeBytes(dir string) (uint64, error) {
 	var st unix.Statfs_t

@@ -1,0 +1,49 @@
+// Package resources derives a node's sizes from its memory and its disk, and reports to the cluster when its disk is
+// nearly full. docs/operations.md has the measurements behind the figures.
+package resources
+
+import (
+	"github.com/baton-cluster/baton/internal/database"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Memory is the memory of a node's machine or container in bytes, or 0 if that is unknown.
+type Memory uint64
+
+// CacheBytes returns the size of the database's cache. Beyond a gigabyte of memory it grows slowly, because the
+// operating system caches the files too, and gives that memory back when it is needed.
+func (m Memory) CacheBytes() int {
+	if m == 0 {
+		return database.CacheBytesDefault
+	}
+	return int(max(min(m/16, 48<<20+m/1024), 4<<20))
+}
+
+// ByteBudget returns the byte budget of a new cluster.
+func (m Memory) ByteBudget() uint64 {
+	if m == 0 {
+		return wire.ByteBudgetDefault
+	}
+	return uint64(m/4) >> 20 << 20
+}
+
+// Needed returns how much memory the node may need when a byte budget is full, without the connections of its clients.
+func (m Memory) Needed(byteBudget uint64) uint64 {
+	const program = 96 << 20
+	return program + 3*uint64(m.CacheBytes()) + byteBudget + byteBudget/2
+}
+
+// Disk is the size of the file system of a node's data directory in bytes, or 0 if that is unknown.
+type Disk uint64
+
+// Budget returns the disk budget of a new cluster. Rows that are overwritten take up to four times their size until they
+// are compacted.
+func (d Disk) Budget() uint64 {
+	if d == 0 {
+		return wire.DiskBudgetDefault
+	}
+	return uint64(d/4) >> 20 << 20
+}
+
+// Reserve returns the free space below which sessions must not grow. Log, compactions and deletions still need it.
+func (d Disk) Reserve() uint64 { return uint64(min(d/8, 1<<30)) }
