@@ -20,7 +20,7 @@ const (
 	lockFile = "lock"
 	nodeFile = "node.json"
 	// dirFormat is the format version of the data directory. Lower versions were never released.
-	dirFormat = 3
+	dirFormat = 4
 )
 
 // Identity names the node that owns a data directory. The id is generated when
@@ -67,6 +67,13 @@ func LockDir(dir string) (*DirLock, error) {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be locked: %w", dir, err)
 	}
 	return &DirLock{dir: dir, file: f}, nil
+}
+
+// RemoveIfUnused deletes the directory if it has nothing but the lock.
+func (l *DirLock) RemoveIfUnused() {
+	if entries, err := os.ReadDir(l.dir); err == nil && len(entries) == 1 && entries[0].Name() == lockFile {
+		_ = os.RemoveAll(l.dir)
+	}
 }
 
 // checkFormat refuses a data directory that this build cannot read. It changes nothing.

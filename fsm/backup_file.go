@@ -17,7 +17,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// A backup is a snapshot as one file, which does not depend on the format of the database. Version 5. Numbers are big-endian.
+// A backup is a snapshot as one file, which does not depend on the format of the database. Version 6. Numbers are big-endian.
 //
 //	magic    8 bytes "BATONSNP"
 //	version  u32
@@ -33,7 +33,7 @@ import (
 // from another file.
 const (
 	fileMagic   = "BATONSNP"
-	fileVersion = 5 // 1 to 4 were never released
+	fileVersion = 6 // 1 to 5 were never released
 
 	blockHeaderBytes = 4 + 4 + 8
 	// blockBytes is the size at which a block is flushed: large enough to compress

@@ -44,7 +44,7 @@ func TestFileRoundTrip(t *testing.T) {
 // testdata/snapshot-vN was written by the first release that had format N. It
 // must be readable, with the hash that it had then, as long as that format is.
 func TestFileGolden(t *testing.T) {
-	for version := 5; version <= fileVersion; version++ {
+	for version := 6; version <= fileVersion; version++ {
 		name := fmt.Sprintf("testdata/snapshot-v%d", version)
 		if os.Getenv("WRITE_GOLDEN") != "" && version == fileVersion {
 			if err := os.WriteFile(name, snapshotFile(t, populated(t, 20, 50)), 0o644); err != nil {

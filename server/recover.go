@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"slices"
 
 	"github.com/baton-cluster/baton/admin"
@@ -219,11 +220,17 @@ func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
+	_, statErr := os.Stat(c.Data)
 	lock, err := cluster.LockDir(c.Data)
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
-	defer func() { _ = lock.Close() }()
+	defer func() {
+		if statErr != nil {
+			lock.RemoveIfUnused()
+		}
+		_ = lock.Close()
+	}()
 	off, err := cluster.OpenOffline(lock, nil)
 	if err != nil {
 		return SnapshotInfo{}, err

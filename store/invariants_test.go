@@ -26,6 +26,9 @@ type fataler interface {
 // checkInvariants recomputes all values that the store maintains incrementally, and checks the documented invariants.
 func checkInvariants(t fataler, s *testStore) {
 	t.Helper()
+	if err := s.View().Audit(func(int) error { return nil }); err != nil {
+		t.Fatalf("%v", err)
+	}
 	checkDerivedEntries(t, s)
 	tables := storetest.Dump(s.Reader)
 	for _, w := range tables.Workers {

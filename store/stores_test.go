@@ -112,9 +112,6 @@ func (s *testStore) edit(change func(tx *state.Tx)) {
 
 func (s *testStore) compareEngines() {
 	if s.Index()%3 == 0 && s.Index() >= s.reopenFrom {
-		if err := s.View().Audit(func(int) error { return nil }); err != nil {
-			panic(fmt.Sprintf("after entry %d %v", s.Index(), err))
-		}
 		s.secondEngine = s.secondEngine.Reopen()
 		s.second = mustOpen(s.secondEngine)
 		s.reopenFrom = s.Index() + uint64(s.secondEngine.Reads()/30)
