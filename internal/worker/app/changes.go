@@ -25,7 +25,7 @@ type changes struct {
 }
 
 func (c changes) apply(m *message) error {
-	err := cmp.Or(c.applyState(m.Delete, m.Put), c.applyPushes(m.Pushes), c.applyAlarms(m.Alarms), c.applyTasks(m.Tasks))
+	err := cmp.Or(c.applyState(m.Delete, m.Put), applyEdits(c.tx, m.Edits), c.applyPushes(m.Pushes), c.applyAlarms(m.Alarms), c.applyTasks(m.Tasks))
 	if err == nil && m.Close {
 		return c.tx.Close()
 	}

@@ -55,7 +55,7 @@ type conn struct {
 type exchange struct {
 	conn *conn
 	id   uint64
-	// in has room for an unacknowledged output and the result.
+	// in has room for an output or a read that has no response yet, and the result.
 	in      chan *message
 	started atomic.Bool // the app has sent "started"
 }
@@ -78,12 +78,17 @@ func (c *conn) begin(ctx context.Context, r *request) (*exchange, error) {
 		x.close()
 		return nil, wire.Errorf(wire.Code_BAD_PAYLOAD, "a key or alarm with the prefix %s does not hold JSON: %w", wire.AppPrefix, err)
 	}
+	c.send(ctx, data)
+	return x, nil
+}
+
+// send queues an encoded message. It blocks while the queue is full, until ctx or the connection ends.
+func (c *conn) send(ctx context.Context, data []byte) {
 	select {
 	case c.out <- data:
 	case <-c.ctx.Done():
 	case <-ctx.Done():
 	}
-	return x, nil
 }
 
 // errInterrupted is the error of a run for which a move does not wait.
@@ -137,12 +142,7 @@ func (c *conn) reportIfDrained() {
 }
 
 // notify queues a message. It blocks while the queue is full.
-func (c *conn) notify(n notice) {
-	select {
-	case c.out <- encodeNotice(n):
-	case <-c.ctx.Done():
-	}
-}
+func (c *conn) notify(n notice) { c.send(c.ctx, encodeNotice(n)) }
 
 func encodeNotice(n notice) []byte {
 	data, _ := encode(n) // a notice has no raw JSON
@@ -246,7 +246,7 @@ func (c *conn) handleMessage(m *message) error {
 			c.reportIfDrained()
 		}
 		return nil
-	case "started", "result", "miss", "emit", "checkpoint":
+	case "started", "result", "miss", "emit", "checkpoint", "read":
 	default:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "unexpected message of type %q", wire.Clip(m.Type, labelBytesMax))
 	}
@@ -257,7 +257,7 @@ func (c *conn) handleMessage(m *message) error {
 	case m.Type == "started":
 		x.started.Store(true)
 	case len(x.in) == cap(x.in):
-		return wire.Errorf(wire.Code_BAD_REQUEST, "a task must wait for the ack before it sends its next message")
+		return wire.Errorf(wire.Code_BAD_REQUEST, "a task must wait for the ack, and a read for its page, before the next message with the same id")
 	default:
 		x.in <- m
 		if m.Type == "result" || m.Type == "miss" {

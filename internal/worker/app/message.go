@@ -52,6 +52,7 @@ type request struct {
 	Next    uint64                     `json:"next,string,omitempty"`
 	State   map[string]json.RawMessage `json:"state,omitzero"`
 	Tasks   []taskProgress             `json:"tasks,omitempty"`
+	Lists   map[string]uint64          `json:"lists,omitempty"`
 	Isolate bool                       `json:"isolate,omitempty"`
 
 	Attempt    uint32          `json:"attempt,omitempty"`
@@ -118,7 +119,9 @@ type message struct {
 	Version string          `json:"version"`
 	Types   json.RawMessage `json:"types"`
 
-	Value json.RawMessage `json:"value"`
+	Value  json.RawMessage `json:"value"`
+	Select json.RawMessage `json:"select"`
+	Edits  json.RawMessage `json:"edits"`
 
 	Reply  json.RawMessage `json:"reply"`
 	Error  *failure        `json:"error"`

@@ -1,6 +1,7 @@
 package app
 
 import (
+	"context"
 	"encoding/json"
 	"strings"
 
@@ -98,7 +99,8 @@ func (r *run) send(c *conn) (*message, error) {
 	var interrupted <-chan struct{}
 	if r.req.Next = 0; r.tx != nil {
 		if interrupted = r.tx.Interrupted(); r.req.Kind != kindQuery {
-			r.req.Next = r.tx.NextLabel()
+			r.tx.DiscardItems() // an app that was lost may have sent edits
+			r.req.Next, r.req.Lists = r.tx.NextLabel(), lastNumbers(r.view)
 		}
 	}
 	r.req.Tasks = listTasks(r.view, r.req.Kind == kindQuery)
@@ -110,6 +112,11 @@ func (r *run) send(c *conn) (*message, error) {
 	}
 	defer x.close()
 	m, err := r.pool.receive(ctx, x, interrupted)
+	for err == nil && m.Type == "read" {
+		if err = r.serveRead(ctx, c, m); err == nil {
+			m, err = r.pool.receive(ctx, x, interrupted)
+		}
+	}
 	if err != errAppLost {
 		return m, err
 	}
@@ -117,6 +124,24 @@ func (r *run) send(c *conn) (*message, error) {
 		r.pool.suspects.addLoss(r.req.Request)
 	}
 	return nil, nil
+}
+
+// serveRead applies the edits of a message "read", and sends the page that it selects.
+func (r *run) serveRead(ctx context.Context, c *conn, m *message) (err error) {
+	var page []byte
+	if r.req.Kind != kindQuery {
+		err = applyEdits(r.tx, m.Edits)
+	}
+	if err == nil {
+		page, err = serveRead(r.view, m)
+	}
+	switch {
+	case wire.CodeOf(err) == wire.Code_BAD_REQUEST:
+		return c.reportInvalid(r.req, err)
+	case err == nil:
+		c.send(ctx, page)
+	}
+	return err
 }
 
 // readState returns the keys that belong to apps, without their prefix.

@@ -42,7 +42,7 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 	}
 }
 
-// relayTask passes an app's outputs and checkpoints to the attempt, and returns the task's result.
+// relayTask passes an app's outputs and checkpoints to the attempt, serves its reads, and returns the task's result.
 func (p *Pool) relayTask(a *task.Attempt, req *request, x *exchange) ([]byte, error) {
 	defer x.close()
 	for {
@@ -53,6 +53,13 @@ func (p *Pool) relayTask(a *task.Attempt, req *request, x *exchange) ([]byte, er
 			return nil, wire.Errorf(wire.Code_TASK_LOST, "the app that ran attempt %d was lost", a.Number)
 		case err != nil:
 			return nil, err
+		case m.Type == "read":
+			page, err := serveRead(a, m)
+			if err != nil {
+				return nil, err
+			}
+			x.conn.send(a, page)
+			continue
 		case m.Type == "emit":
 			err = a.Emit(orNull(m.Value))
 		case m.Type == "checkpoint":

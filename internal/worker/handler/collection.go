@@ -206,3 +206,12 @@ func (tx *Tx) Clear(name string) error {
 	tx.over.drafts.remove(tx.over.base, name)
 	return nil
 }
+
+// DiscardItems drops the handler's changes of collections, so that it can begin again.
+func (tx *Tx) DiscardItems() {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if !tx.ended {
+		tx.over.drafts.own, tx.itemChanges, tx.itemBytes, tx.reads = nil, 0, 0, readBudget{}
+	}
+}

@@ -79,6 +79,7 @@ export class Connection {
       case 'run': return this.#dispatcher.startRun(message)
       case 'task': return this.#dispatcher.startTask(message)
       case 'ack': return this.#dispatcher.acknowledge(message.id, message.error)
+      case 'page': return this.#dispatcher.deliverPage(message.id, message)
       case 'cancel': return this.#dispatcher.cancel(message.id, 'the node no longer waits for the result')
       case 'nodes': return this.onNodes(message)
       case 'error': return this.terminate(`${message.code}: ${message.message}`, !['shutting_down', 'unavailable'].includes(message.code))

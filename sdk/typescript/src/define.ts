@@ -1,3 +1,4 @@
+import { Collection, type Readers, type Writers } from './collections.js'
 import { checkName } from './protocol.js'
 import { StateShape } from './state.js'
 
@@ -34,8 +35,10 @@ export interface TaskProgress<Checkpoint = unknown> {
   readonly checkpoint: Checkpoint | undefined
 }
 
-/** The session as a query sees it. */
-export interface View<S> {
+/** The session as a query sees it. It has a property for each of the collections in `C`. */
+export type View<S, C = {}> = ViewMembers<S> & Readers<C>
+
+export interface ViewMembers<S> {
   /** This run's own copy of the state. A query's changes to it are dropped. */
   readonly state: Readonly<S>
   /** The session's id, such as `cart:7`. */
@@ -51,7 +54,9 @@ export interface View<S> {
 }
 
 /** A transaction. Its effects are committed together when the handler returns, and dropped if it throws. */
-export interface Tx<S> extends View<S> {
+export type Tx<S, C = {}> = TxMembers<S> & Writers<C>
+
+export interface TxMembers<S> extends ViewMembers<S> {
   /** Change fields in place, or assign them. Assigning undefined deletes the key, so the default applies again. */
   readonly state: S
   readonly fence: Fence
@@ -68,8 +73,10 @@ export interface Tx<S> extends View<S> {
   close(): void
 }
 
-/** One attempt of a task. It runs beside the session, and has no access to the state. */
-export interface TaskContext<Checkpoint = any> {
+/** One attempt of a task. It runs beside the session, which may change between any two of its reads. */
+export type TaskContext<Checkpoint = any, S = unknown, C = {}> = TaskMembers<Checkpoint, S> & Readers<C>
+
+export interface TaskMembers<Checkpoint, S> {
   readonly session: string
   readonly key: string
   readonly identity: string
@@ -87,6 +94,8 @@ export interface TaskContext<Checkpoint = any> {
   emit(value: unknown): Promise<void>
   /** Saves progress for later attempts, and resolves when it is committed. */
   checkpoint(value: Checkpoint): Promise<void>
+  /** Resolves to a copy of the session's present state. */
+  state(): Promise<S>
 }
 
 /** The result of a task, or the error of its last attempt. */
@@ -113,9 +122,9 @@ export interface CallOptions {
   internal?: boolean
 }
 
-export interface TaskOptions<S, Result> {
+export interface TaskOptions<S, Result, C = {}> {
   /** Applies the outcome to the session, exactly once. If it throws, it is retried like an alarm, and then goes to `onFailure`. */
-  done?: (tx: Tx<S>, outcome: TaskOutcome<Result>) => unknown
+  done?: (tx: Tx<S, C>, outcome: TaskOutcome<Result>) => unknown
   /** The default is 5. */
   attempts?: number
   /** The time limit of one attempt. The default is ten minutes. */
@@ -128,16 +137,16 @@ export interface TaskOptions<S, Result> {
 // it, and so infers the type of `tx.state`.
 export type Handler<Context, Input, Reply> = { (context: Context, input: Input): Reply; readonly internal?: boolean; readonly schema?: Schema<any, any> }
 export type Validated<Context, Input, Parsed, Reply> = { (context: Context, input: Parsed): Reply; readonly internal?: boolean; readonly schema: Schema<Input, Parsed> }
-export type Task<S, Input, Result> = { (task: TaskContext, input: Input): Result | Promise<Result>; readonly options?: TaskOptions<S, Result> }
+export type Task<S, Input, Result, C = {}> = { (task: TaskContext<any, S, C>, input: Input): Result | Promise<Result>; readonly options?: TaskOptions<S, Result, C> }
 
 /** Declares a handler that may change the session. Input that the schema rejects fails with `bad_payload`. */
-export function call<S, Input, Parsed, Reply>(schema: Schema<Input, Parsed>, handler: (tx: Tx<S>, input: Parsed) => Reply, options?: CallOptions): Validated<Tx<S>, Input, Parsed, Reply>
-export function call<S, Input = void, Reply = void>(handler: (tx: Tx<S>, input: Input) => Reply, options?: CallOptions): Handler<Tx<S>, Input, Reply>
+export function call<S, Input, Parsed, Reply, C = {}>(schema: Schema<Input, Parsed>, handler: (tx: Tx<S, C>, input: Parsed) => Reply, options?: CallOptions): Validated<Tx<S, C>, Input, Parsed, Reply>
+export function call<S, Input = void, Reply = void, C = {}>(handler: (tx: Tx<S, C>, input: Input) => Reply, options?: CallOptions): Handler<Tx<S, C>, Input, Reply>
 export function call(...args: unknown[]): unknown { return declareHandler(args) }
 
 /** Declares a handler that only reads. Input that the schema rejects fails with `bad_payload`. */
-export function query<S, Input, Parsed, Reply>(schema: Schema<Input, Parsed>, handler: (view: View<S>, input: Parsed) => Reply, options?: CallOptions): Validated<View<S>, Input, Parsed, Reply>
-export function query<S, Input = void, Reply = void>(handler: (view: View<S>, input: Input) => Reply, options?: CallOptions): Handler<View<S>, Input, Reply>
+export function query<S, Input, Parsed, Reply, C = {}>(schema: Schema<Input, Parsed>, handler: (view: View<S, C>, input: Parsed) => Reply, options?: CallOptions): Validated<View<S, C>, Input, Parsed, Reply>
+export function query<S, Input = void, Reply = void, C = {}>(handler: (view: View<S, C>, input: Input) => Reply, options?: CallOptions): Handler<View<S, C>, Input, Reply>
 export function query(...args: unknown[]): unknown { return declareHandler(args) }
 
 function declareHandler(args: unknown[]): unknown {
@@ -151,39 +160,43 @@ function declareHandler(args: unknown[]): unknown {
 }
 
 /** Declares slow work that a handler starts with `tx.startTask`. It runs at least once. */
-export function task<S, Input, Result>(run: (task: TaskContext, input: Input) => Result | Promise<Result>, options: TaskOptions<S, Result> = {}): Task<S, Input, Result> {
+export function task<S, Input, Result, C = {}>(run: (task: TaskContext<any, S, C>, input: Input) => Result | Promise<Result>, options: TaskOptions<S, Result, C> = {}): Task<S, Input, Result, C> {
   return Object.assign(run.bind(undefined), { options })
 }
 
 type Handlers<Context> = Record<string, Handler<Context, any, unknown>>
 
-export interface Definition<S, Calls, Queries> {
+export interface Definition<S, Calls, Queries, C> {
   /** The fields of the state, with their defaults. Each field is one key of the session, and holds JSON. */
   state?: S
-  calls?: Calls & Handlers<Tx<NoInfer<S>>>
-  queries?: Queries & Handlers<View<NoInfer<S>>>
-  alarms?: Handlers<Tx<NoInfer<S>>>
-  tasks?: Record<string, Task<NoInfer<S>, any, any>>
+  /** Lists and maps, for what is too large for the state. Each is a property of `tx`, `view` and a task's context. */
+  collections?: C
+  calls?: Calls & Handlers<Tx<NoInfer<S>, NoInfer<C>>>
+  queries?: Queries & Handlers<View<NoInfer<S>, NoInfer<C>>>
+  alarms?: Handlers<Tx<NoInfer<S>, NoInfer<C>>>
+  tasks?: Record<string, Task<NoInfer<S>, any, any, NoInfer<C>>>
   /**
    * Runs once for an alarm or a `done` handler that has failed six times, or permanently. Without this hook, or if it
    * throws, the session keeps the alarm or result until an operator retries or discards it.
    */
-  onFailure?: (tx: Tx<NoInfer<S>>, failure: FailedWork) => unknown
+  onFailure?: (tx: Tx<NoInfer<S>, NoInfer<C>>, failure: FailedWork) => unknown
 }
 
 /** The result of `defineSession`. Pass it to `serve`, and its type to `client.session`. */
-export class SessionType<S = any, Calls = any, Queries = any> {
+export class SessionType<S = any, Calls = any, Queries = any, C = any> {
   /** Exists only for the compiler. */
-  declare readonly types: { state: S; calls: Calls; queries: Queries }
+  declare readonly types: { state: S; calls: Calls; queries: Queries; collections: C }
   readonly shape: StateShape
+  readonly collections: ReadonlyMap<string, Collection>
   readonly calls: ReadonlyMap<string, Handler<Tx<any>, any, unknown>>
   readonly queries: ReadonlyMap<string, Handler<View<any>, any, unknown>>
   readonly alarms: ReadonlyMap<string, Handler<Tx<any>, any, unknown>>
   readonly tasks: ReadonlyMap<string, Task<any, any, any>>
   readonly onFailure: ((tx: Tx<any>, failure: FailedWork) => unknown) | undefined
 
-  constructor(definition: Definition<any, unknown, unknown>) {
+  constructor(definition: Definition<any, unknown, unknown, any>) {
     this.shape = new StateShape(definition.state ?? {})
+    this.collections = indexCollections(definition.collections)
     this.calls = indexHandlers('call', definition.calls)
     this.queries = indexHandlers('query', definition.queries)
     this.alarms = indexHandlers('alarm', definition.alarms)
@@ -196,6 +209,20 @@ export class SessionType<S = any, Calls = any, Queries = any> {
   }
 }
 
+// The members of Tx and TaskContext.
+const reservedNames = new Set(('state session identity traceparent signal task fence push setAlarm cancelAlarm startTask cancelTask close ' +
+  'key attempt idempotencyKey resume emit checkpoint').split(' '))
+
+function indexCollections(collections: Record<string, Collection> = {}): Map<string, Collection> {
+  for (const [name, collection] of Object.entries(collections)) {
+    checkName('collection', name)
+    if (name.length > 60) throw new TypeError(`the name of the collection "${name}" exceeds 60 characters`)
+    if (reservedNames.has(name)) throw new TypeError(`"${name}" is a member of tx or of a task's context: rename the collection`)
+    if (!(collection instanceof Collection)) throw new TypeError(`the collection "${name}" is not a result of list() or map()`)
+  }
+  return new Map(Object.entries(collections))
+}
+
 function indexHandlers<H>(noun: string, handlers: Record<string, H> = {}): Map<string, H> {
   for (const [name, handler] of Object.entries(handlers)) {
     checkName(noun, name)
@@ -205,6 +232,6 @@ function indexHandlers<H>(noun: string, handlers: Record<string, H> = {}): Map<s
 }
 
 /** Declares a type of session. It throws a TypeError for an invalid name, or a default that is not JSON. */
-export function defineSession<S extends object = {}, Calls = {}, Queries = {}>(definition: Definition<S, Calls, Queries>): SessionType<S, Calls, Queries> {
+export function defineSession<S extends object = {}, Calls = {}, Queries = {}, C extends Record<string, Collection> = {}>(definition: Definition<S, Calls, Queries, C>): SessionType<S, Calls, Queries, C> {
   return new SessionType(definition)
 }

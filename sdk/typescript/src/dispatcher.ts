@@ -1,10 +1,11 @@
-import { runAttempt } from './attempt.js'
+import { type Reporter, runAttempt } from './attempt.js'
 import { applyChanges, type State, type StateCache, toState } from './cache.js'
 import { Cancellation } from './cancellation.js'
 import type { SessionType } from './define.js'
+import type { Fetch } from './edits.js'
 import { AppError, toFailure } from './errors.js'
 import type { Outbox } from './outbox.js'
-import { type Failure, maxMessageBytes, type RunMessage, type TaskMessage } from './protocol.js'
+import { type Failure, maxMessageBytes, type Page, type RunMessage, type TaskMessage } from './protocol.js'
 import { encodeResult, runHandler } from './run.js'
 import type { Logger } from './serve.js'
 
@@ -20,7 +21,8 @@ export interface Runtime {
 /** Executes the runs and tasks of one connection. */
 export class Dispatcher {
   readonly #active = new Map<number, Cancellation>()
-  readonly #pendingAcks = new Map<number, (error?: Error) => void>()
+  // A run or a task waits for at most one ack or page.
+  readonly #pending = new Map<number, (error?: Error, page?: Page) => void>()
 
   /** `onIdle` is called whenever the last active run or task ends. */
   constructor(private readonly runtime: Runtime, private readonly outbox: Outbox, private readonly onIdle: () => void) {}
@@ -45,24 +47,24 @@ export class Dispatcher {
     const { id } = message
     const cancellation = new Cancellation()
     this.#active.set(id, cancellation)
-    runAttempt(this.#typeOf(message), message, cancellation, (type, value) => new Promise((resolve, reject) => {
-      this.#pendingAcks.set(id, error => error ? reject(error) : resolve())
-      this.outbox.send(`{"type":"${type}","id":${id},"value":${value}}`)
-    })).then(
+    const report: Reporter = async (type, value) => void await this.#ask(id, `{"type":"${type}","id":${id},"value":${value}}`)
+    runAttempt(this.#typeOf(message), message, cancellation, report, this.#fetchFor(id, cancellation)).then(
       reply => this.#succeed(message, `{"type":"result","id":${id},"reply":${reply ?? null}}`),
       thrown => this.#fail(message, thrown))
   }
 
   acknowledge(id: number, failure: Failure | undefined): void {
-    this.#settleAck(id, failure && new AppError(failure.code, failure.message))
+    this.#settle(id, failure && new AppError(failure.code, failure.message))
   }
+
+  deliverPage(id: number, page: Page): void { this.#settle(id, undefined, page) }
 
   cancel(id: number, why: string): void {
     const cancellation = this.#active.get(id)
-    if (!cancellation) return
+    if (!cancellation) return void this.#pending.delete(id) // a read that the handler did not await
     this.#end(id)
     cancellation.cancel(why)
-    if (this.#pendingAcks.has(id)) this.#settleAck(id, cancellation.signal.reason)
+    if (this.#pending.has(id)) this.#settle(id, cancellation.signal.reason)
   }
 
   cancelAll(why: string): void {
@@ -75,7 +77,7 @@ export class Dispatcher {
       this.#fail(run, new Error(`this app does not have the type of the session ${run.session}`))
       return onEnd?.()
     }
-    runHandler(type, run, state, cancellation, outcome => {
+    runHandler(type, run, state, cancellation, this.#fetchFor(run.id, cancellation), outcome => {
       if (!outcome.ok) this.#fail(run, outcome.thrown)
       else if (this.#succeed(run, encodeResult(run.id, outcome)) && outcome.changes.size > 0 && run.next) {
         this.runtime.cache.set(run.session, run.next, applyChanges(state, outcome.changes))
@@ -125,10 +127,25 @@ export class Dispatcher {
     if (this.idle) this.onIdle()
   }
 
-  #settleAck(id: number, error: Error | undefined): void {
-    const settle = this.#pendingAcks.get(id)
-    this.#pendingAcks.delete(id)
-    settle?.(error)
+  #fetchFor(id: number, cancellation: Cancellation): Fetch {
+    return (selection, edits) => {
+      if (cancellation.cancelled) throw cancellation.signal.reason
+      return this.#ask(id, `{"type":"read","id":${id},"select":${JSON.stringify(selection)}${edits.length > 0 ? `,"edits":[${edits}]` : ''}}`)
+    }
+  }
+
+  // Sends a message, and waits for the node's ack or page.
+  #ask(id: number, message: string): Promise<Page> {
+    return new Promise((resolve, reject) => {
+      this.#pending.set(id, (error, page = {}) => error ? reject(error) : resolve(page))
+      this.outbox.send(message)
+    })
+  }
+
+  #settle(id: number, error: Error | undefined, page?: Page): void {
+    const settle = this.#pending.get(id)
+    this.#pending.delete(id)
+    settle?.(error, page)
   }
 
   #typeOf({ session }: { session: string }): SessionType | undefined {

@@ -1,3 +1,5 @@
+export { list, map } from './collections.js'
+export type { Collection, ListPage, ListReader, ListWriter, MapPage, MapReader, MapWriter, Range, Span } from './collections.js'
 export { call, defineSession, query, task } from './define.js'
 export type { FailedWork, Fence, Schema, SessionType, TaskContext, TaskOutcome, TaskProgress, Tx, View } from './define.js'
 export { AppError, PermanentError } from './errors.js'

@@ -18,6 +18,7 @@ export interface RunMessage extends Work {
   next?: string
   state?: Record<string, unknown>
   tasks?: TaskEntry[]
+  lists?: Record<string, number>
   isolate?: boolean
 }
 
@@ -25,12 +26,31 @@ export interface TaskMessage extends Work { type: 'task'; attempt: number; check
 
 export interface NodesMessage { type: 'nodes'; self: string; nodes?: { name: string; url: string }[] }
 
+/** What a message `read` of the app selects. */
+export interface Selection {
+  list?: string
+  map?: string
+  state?: true
+  bytes?: true
+  number?: number
+  key?: string
+  prefix?: string | undefined
+  after?: number | string | undefined
+  before?: number | undefined
+  reverse?: true | undefined
+  limit?: number
+}
+
+export interface PageItem { number?: number; key?: string; value?: unknown; bytes?: string }
+export interface Page { items?: PageItem[]; more?: boolean; count?: number; last?: number; state?: Record<string, unknown> }
+
 export type NodeMessage =
   | RunMessage
   | TaskMessage
   | NodesMessage
   | { type: 'cancel'; id: number }
   | { type: 'ack'; id: number; error?: Failure }
+  | { type: 'page'; id: number } & Page
   | { type: 'drained' }
   | { type: 'error'; code: string; message: string }
 

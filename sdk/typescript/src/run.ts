@@ -1,6 +1,7 @@
 import type { Changes, State } from './cache.js'
 import type { Cancellation } from './cancellation.js'
 import type { Handler, Issue, SessionType, TaskOutcome, Tx, Validation } from './define.js'
+import { Edits, type Fetch } from './edits.js'
 import { AppError } from './errors.js'
 import { encode } from './json.js'
 import type { Failure, RunMessage } from './protocol.js'
@@ -18,11 +19,13 @@ const noChanges: Changes = new Map()
  * Runs a handler on its own copy of `base`, and passes the outcome to `finish`, once. If schema and handler
  * are synchronous, that happens before runHandler returns, and no promise is created.
  */
-export function runHandler(type: SessionType, run: RunMessage, base: State, cancellation: Cancellation, finish: (outcome: Outcome) => void): void {
+export function runHandler(type: SessionType, run: RunMessage, base: State, cancellation: Cancellation, fetch: Fetch, finish: (outcome: Outcome) => void): void {
   const draft = new Draft(base)
   const effects: Effects = {}
+  const edits = type.collections.size > 0 ? new Edits(fetch) : undefined
   const fail = (thrown: unknown) => {
     draft.end()
+    edits?.end()
     finish({ ok: false, thrown })
   }
   const succeed = (value: unknown) => {
@@ -33,12 +36,13 @@ export function runHandler(type: SessionType, run: RunMessage, base: State, canc
       return fail(thrown)
     }
     draft.end()
+    if (edits) effects.edits = edits.end()
     finish(outcome)
   }
 
   let value: unknown
   try {
-    value = invoke(type, run, new Transaction(type, run, draft, effects, cancellation))
+    value = invoke(type, run, new Transaction(type, run, draft, effects, cancellation, edits))
   } catch (thrown) {
     return fail(thrown)
   }
@@ -113,6 +117,7 @@ export function encodeResult(id: number, { reply, changes, effects }: Success): 
   }
   if (put) text += `,"put":{${put}}`
   if (deleted) text += `,"delete":[${deleted}]`
+  if (effects.edits?.length) text += `,"edits":[${effects.edits}]`
   if (effects.pushes) text += `,"pushes":[${effects.pushes}]`
   if (effects.alarms) text += `,"alarms":[${effects.alarms}]`
   if (effects.tasks) text += `,"tasks":[${effects.tasks}]`

@@ -4,12 +4,15 @@ import { runAttempt } from './attempt.js'
 import { applyChanges, type State } from './cache.js'
 import { Cancellation } from './cancellation.js'
 import { type Arguments, BatonError, type Calls, type Queries, type Reply } from './client.js'
+import type { Collection, ListPage, MapPage } from './collections.js'
 import type { SessionType } from './define.js'
+import type { Fetch } from './edits.js'
 import { AppError, toFailure } from './errors.js'
 import { decode, encode } from './json.js'
 import type { Failure, RunMessage } from './protocol.js'
 import { type Outcome, runHandler, type Success } from './run.js'
 import { Draft } from './state.js'
+import { TestItems } from './test-items.js'
 
 export interface TestOptions<S> {
   /** The default is `test:1`. */
@@ -31,6 +34,8 @@ interface TaskRecord extends TestTask { request: string; emitted: number; cancel
 
 type Request = Pick<RunMessage, 'kind' | 'name' | 'input' | 'identity' | 'key' | 'error' | 'task' | 'request'>
 
+type ItemsOf<C> = C extends Collection<'list', infer T> ? ListPage<T>['items'] : C extends Collection<'map', infer T> ? MapPage<T>['items'] : never
+
 // How often a node runs a failing alarm or `done` handler.
 const maxRuns = 6
 
@@ -47,6 +52,7 @@ export class TestSession<T extends SessionType> {
   readonly #id: string
   readonly #identity: string | undefined
   #state: State = new Map()
+  #items = new TestItems()
   #alarms: AlarmRecord[] = []
   #tasks: TaskRecord[] = []
   #closed = false
@@ -62,6 +68,13 @@ export class TestSession<T extends SessionType> {
 
   /** A copy of the committed state. */
   get state(): T['types']['state'] { return { ...this.#type.shape.createObject(new Draft(this.#state)) } }
+  /** Returns a copy of all committed items of a collection, in order. */
+  items<Name extends keyof T['types']['collections'] & string>(name: Name): ItemsOf<T['types']['collections'][Name]> {
+    if (!this.#type.collections.has(name)) throw new TypeError(`no collection "${name}"`)
+    return this.#items.all(name).map(({ bytes, value, ...place }) =>
+      ({ ...place, value: bytes === undefined ? structuredClone(value) : new Uint8Array(Buffer.from(bytes, 'base64')) })) as any
+  }
+
   /** The alarms that are set, earliest first. `dueMs` counts from the creation of the session. */
   get alarms(): TestAlarm[] { return this.#alarms.map(({ request, ...alarm }) => structuredClone(alarm)) }
   /** The tasks that have been started, and have not ended. */
@@ -126,7 +139,7 @@ export class TestSession<T extends SessionType> {
           if (kind === 'checkpoint') return void Object.assign(task, { checkpoint: decode(text), outputs: task.emitted })
           output({ value: decode(text) })
           task.emitted++
-        }))
+        }, async selection => selection.state ? { state: this.state } : this.#items.read(selection)))
         error = undefined
       } catch (thrown) {
         error = toFailure(thrown)
@@ -169,14 +182,28 @@ export class TestSession<T extends SessionType> {
     const reply = this.#lastRun.then(async () => {
       if (this.#closed) throw new BatonError('unknown_session', 'the session was closed')
       const tasks = this.tasks.map(task => request.kind === 'query' ? task : { ...task, checkpoint: undefined })
+      const items = new TestItems(this.#items)
       const run: RunMessage = {
-        ...request, type: 'run', id: 0, session: this.#id, input, version: '', tasks,
+        ...request, type: 'run', id: 0, session: this.#id, input, version: '', tasks, lists: items.lists,
         identity: request.identity ?? this.#identity, epoch: '1', request: request.request ?? newKey(),
       }
-      const outcome = await new Promise<Outcome>(resolve => runHandler(this.#type, run, this.#state, new Cancellation(), resolve))
+      const outcome = await new Promise<Outcome>((resolve, reject) => {
+        const fetch: Fetch = async (selection, edits) => {
+          try {
+            items.apply(edits)
+          } catch (refusal) {
+            reject(refusal) // A node ends the run, whatever the handler does.
+            throw refusal
+          }
+          return items.read(selection)
+        }
+        runHandler(this.#type, run, this.#state, new Cancellation(), fetch, resolve)
+      })
       if (!outcome.ok) throw toClientError(outcome.thrown)
+      items.apply(outcome.effects.edits ?? [])
       const tasksAfter = this.#changeTasks(outcome.effects.tasks ?? [])
       beforeCommit?.()
+      this.#items = items
       this.#commit(outcome, tasksAfter)
       return decode(outcome.reply) ?? null
     })

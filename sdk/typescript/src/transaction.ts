@@ -1,14 +1,16 @@
 import type { Cancellation } from './cancellation.js'
-import type { Fence, SessionType, TaskProgress, Tx } from './define.js'
+import { addCollections } from './collections.js'
+import type { Fence, SessionType, TaskProgress, TxMembers } from './define.js'
+import type { Edits } from './edits.js'
 import { encode } from './json.js'
 import { checkName, type RunMessage, type TaskEntry } from './protocol.js'
 import type { Draft } from './state.js'
 
 /** The effects of a run other than changes of state. The lists hold JSON texts, as `result` carries them. */
-export interface Effects { pushes?: string[]; alarms?: string[]; tasks?: string[]; close?: true }
+export interface Effects { edits?: readonly string[]; pushes?: string[]; alarms?: string[]; tasks?: string[]; close?: true }
 
 /** The `tx` of a handler. It encodes values at once, so later changes to them have no effect. */
-export class Transaction implements Tx<object> {
+export class Transaction implements TxMembers<object> {
   readonly #type: SessionType
   readonly #run: RunMessage
   readonly #draft: Draft
@@ -17,13 +19,19 @@ export class Transaction implements Tx<object> {
   #state: object | undefined
   #tasks: readonly TaskEntry[] | undefined // includes this run's starts and cancellations
 
-  constructor(type: SessionType, run: RunMessage, draft: Draft, effects: Effects, cancellation: Cancellation) {
+  constructor(type: SessionType, run: RunMessage, draft: Draft, effects: Effects, cancellation: Cancellation, edits: Edits | undefined) {
     this.#type = type
     this.#run = run
     this.#draft = draft
     this.#effects = effects
     this.#cancellation = cancellation
     this.#tasks = run.tasks
+    if (!edits) return
+    const edit = (text: string) => {
+      this.#checkWritable()
+      edits.add(text)
+    }
+    addCollections(this, type.collections, { edit, read: (selection, convert) => edits.read(selection, convert) }, run.lists)
   }
 
   get state(): object { return this.#state ??= this.#type.shape.createObject(this.#draft) }

@@ -1,5 +1,5 @@
 // Type tests: this file is compiled, and never runs.
-import { call, defineSession, query, serve, task } from 'baton-sdk'
+import { call, defineSession, list, map, query, serve, task } from 'baton-sdk'
 import { connect } from 'baton-sdk/client'
 import { testSession } from 'baton-sdk/testing'
 import { z } from 'zod'
@@ -75,3 +75,37 @@ await untyped.query('anything')
 const tested = testSession(cart, { state: { paid: true } })
 expectType<number>()(await tested.call('add', { sku: 'tea' }))
 expectType<Item[]>()(tested.state.items)
+
+const chat = defineSession({
+  state: { title: '' },
+  collections: { messages: list<Item>(), blobs: map.ofBytes() },
+  calls: {
+    say: call(Item, (tx, item) => tx.messages.append(item)),
+    store: (tx, key: string) => {
+      // @ts-expect-error: not bytes
+      tx.blobs.set(key, 'text')
+      // @ts-expect-error: not a list
+      tx.blobs.append(new Uint8Array())
+    },
+  },
+  queries: {
+    history: query((view, before?: number) => view.messages.read({ before, limit: 50, reverse: true })),
+    first: query(z.null(), async view => {
+      // @ts-expect-error: a query cannot append
+      view.messages.append({ sku: '', count: 1 })
+      expectType<Uint8Array | undefined>()(await view.blobs.get('a'))
+    }),
+  },
+  tasks: {
+    answer: task(async t => {
+      expectType<string>()((await t.state()).title)
+      return (await t.messages.get(1))!
+    }, { done(tx, { result }) { if (result) tx.messages.append(result) } }),
+  },
+})
+
+expectType<number>()(await connect().session<typeof chat>('chat:1').call('say', { sku: 'tea' }))
+expectType<Item | undefined>()((await connect().session<typeof chat>('chat:1').query('history')).items[0]?.value)
+expectType<{ number: number; value: Item }[]>()(testSession(chat).items('messages'))
+
+defineSession({ collections: { notes: list<string>() }, calls: { add: call(z.string(), (tx, note) => expectType<number>()(tx.notes.append(note))) } })

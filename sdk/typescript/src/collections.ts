@@ -1,0 +1,200 @@
+import { encode } from './json.js'
+import type { Page, PageItem, Selection } from './protocol.js'
+
+/** The declaration of a collection: the result of `list` or `map`. */
+export class Collection<Kind extends 'list' | 'map' = 'list' | 'map', T = any> {
+  /** Exists only for the compiler. */
+  declare readonly item: T
+  constructor(readonly kind: Kind, readonly holdsBytes: boolean) {}
+}
+
+/** Declares a list of JSON values. Its items are numbered from 1; it grows at its end, and shrinks at its start. */
+export function list<T = any>(): Collection<'list', T> { return new Collection('list', false) }
+/** Declares a list of byte arrays. */
+list.ofBytes = (): Collection<'list', Uint8Array> => new Collection('list', true)
+
+/** Declares a map of JSON values. Its items are ordered by their keys, which have 1 to 1024 bytes of UTF-8. */
+export function map<T = any>(): Collection<'map', T> { return new Collection('map', false) }
+/** Declares a map of byte arrays. */
+map.ofBytes = (): Collection<'map', Uint8Array> => new Collection('map', true)
+
+/** Selects items of a list. */
+export interface Span {
+  /** Only higher numbers. */
+  after?: number | undefined
+  /** Only lower numbers. */
+  before?: number | undefined
+  /** The most items to return: 1 to 1,000, which is the default. A page also ends before it exceeds 512 KiB. */
+  limit?: number | undefined
+  /** Begins with the highest number. */
+  reverse?: boolean | undefined
+}
+
+/** Selects items of a map. */
+export interface Range {
+  /** Only keys that begin with it. */
+  prefix?: string | undefined
+  /** Only greater keys. */
+  after?: string | undefined
+  /** As in `Span`. */
+  limit?: number | undefined
+}
+
+/** If `more` is true, pass the number of the last item as `after` to get the next page, or as `before` in reverse. */
+export interface ListPage<T> { items: { number: number; value: T }[]; more: boolean }
+/** If `more` is true, pass the key of the last item as `after` to get the next page. */
+export interface MapPage<T> { items: { key: string; value: T }[]; more: boolean }
+
+export interface ListReader<T> {
+  read(span?: Span): Promise<ListPage<T>>
+  get(number: number): Promise<T | undefined>
+  /** Resolves to the number of items. */
+  size(): Promise<number>
+  /** Resolves to the number of the last item that was appended, or 0. */
+  last(): Promise<number>
+}
+
+/** Writes take effect with the transaction, and its later reads see them. A write that the node refuses fails the request. */
+export interface ListWriter<T> extends ListReader<T> {
+  /** Adds an item to the end, and returns its number. */
+  append(value: T): number
+  /** Replaces an item. The request fails with `bad_key` if the list does not have it. */
+  set(number: number, value: T): void
+  /** Removes the items with numbers up to `number`: at most 1,000 of them, and it stops once they have 4 MiB. */
+  trim(number: number): void
+  /** Removes all items, however many there are. The next item gets the number 1. */
+  clear(): void
+}
+
+export interface MapReader<T> {
+  read(range?: Range): Promise<MapPage<T>>
+  get(key: string): Promise<T | undefined>
+  /** Resolves to the number of items. */
+  size(): Promise<number>
+}
+
+/** See `ListWriter` for when writes take effect. */
+export interface MapWriter<T> extends MapReader<T> {
+  set(key: string, value: T): void
+  delete(key: string): void
+  /** Removes all items, however many there are. */
+  clear(): void
+}
+
+export type Readers<C> = { readonly [Name in keyof C & string]: C[Name] extends Collection<'list', infer T> ? ListReader<T> : C[Name] extends Collection<'map', infer T> ? MapReader<T> : never }
+export type Writers<C> = { readonly [Name in keyof C & string]: C[Name] extends Collection<'list', infer T> ? ListWriter<T> : C[Name] extends Collection<'map', infer T> ? MapWriter<T> : never }
+
+/** Connects the collections of one run, or of one attempt of a task, to their node. */
+export interface Channel {
+  /** Records an edit, given as JSON text. */
+  edit(text: string): void
+  /** Resolves to `convert` of the selected page. */
+  read<T>(selection: Selection, convert: (page: Page) => T): Promise<T>
+}
+
+/** Gives `context` a property for each collection. `lists` has the number of the last item of each list. */
+export function addCollections(context: object, collections: ReadonlyMap<string, Collection>, channel: Channel, lists: Record<string, number> = {}): void {
+  for (const [name, { kind, holdsBytes }] of collections) {
+    const items = new Items({ [kind]: name }, holdsBytes, channel)
+    Object.defineProperty(context, name, { value: kind === 'map' ? new ItemMap(items) : new ItemList(items, Object.hasOwn(lists, name) ? lists[name]! : 0) })
+  }
+}
+
+const maxPageItems = 1000
+
+/** The messages that lists and maps have in common. */
+class Items {
+  constructor(private readonly target: Pick<Selection, 'list' | 'map'>, private readonly holdsBytes: boolean, private readonly channel: Channel) {}
+
+  edit(op: string, fields?: object): void { this.channel.edit(JSON.stringify({ op, ...this.target, ...fields })) }
+
+  store(op: string, fields: object, value: unknown): void {
+    const subject = `the item of ${this.target.list ?? this.target.map}`
+    if (this.holdsBytes) {
+      if (!(value instanceof Uint8Array)) throw new TypeError(`${subject} is not a Uint8Array`)
+      return this.edit(op, { ...fields, bytes: Buffer.from(value.buffer, value.byteOffset, value.length).toString('base64') })
+    }
+    if (value instanceof Uint8Array) throw new TypeError(`${subject} is not JSON: declare the collection with ofBytes()`)
+    this.channel.edit(`${JSON.stringify({ op, ...this.target, ...fields }).slice(0, -1)},"value":${encode(value, subject) ?? null}}`)
+  }
+
+  describe(field: 'count' | 'last'): Promise<number> { return this.channel.read(this.target, page => page[field] ?? 0) }
+
+  get(fields: Selection): Promise<any> { return this.#select(fields, ({ items }) => items?.[0] && this.#decode(items[0])) }
+
+  read(fields: Selection, limit = maxPageItems): Promise<{ items: any[]; more: boolean }> {
+    if (!(checkInteger('limit', limit) > 0)) throw new RangeError('limit must be positive')
+    return this.#select({ ...fields, limit: Math.min(limit, maxPageItems) }, ({ items = [], more = false }) => ({
+      items: items.map(item => this.target.list ? { number: item.number, value: this.#decode(item) } : { key: item.key, value: this.#decode(item) }),
+      more,
+    }))
+  }
+
+  #select<T>(fields: Selection, convert: (page: Page) => T): Promise<T> {
+    return this.channel.read({ ...this.target, ...fields, ...this.holdsBytes && { bytes: true } }, convert)
+  }
+
+  // The copy leaves the pool that small Buffers share.
+  #decode(item: PageItem): unknown { return this.holdsBytes ? new Uint8Array(Buffer.from(item.bytes!, 'base64')) : item.value }
+}
+
+class ItemList implements ListWriter<unknown> {
+  readonly #items: Items
+  #last: number
+
+  constructor(items: Items, last: number) {
+    this.#items = items
+    this.#last = last
+  }
+
+  read({ after, before, limit, reverse }: Span = {}) {
+    const bound = (noun: string, n: number | undefined) => n == null ? undefined : checkInteger(noun, n)
+    return this.#items.read({ after: bound('after', after), before: bound('before', before), reverse: reverse ? true : undefined }, limit)
+  }
+
+  get(number: number) { return this.#items.get({ number: checkInteger('number', number) }) }
+  size() { return this.#items.describe('count') }
+  last() { return this.#items.describe('last') }
+  set(number: number, value: unknown) { this.#items.store('set', { number: checkInteger('number', number) }, value) }
+
+  append(value: unknown): number {
+    this.#items.store('append', {}, value)
+    return ++this.#last
+  }
+
+  trim(number: number): void { this.#items.edit('trim', { number: checkInteger('number', number) }) }
+
+  clear(): void {
+    this.#items.edit('clear')
+    this.#last = 0
+  }
+}
+
+class ItemMap implements MapWriter<unknown> {
+  readonly #items: Items
+
+  constructor(items: Items) { this.#items = items }
+
+  read({ prefix, after, limit }: Range = {}) {
+    return this.#items.read({ prefix: prefix ? checkKey(prefix) : undefined, after: after ? checkKey(after) : undefined }, limit)
+  }
+
+  get(key: string) { return this.#items.get({ key: checkKey(key) }) }
+  size() { return this.#items.describe('count') }
+  set(key: string, value: unknown) { this.#items.store('set', { key: checkKey(key) }, value) }
+  delete(key: string) { this.#items.edit('delete', { key: checkKey(key) }) }
+  clear() { this.#items.edit('clear') }
+}
+
+/** Returns 0 for a negative number, which lies before all items. */
+function checkInteger(noun: string, n: number): number {
+  if (!Number.isSafeInteger(n)) throw new TypeError(`${noun} must be an integer, not ${n}`)
+  return Math.max(n, 0)
+}
+
+function checkKey(key: string): string {
+  if (typeof key !== 'string' || key === '' || Buffer.byteLength(key) > 1024 || /\p{Surrogate}/u.test(key)) {
+    throw new TypeError('a key is a string of 1 to 1024 bytes of UTF-8')
+  }
+  return key
+}
