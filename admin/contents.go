@@ -3,15 +3,16 @@ package admin
 // SessionKeysMax bounds the keys that SessionContents lists. ReadSession lists all keys.
 const SessionKeysMax = 200
 
-// SessionContents lists the keys, alarms and tasks of a session, each sorted by name. It has names
+// SessionContents lists the keys, collections, alarms and tasks of a session, each sorted by name. It has names
 // and sizes but no values, so reading it is not recorded as an operator's act. The keys and alarms
-// of an app have the prefix "baton.app/".
+// of an app have the prefix "baton.app/", and its collections "app:".
 type SessionContents struct {
-	Keys     []KeySize     `json:"keys"`      // the first SessionKeysMax
-	KeyCount int           `json:"key_count"` // of all keys
-	Alarms   []AlarmInfo   `json:"alarms"`
-	Tasks    []TaskInfo    `json:"tasks"`
-	Failures []FailureInfo `json:"failures"`
+	Keys        []KeySize        `json:"keys"`      // the first SessionKeysMax
+	KeyCount    int              `json:"key_count"` // of all keys
+	Collections []CollectionInfo `json:"collections"`
+	Alarms      []AlarmInfo      `json:"alarms"`
+	Tasks       []TaskInfo       `json:"tasks"`
+	Failures    []FailureInfo    `json:"failures"`
 }
 
 // KeySize is a key of a session, and the size of its value.

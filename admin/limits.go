@@ -8,6 +8,8 @@ type Limits struct {
 	ByteBudget ByteBudget `json:"byte_budget"`
 	DiskBudget ByteBudget `json:"disk_budget"`
 	LeaseUS    int64      `json:"lease_us"` // how long a lease lasts
+	// SessionItems bounds the items in the collections of each session, in bytes.
+	SessionItems uint64 `json:"session_items"`
 	// Identity bounds each user, by the name that the authorization returned, and Address each
 	// client address: an IPv4 address, or the first 64 bits of an IPv6 address.
 	Identity Quota `json:"identity"`
@@ -37,6 +39,8 @@ type LimitsChange struct {
 	ByteBudget uint64 `json:"byte_budget,omitempty"` // in bytes
 	DiskBudget uint64 `json:"disk_budget,omitempty"` // in bytes
 	LeaseUS    int64  `json:"lease_us,omitempty"`    // 200 ms to 5 s
+	// SessionItems is in bytes. A session that has more can only shrink.
+	SessionItems uint64 `json:"session_items,omitempty"`
 	// Identity and Address replace quotas; nil: unchanged.
 	Identity *Quota `json:"identity,omitempty"`
 	Address  *Quota `json:"address,omitempty"`

@@ -47,6 +47,7 @@ var (
 	MethodSession         = Method[SessionRef, SessionInfo]{Path: "/v1/sessions/show"}
 	MethodExplain         = Method[SessionRef, Explanation]{Path: "/v1/sessions/explain"}
 	MethodReadSession     = Method[ReadRequest, SessionContent]{Path: "/v1/sessions/read"}
+	MethodReadItems       = Method[ItemsRequest, ItemPage]{Path: "/v1/sessions/items"}
 	MethodCloseSession    = Method[SessionAct, struct{}]{Path: "/v1/sessions/close", Leader: true, Once: true}
 	MethodRetryFailures   = Method[FailureRequest, []FailureOutcome]{Path: "/v1/sessions/retry", Once: true}
 	MethodDiscardFailures = Method[FailureRequest, []FailureOutcome]{Path: "/v1/sessions/discard", Once: true}

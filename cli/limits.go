@@ -31,6 +31,7 @@ func printLimits(con *console, l admin.Limits) {
 		fmt.Fprintf(w, "%-18s %s, %s used\n", "byte-budget", formatSize(l.ByteBudget.Limit), formatSize(l.ByteBudget.Used))
 		fmt.Fprintf(w, "%-18s %s, %s used\n", "disk-budget", formatSize(l.DiskBudget.Limit), formatSize(l.DiskBudget.Used))
 		fmt.Fprintf(w, "%-18s %s\n", "lease", formatMicros(l.LeaseUS))
+		fmt.Fprintf(w, "%-18s %s\n", "session-items", formatSize(l.SessionItems))
 		for _, q := range quotas {
 			fmt.Fprintf(w, "%-18s %s\n", q.name, q.format(*q.field(&l)))
 		}
@@ -51,6 +52,7 @@ func newLimitsSetCmd(con *console) *cobra.Command {
 			"GiB). byte-budget bounds the part that takes memory: it leaves out sleeping sessions and items. If a budget\n" +
 			"is set below the current size, sessions may only shrink. lease is how long leases last, 200ms to 5s: a\n" +
 			"shorter one makes failover faster, and bears shorter pauses and elections.\n\n" +
+			"session-items bounds the items in the lists and maps of each session, in bytes.\n\n" +
 			"identity-sessions, identity-bytes and identity-opens bound each user, by the name that the\n" +
 			"authorization returned: the sessions that it has opened, the bytes in them, and how many it may open or\n" +
 			"resume within a second at each node. address-sessions, address-bytes and address-opens do so for each\n" +
@@ -130,6 +132,8 @@ func parseLimitsChange(name, value string, now admin.Limits) (c admin.LimitsChan
 		c.ByteBudget, err = parseSize(value)
 	case "disk-budget":
 		c.DiskBudget, err = parseSize(value)
+	case "session-items":
+		c.SessionItems, err = parseSize(value)
 	case "lease":
 		var d time.Duration
 		if d, err = time.ParseDuration(value); err != nil || d < time.Microsecond {

@@ -31,7 +31,7 @@ func newSessionCmd(con *console) *cobra.Command {
 	cmd.AddCommand(
 		newSessionOpenCmd(con), newSessionPutCmd(con), newSessionGetCmd(con), newSessionDeleteCmd(con),
 		newSessionCasCmd(con), newSessionIncrCmd(con), newSessionCallCmd(con), newSessionCloseCmd(con), newSessionAttachCmd(con),
-		newSessionKeysCmd(con), newSessionDisconnectCmd(con), newReplaceSecretCmd(con), newNarrowSecretCmd(con),
+		newSessionKeysCmd(con), newSessionItemsCmd(con), newSessionDisconnectCmd(con), newReplaceSecretCmd(con), newNarrowSecretCmd(con),
 		newSessionListCmd(con), newSessionShowCmd(con), newSessionExplainCmd(con), newSessionRetryCmd(con), newSessionDiscardCmd(con),
 	)
 	return cmd

@@ -196,7 +196,7 @@ func formatSeconds(n int64) string {
 func newSessionShowCmd(con *console) *cobra.Command {
 	return bindAdminCall(con, &cobra.Command{
 		Use:     "show ID",
-		Short:   "Show a session's owner, clients, keys, alarms, tasks and kept failures",
+		Short:   "Show a session's owner, clients, keys, collections, alarms, tasks and kept failures",
 		Example: "  baton session show cart-7 --json",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) (admin.SessionInfo, error) {
@@ -234,6 +234,9 @@ func printSessionContents(w io.Writer, c admin.SessionContents) {
 	}
 	if more := c.KeyCount - len(c.Keys); more > 0 {
 		fmt.Fprintf(w, "and %d more keys: `baton session keys` lists all\n", more)
+	}
+	for _, l := range c.Collections {
+		fmt.Fprintf(w, "%s %q, items %d, %s\n", l.Kind, l.Name, l.Items, formatSize(l.Bytes))
 	}
 	for _, a := range c.Alarms {
 		fmt.Fprintf(w, "alarm %q, due in %s", a.Name, formatDays(a.DueInUS))

@@ -30,11 +30,11 @@ type scriptedApp struct {
 
 // appMessage is a message from a node.
 type appMessage struct {
-	Type, Kind, Name, Key, Version, Next, Request, Code string
-	ID                                                  uint64
-	Attempt                                             int
-	Isolate                                             bool
-	Input, State, Checkpoint, Tasks, Error              json.RawMessage
+	Type, Kind, Name, Key, Version, Next, Request, Code  string
+	ID                                                   uint64
+	Attempt                                              int
+	Isolate                                              bool
+	Input, State, Checkpoint, Tasks, Error, Lists, Items json.RawMessage
 
 	from *websocket.Conn
 }
@@ -203,7 +203,7 @@ func TestApps(t *testing.T) {
 	for typ, test := range map[string]func(*testing.T, *testCluster, *appSession, func() *scriptedApp){
 		"labels": testAppLabels, "refusals": testAppRefusals, "absent": testAppAbsent, "deploy": testAppDeploy, "killer": testAppKiller,
 		"move": testAppMove, "task": testAppTask, "nonsense": testAppNonsense, "revoked": testAppRevoked,
-		"waiting": testAppWaiting, "inactive": testAppInactive,
+		"waiting": testAppWaiting, "inactive": testAppInactive, "items": testAppItems,
 	} {
 		t.Run(typ, func(t *testing.T) {
 			t.Parallel()
@@ -500,5 +500,49 @@ func TestQueryWaitsForApp(t *testing.T) {
 	defer cancel()
 	if _, err := s.node.Query(ctx, s.id, "get", nil); wire.CodeOf(err) != wire.Code_DEADLINE_EXCEEDED {
 		t.Errorf("the query failed with %v", err)
+	}
+}
+
+func testAppItems(t *testing.T, c *testCluster, s *appSession, connect func() *scriptedApp) {
+	const readAll = `"select":{"list":"l","limit":10}`
+	wantPage := func(a *scriptedApp, m appMessage, members, want string) {
+		t.Helper()
+		a.respond(m, "read", members)
+		if got := string(a.expect("page").Items); got != want {
+			t.Fatalf("the page has %s, want %s", got, want)
+		}
+	}
+	lost := connect()
+	done := s.call("add", "1")
+	wantPage(lost, lost.expect("run"), readAll+`,"edits":[{"op":"append","list":"l","value":"lost"}]`, `[{"number":1,"value":"lost"}]`)
+	lost.disconnect()
+
+	a := connect()
+	m := a.expect("run")
+	wantPage(a, m, readAll, "") // the edits of the lost app are void
+	a.respond(m, "result", `"edits":[{"op":"append","list":"l","value":{"a":1}},{"op":"set","map":"m","key":"k","bytes":"/w=="}]`)
+	done("null")
+
+	done = s.query("get")
+	m = a.expect("run")
+	wantPage(a, m, readAll+`,"edits":[{"op":"clear","list":"l"}]`, `[{"number":1,"value":{"a":1}}]`) // a query changes nothing
+	wantPage(a, m, `"select":{"map":"m","key":"k","bytes":true}`, `[{"key":"k","bytes":"/w=="}]`)
+	a.respond(m, "read", `"select":{"map":"m","key":"k"}`)
+	a.expect("cancel")
+	done("bad_payload")
+
+	for edit, want := range map[string]string{
+		`{"op":"append","map":"m"}`: "handler_error", `{"op":"append","list":"m"}`: "handler_error", `{"op":"set","list":"l","key":"a1"}`: "handler_error",
+		`{"op":"set","list":"l","number":3}`: "bad_key", `{"op":"append","list":"a list"}`: "bad_key",
+	} {
+		done = s.call("add", "1")
+		if m = a.expect("run"); string(m.Lists) != `{"l":1}` {
+			t.Errorf("the lists are %s", m.Lists)
+		}
+		a.respond(m, "result", `"edits":[{"op":"append","list":"l"},`+edit+`]`)
+		done(want)
+	}
+	if page, err := c.admin().ReadItems(s.ctx, admin.ItemsRequest{ID: s.id, Collection: "l"}); err != nil || page.Collection.Name != "app:l" || len(page.Items) != 1 {
+		t.Errorf("the operator reads %+v, %v", page, err)
 	}
 }

@@ -20,7 +20,7 @@ for (const approved of [true, false]) {
     await chat.call('decide', approved)
     await chat.runTasks()
     assert.deepEqual([chat.state.status, sent.length], ['idle', approved ? 1 : 0])
-    assert.equal(chat.state.messages.at(-1)?.content, approved ? 'The email was sent.' : 'The user declined.')
+    assert.equal(chat.items('messages').at(-1)?.value.content, approved ? 'The email was sent.' : 'The user declined.')
   })
 }
 
@@ -41,7 +41,7 @@ test('an answer continues from its checkpoint', async () => {
     if (!value.discard) tokens.push(value.value)
   }
   assert.match(tokens.join(''), /^No model .* 199 200$/)
-  assert.equal(chat.state.messages[1].content, tokens.join(''))
+  assert.equal(chat.items('messages')[1].value.content, tokens.join(''))
 })
 
 test('an answer is stopped', async () => {
@@ -66,7 +66,7 @@ test("a service's tool call is put together", async () => {
   const { chat } = startChat(respondWith(() => new Response(choices.map(choice => `data: ${JSON.stringify({ choices: [choice] })}\n\n`).join(''))))
   await chat.call('ask', 'Write to Ada')
   await chat.runTasks()
-  assert.deepEqual(chat.state.messages[1], {
+  assert.deepEqual(chat.items('messages')[1].value, {
     role: 'assistant', content: 'Sure.', tool_calls: [{ id: 'c1', type: 'function', function: { name: 'send_email', arguments: '{"to":"ada"}' } }],
   })
 })
@@ -76,5 +76,5 @@ test('a refused request is not retried', async () => {
   const { chat } = startChat(respondWith(() => new Response(`refusal ${++requests}`, { status: 401 })))
   await chat.call('ask', 'Hello')
   await chat.runTasks()
-  assert.match(chat.state.messages[1].content, /The model failed: .*refusal 1/)
+  assert.match(chat.items('messages')[1].value.content, /The model failed: .*refusal 1/)
 })

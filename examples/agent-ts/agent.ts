@@ -1,4 +1,4 @@
-import { AppError, call, defineSession, query, task, type Tx, type View } from 'baton-sdk'
+import { AppError, call, defineSession, list, type ListReader, query, task, type Tx, type View } from 'baton-sdk'
 import { z } from 'zod'
 
 export interface ToolCall { id: string; type: 'function'; function: { name: string; arguments: string } }
@@ -18,7 +18,14 @@ export type Mailer = (email: string, idempotencyKey: string) => Promise<void>
 
 type Status = 'idle' | 'answering' | 'approval' | 'sending'
 
-interface Chat { messages: Message[]; status: Status }
+interface Chat { status: Status }
+
+// A turn appends to the list, so its cost does not depend on the length of the chat.
+const collections = { messages: list<Message>() }
+type ChatTx = Tx<Chat, typeof collections>
+
+// The most messages that the model gets, and that a page gets at once.
+const maxRecent = 20
 
 // The number of tokens between checkpoints, and so the most that a crash discards.
 const checkpointEvery = 20
@@ -26,31 +33,34 @@ const checkpointEvery = 20
 /** A session is one chat. It pushes its status as `changed`, and tokens as outputs of the task `answer`. */
 export function defineChat(model: Model, mail: Mailer) {
   return defineSession({
-    state: { messages: [], status: 'idle' } as Chat,
+    state: { status: 'idle' } as Chat,
+    collections,
     calls: {
       ask: call(z.string().min(1), (tx, content) => {
         expectStatus(tx, 'idle')
-        step(tx, 'answering', { role: 'user', content })
+        return step(tx, 'answering', { role: 'user', content })
       }),
       // Approves or declines the email in the last message.
       decide: call(z.boolean(), (tx, approved) => {
         expectStatus(tx, 'approval')
-        if (approved) step(tx, 'sending')
-        else reportToolResult(tx, 'The user declined.')
+        return approved ? step(tx, 'sending') : reportToolResult(tx, 'The user declined.')
       }),
-      stop: call(tx => {
-        if (tx.cancelTask('answer', answerKey(tx))) step(tx, 'idle', { role: 'assistant', content: '(Stopped.)' })
+      stop: call(async tx => {
+        if (tx.cancelTask('answer', answerAfter(await tx.messages.last()))) await step(tx, 'idle', { role: 'assistant', content: '(Stopped.)' })
       }),
     },
     queries: {
-      // Returns the chat with the beginning of its running answer, and the number of tokens in that draft.
-      look: query(view => {
-        const progress = view.task<string>('answer', answerKey(view))
-        return { ...view.state, draft: progress?.checkpoint ?? '', tokens: progress?.outputs ?? 0 }
+      // Returns the end of the chat with the beginning of its running answer, and the number of tokens in that draft.
+      look: query(async view => {
+        const last = await view.messages.last(), progress = view.task<string>('answer', answerAfter(last))
+        return { messages: await recent(view.messages), last, status: view.state.status, draft: progress?.checkpoint ?? '', tokens: progress?.outputs ?? 0 }
       }),
+      earlier: query(z.int(), (view, before) => recent(view.messages, before)),
     },
     tasks: {
-      answer: task(async (t, messages: Message[]) => {
+      answer: task(async t => {
+        const messages = await recent(t.messages)
+        if (messages.length > 1 && messages[0].role === 'tool') messages.shift() // a model refuses a result without its call
         const answer: Message = { role: 'assistant', content: t.resume ?? '' }
         let tokens = 0
         for await (const part of model(messages, answer.content, t.signal)) {
@@ -62,8 +72,8 @@ export function defineChat(model: Model, mail: Mailer) {
         return answer
       }, {
         done(tx, { result, error }) {
-          if (error) step(tx, 'idle', { role: 'assistant', content: `(The model failed: ${error.message})` })
-          else step(tx, result.tool_calls ? 'approval' : 'idle', result)
+          if (error) return step(tx, 'idle', { role: 'assistant', content: `(The model failed: ${error.message})` })
+          return step(tx, result.tool_calls ? 'approval' : 'idle', result)
         },
       }),
       send: task((t, email: string) => mail(email, t.idempotencyKey), {
@@ -74,11 +84,11 @@ export function defineChat(model: Model, mail: Mailer) {
 }
 
 // Changes the status, adds a message, and starts the task of the new status. All of that commits together.
-function step(tx: Tx<Chat>, status: Status, message?: Message) {
-  if (message) tx.state.messages.push(message)
+async function step(tx: ChatTx, status: Status, message?: Message) {
+  const last = message ? tx.messages.append(message) : await tx.messages.last()
   tx.state.status = status
-  if (status === 'answering') tx.startTask('answer', tx.state.messages, answerKey(tx))
-  if (status === 'sending') tx.startTask('send', pendingToolCall(tx).function.arguments)
+  if (status === 'answering') tx.startTask('answer', null, answerAfter(last))
+  if (status === 'sending') tx.startTask('send', (await pendingToolCall(tx)).function.arguments)
   tx.push('changed', status)
 }
 
@@ -86,17 +96,23 @@ function expectStatus({ state }: View<Chat>, status: Status) {
   if (state.status !== status) throw new AppError('not_now', `the chat's status is ${state.status}`)
 }
 
-function reportToolResult(tx: Tx<Chat>, content: string) {
-  step(tx, 'answering', { role: 'tool', content, tool_call_id: pendingToolCall(tx).id })
+async function reportToolResult(tx: ChatTx, content: string) {
+  await step(tx, 'answering', { role: 'tool', content, tool_call_id: (await pendingToolCall(tx)).id })
 }
 
-function pendingToolCall({ state }: View<Chat>): ToolCall {
-  const last = state.messages.at(-1)
+async function pendingToolCall({ messages }: ChatTx): Promise<ToolCall> {
+  const last = await messages.get(await messages.last())
   if (last?.role !== 'assistant' || !last.tool_calls) throw new Error('the last message has no tool call')
   return last.tool_calls[0]
 }
 
-// The key of the task that writes a message is the index of that message.
-function answerKey({ state }: View<Chat>) {
-  return { key: String(state.messages.length) }
+// Returns the last messages, or the last ones before a number, the oldest first.
+async function recent(messages: ListReader<Message>, before?: number): Promise<Message[]> {
+  const { items } = await messages.read({ before, limit: maxRecent, reverse: true })
+  return items.map(item => item.value).reverse()
+}
+
+// The key of the task that writes a message is the number of the message before it.
+function answerAfter(last: number) {
+  return { key: String(last) }
 }

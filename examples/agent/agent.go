@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/sashabaranov/go-openai"
@@ -23,15 +24,10 @@ var (
 	Decide  = baton.Method[bool, none]("decide") // approves or declines the email in the last message
 	Stop    = baton.Method[none, none]("stop")
 	Look    = baton.Method[none, Snapshot]("look")
+	Earlier = baton.Method[int64, []message]("earlier") // returns the last messages before the given number
 	Changed = baton.Topic[Status]("changed")
-	Tokens  = baton.TaskOutput[string]("answer") // the key is the answer's index in Chat.Messages
+	Tokens  = baton.TaskOutput[string]("answer") // the key is the number of the message before the answer
 )
-
-// Chat is the state of a session.
-type Chat struct {
-	Messages []message `json:"messages"`
-	Status   Status    `json:"status"`
-}
 
 // Status is the step that a chat is at.
 type Status string
@@ -44,14 +40,30 @@ const (
 	Sending   Status = "sending"
 )
 
-// Snapshot is a chat with the beginning of its running answer.
+// Snapshot is the end of a chat, with the beginning of its running answer.
 type Snapshot struct {
-	Chat
-	Draft  string `json:"draft"`
-	Tokens uint64 `json:"tokens"` // the number of tokens in Draft
+	Messages []message `json:"messages"`
+	Last     int64     `json:"last"` // the number of the last message, from 1
+	Status   Status    `json:"status"`
+	Draft    string    `json:"draft"`
+	Tokens   uint64    `json:"tokens"` // the number of tokens in Draft
 }
 
-var chat = server.Key[Chat]("chat")
+// The state of a session. A turn appends to the list, so its cost does not depend on the length of the chat.
+var (
+	messages = server.List[message]("messages")
+	status   = server.Key[Status]("status")
+)
+
+// recentMax bounds the messages that the model gets, and that a page gets at once.
+const recentMax = 20
+
+// recent returns the last messages before a number, the oldest first. 0 stands for the end of the chat.
+func recent(from server.Source, before int64) ([]message, error) {
+	page, err := messages.Read(from, server.Span{Before: before, Limit: recentMax, Reverse: true})
+	slices.Reverse(page.Items)
+	return page.Values(), err
+}
 
 // A model streams its next message to emit, and returns the tool call that ends the message, if any.
 // draft is the beginning of the message from an earlier attempt, which the model continues.
@@ -61,7 +73,7 @@ type model func(ctx context.Context, messages []message, draft string, emit func
 type mailer func(ctx context.Context, idempotencyKey, email string) error
 
 type agent struct {
-	answer server.TypedTask[[]message]
+	answer server.TypedTask[none]
 	send   server.TypedTask[string]
 }
 
@@ -75,6 +87,7 @@ func newMux(m model, mail mailer) *server.Mux {
 	server.Handle(mux, Decide, a.decide)
 	server.Handle(mux, Stop, a.stop)
 	server.HandleRead(mux, Look, a.look)
+	server.HandleRead(mux, Earlier, func(v *server.View, before int64) ([]message, error) { return recent(v, before) })
 	return mux
 }
 
@@ -86,13 +99,20 @@ func (a *agent) ask(tx *server.Tx, question string) (none, error) {
 const checkpointEvery = 20
 
 // writeAnswer is the task that calls the model. It runs beside the session.
-func (m model) writeAnswer(t *server.TaskCtx, messages []message) (answer message, err error) {
+func (m model) writeAnswer(t *server.TaskCtx, _ none) (answer message, err error) {
+	history, err := recent(t, 0)
+	if err != nil {
+		return answer, err
+	}
+	if len(history) > 1 && history[0].Role == "tool" { // a model refuses a result without its call
+		history = history[1:]
+	}
 	answer.Role = "assistant"
 	if _, err := t.Resume(&answer.Content); err != nil {
 		return answer, err
 	}
 	tokens := 0
-	answer.ToolCalls, err = m(t, messages, answer.Content, func(token string) error {
+	answer.ToolCalls, err = m(t, history, answer.Content, func(token string) error {
 		answer.Content += token
 		if err := t.Emit(token); err != nil {
 			return err
@@ -131,50 +151,65 @@ func (a *agent) sent(tx *server.Tx, _ none, err error) error {
 }
 
 func (a *agent) stop(tx *server.Tx, _ none) (none, error) {
-	c, err := chat.Get(tx)
-	if err != nil || !a.answerOf(c).Cancel(tx) {
+	last, err := messages.Last(tx)
+	if err != nil || !a.answerAfter(last).Cancel(tx) {
 		return none{}, err
 	}
 	return none{}, a.step(tx, Answering, Idle, message{Role: "assistant", Content: "(Stopped.)"})
 }
 
 func (a *agent) look(v *server.View, _ none) (s Snapshot, err error) {
-	if s.Chat, err = chat.Get(v); err != nil {
+	if s.Messages, err = recent(v, 0); err != nil {
 		return s, err
 	}
-	progress, err := a.answerOf(s.Chat).Progress(v, &s.Draft)
+	if s.Last, err = messages.Last(v); err != nil {
+		return s, err
+	}
+	if s.Status, err = status.Get(v); err != nil {
+		return s, err
+	}
+	progress, err := a.answerAfter(s.Last).Progress(v, &s.Draft)
 	s.Tokens = progress.Outputs
 	return s, err
 }
 
-// answerOf returns the task that writes a chat's next message.
-func (a *agent) answerOf(c Chat) server.TypedTask[[]message] {
-	return a.answer.WithKey(strconv.Itoa(len(c.Messages)))
+// answerAfter returns the task that writes the message after the one with the given number.
+func (a *agent) answerAfter(last int64) server.TypedTask[none] {
+	return a.answer.WithKey(strconv.FormatInt(last, 10))
 }
 
 // step changes the chat's status, adds messages, and starts the task of the new status. All of that
 // commits together, or not at all.
 func (a *agent) step(tx *server.Tx, from, to Status, added ...message) error {
-	c, err := chat.Get(tx)
+	switch now, err := status.Get(tx); {
+	case err != nil:
+		return err
+	case now != from:
+		return baton.AppError("not_now", fmt.Sprintf("the chat's status is %q", now))
+	}
+	last, err := messages.Last(tx)
 	if err != nil {
 		return err
 	}
-	if c.Status != from {
-		return baton.AppError("not_now", fmt.Sprintf("the chat's status is %q", c.Status))
-	}
 	var call openai.ToolCall // that waits for its result
 	if from == Approval || from == Sending {
-		call = c.Messages[len(c.Messages)-1].ToolCalls[0]
+		m, _, err := messages.Get(tx, last)
+		if err != nil {
+			return err
+		}
+		call = m.ToolCalls[0]
 	}
 	for _, m := range added {
 		m.ToolCallID = call.ID
-		c.Messages = append(c.Messages, m)
+		if last, err = messages.Append(tx, m); err != nil {
+			return err
+		}
 	}
-	switch c.Status = to; to {
+	switch to {
 	case Answering:
-		err = a.answerOf(c).Start(tx, c.Messages)
+		err = a.answerAfter(last).Start(tx, none{})
 	case Sending:
 		err = a.send.Start(tx, call.Function.Arguments)
 	}
-	return errors.Join(err, chat.Set(tx, c), Changed.Push(tx, to))
+	return errors.Join(err, status.Set(tx, to), Changed.Push(tx, to))
 }

@@ -15,6 +15,7 @@ import (
 type standIn struct {
 	tokens   int
 	every    time.Duration
+	padding  int   // the number of spaces that each token gets
 	refusals []int // the status codes of its first responses
 
 	calls, cancelled atomic.Int32
@@ -61,7 +62,7 @@ func (s *standIn) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for _, token := range tokens {
 		select {
 		case <-time.After(s.every):
-			send(openai.ChatCompletionStreamChoiceDelta{Content: token}, "")
+			send(openai.ChatCompletionStreamChoiceDelta{Content: token + strings.Repeat(" ", s.padding)}, "")
 		case <-r.Context().Done():
 			s.cancelled.Add(1)
 			return

@@ -6,11 +6,15 @@ import (
 	"github.com/baton-cluster/baton/internal/worker"
 )
 
-// listContents returns the keys, alarms, tasks and kept failures of a session at the log time nowUS. nodeName
+// listContents returns the keys, collections, alarms, tasks and kept failures of a session at the log time nowUS. nodeName
 // returns the name of the worker with an id.
 func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) string) *admin.SessionContents {
 	state := row.GetState()
 	c := &admin.SessionContents{Keys: []admin.KeySize{}, KeyCount: len(state), Alarms: []admin.AlarmInfo{}, Tasks: []admin.TaskInfo{}, Failures: []admin.FailureInfo{}}
+	c.Collections = []admin.CollectionInfo{}
+	for _, l := range row.GetCollections() {
+		c.Collections = append(c.Collections, collectionInfo(l))
+	}
 	for _, k := range worker.ListKept(row) {
 		c.Failures = append(c.Failures, failureInfo(k))
 	}

@@ -19,6 +19,7 @@ func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits,
 		out = admin.Limits{LeaseUS: st.LeaseDuration().Microseconds(), Keys: []admin.KeyQuota{}}
 		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
 		out.DiskBudget.Used, out.DiskBudget.Limit = st.DiskBudget()
+		out.SessionItems = st.ItemBytesMax()
 		identity, address := st.Quotas()
 		out.Identity, out.Address = quotaOf(identity), quotaOf(address)
 		keys, used := st.KeyQuotas()
@@ -30,7 +31,7 @@ func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits,
 }
 
 func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.Limits, error) {
-	if c.ByteBudget == 0 && c.DiskBudget == 0 && c.LeaseUS == 0 && c.Identity == nil && c.Address == nil && c.Keys == nil {
+	if c.ByteBudget == 0 && c.DiskBudget == 0 && c.LeaseUS == 0 && c.SessionItems == 0 && c.Identity == nil && c.Address == nil && c.Keys == nil {
 		return admin.Limits{}, wire.Errorf(wire.Code_BAD_REQUEST, "no limit to change is given")
 	}
 	if c.ByteBudget != 0 || c.DiskBudget != 0 {
@@ -45,7 +46,7 @@ func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.L
 			return admin.Limits{}, err
 		}
 	}
-	if c.Identity != nil || c.Address != nil || c.Keys != nil {
+	if c.SessionItems != 0 || c.Identity != nil || c.Address != nil || c.Keys != nil {
 		if err := o.setQuotas(ctx, c); err != nil {
 			return admin.Limits{}, err
 		}
@@ -66,7 +67,7 @@ func quotaRow(q *admin.Quota) *wire.Quota {
 }
 
 func (o *Operator) setQuotas(ctx context.Context, c admin.LimitsChange) error {
-	set := &wire.SetLimits{IdentityQuota: quotaRow(c.Identity), AddressQuota: quotaRow(c.Address), By: c.By}
+	set := &wire.SetLimits{IdentityQuota: quotaRow(c.Identity), AddressQuota: quotaRow(c.Address), ItemBytesMax: c.SessionItems, By: c.By}
 	if c.Keys != nil {
 		set.KeyQuota = &wire.KeyQuota{Prefix: c.Keys.Prefix, Bytes: c.Keys.Limit}
 	}

@@ -37,6 +37,7 @@ func (o *Operator) addRoutes() {
 	addSessionRoute(o, admin.MethodSession, o.showSession, sessionOfRef)
 	addSessionRoute(o, admin.MethodExplain, o.explainSession, sessionOfRef)
 	addSessionRoute(o, admin.MethodReadSession, o.readSession, func(r admin.ReadRequest) string { return r.ID })
+	addSessionRoute(o, admin.MethodReadItems, o.readItems, func(r admin.ItemsRequest) string { return r.ID })
 	addSessionRoute(o, admin.MethodRetryFailures, o.resolveFailures("retry", Failures.RetryFailure), sessionOfFailureRequest)
 	addSessionRoute(o, admin.MethodDiscardFailures, o.resolveFailures("discard", Failures.DiscardFailure), sessionOfFailureRequest)
 	addSessionRoute(o, admin.MethodCloseSession, o.closeSession, func(r admin.SessionAct) string { return r.ID })

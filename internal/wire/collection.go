@@ -23,6 +23,9 @@ const (
 	ListNumberMax = 1<<53 - 1
 )
 
+// AppCollectionPrefix begins the names of the collections of apps. No collection of a handler in Go has such a name.
+const AppCollectionPrefix = "app:"
+
 // ReadMethod is the method that a node queries with a Read. Its reply is a Page.
 const ReadMethod = "baton.read"
 

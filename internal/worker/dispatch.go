@@ -69,7 +69,7 @@ func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte,
 func (w *Worker) runQuery(v *handler.View, r *request) (_ []byte, err error) {
 	defer w.app.RecoverPanic(r.method, &err)
 	if r.isNodesRead() {
-		return serveRead(v, r.payload)
+		return r.serveRead(v)
 	}
 	m, err := w.checkMethod(r)
 	switch {
@@ -81,21 +81,24 @@ func (w *Worker) runQuery(v *handler.View, r *request) (_ []byte, err error) {
 	return w.app.Query(v, r.method, r.payload)
 }
 
-// isNodesRead reports whether a query is a node's wire.ReadMethod.
+// isNodesRead reports whether a query is a wire.ReadMethod that a node has sent.
 func (r *request) isNodesRead() bool {
-	return r.origin == handler.FromNode && r.method == wire.ReadMethod
+	return r.method == wire.ReadMethod && (r.origin == handler.FromNode || r.external != nil)
 }
 
-// serveRead is the handler of wire.ReadMethod.
-func serveRead(v *handler.View, payload []byte) ([]byte, error) {
-	r := &wire.Read{}
+// serveRead is the handler of wire.ReadMethod. A caller outside the cluster gets only the sizes of the collections.
+func (r *request) serveRead(v *handler.View) ([]byte, error) {
+	read := &wire.Read{}
 	switch {
-	case proto.Unmarshal(payload, r) != nil:
+	case !r.internal:
+		return nil, wire.Errorf(wire.Code_PERMISSION_DENIED, "the sizes of collections need the permission internal")
+	case r.external != nil:
+	case proto.Unmarshal(r.payload, read) != nil:
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "invalid read")
-	case r.GetAttempt() != nil && !v.IsCurrentAttempt(r.GetAttempt()): // so it never reads a later session of the same id
+	case read.GetAttempt() != nil && !v.IsCurrentAttempt(read.GetAttempt()): // so it never reads a later session of the same id
 		return nil, wire.Errorf(wire.Code_TASK_SUPERSEDED, "%s", refusalMessage(wire.Code_TASK_SUPERSEDED))
 	}
-	page, err := v.Read(r)
+	page, err := v.Read(read)
 	if err != nil {
 		return nil, err
 	}

@@ -54,6 +54,6 @@ var collections = []Mutant{
 	},
 	{
 		Name: "task-reads-later-session", Fault: "a task reads another session of the same id (S14)", Package: "test/application", Tests: "TestTaskDoesNotReadALaterSession",
-		Edits: []Edit{{"internal/worker/dispatch.go", `r.GetAttempt() != nil && !v.IsCurrentAttempt(r.GetAttempt())`, `false`}},
+		Edits: []Edit{{"internal/worker/dispatch.go", `read.GetAttempt() != nil && !v.IsCurrentAttempt(read.GetAttempt())`, `false`}},
 	},
 }

@@ -17,6 +17,8 @@ async function openChat() {
 
 let session
 let chat // the last response of look
+const known = [] // the messages, by number
+let first // the number of the first message that is shown
 let answer = { key: '', tokens: [] } // the tokens that were pushed for the latest answer, by index
 
 // Shows the chat, and returns the number of the last push that it includes.
@@ -24,10 +26,7 @@ async function look() {
   const { value, lastPush } = await session.snapshot('look')
   chat = value
   $('state').textContent = chat.status
-  $('messages').replaceChildren(...chat.messages.map(m => Object.assign(document.createElement('p'), {
-    className: m.role,
-    textContent: [m.content, m.tool_calls?.[0].function.arguments].filter(Boolean).join('\n'),
-  })))
+  showMessages(chat.messages, chat.last)
   $('ask').disabled = chat.status !== 'idle'
   $('stop').disabled = chat.status !== 'answering'
   $('approval').hidden = chat.status !== 'approval'
@@ -35,10 +34,21 @@ async function look() {
   return lastPush
 }
 
+// Adds messages that end with the number last, and shows the end of the chat as far back as it is known.
+function showMessages(added, last) {
+  added.forEach((m, i) => { known[last - added.length + 1 + i] = m })
+  for (first = chat.last + 1; first - 1 in known;) first--
+  $('earlier').hidden = first === 1
+  $('messages').replaceChildren(...known.slice(first, chat.last + 1).map(m => Object.assign(document.createElement('p'), {
+    className: m.role,
+    textContent: [m.content, m.tool_calls?.[0].function.arguments].filter(Boolean).join('\n'),
+  })))
+}
+
 // Shows the running answer: its last checkpoint, and the tokens after it. Returns false if tokens are
 // missing in between, as they are after a reload until the next checkpoint.
 function showDraft() {
-  const tokens = answer.key === String(chat.messages.length) ? answer.tokens : []
+  const tokens = answer.key === String(chat.last) ? answer.tokens : []
   let text = chat.draft, i = chat.tokens
   while (i in tokens) text += tokens[i++]
   $('draft').textContent = text
@@ -48,6 +58,10 @@ function showDraft() {
 $('form').onsubmit = e => {
   e.preventDefault()
   session.call('ask', $('question').value).then(() => { $('question').value = '' }, report)
+}
+$('earlier').onclick = () => {
+  const last = first - 1
+  session.query('earlier', first).then(messages => showMessages(messages, last), report)
 }
 $('stop').onclick = () => session.call('stop').catch(report)
 $('approve').onclick = () => session.call('decide', true).catch(report)

@@ -11,25 +11,34 @@ session.onstate = s => { $('state').textContent = s.is === 'live' ? `on ${s.node
 session.onstate(session.state)
 
 let chat // the last response of look
+const known = [] // the messages, by number
+let first // the number of the first message that is shown
 let answer = { key: '', tokens: [] } // the tokens that were pushed for the latest answer, by index
 
 async function look() {
   chat = await query(session, 'look')
-  chat.messages ??= []
-  $('messages').replaceChildren(...chat.messages.map(m => Object.assign(document.createElement('p'), {
-    className: m.role,
-    textContent: [m.content, m.tool_calls?.[0].function.arguments].filter(Boolean).join('\n'),
-  })))
+  showMessages(chat.messages, chat.last)
   $('ask').disabled = chat.status !== ''
   $('stop').disabled = chat.status !== 'answering'
   $('approval').hidden = chat.status !== 'approval'
   showDraft()
 }
 
+// Adds messages that end with the number last, and shows the end of the chat as far back as it is known.
+function showMessages(added, last) {
+  added.forEach((m, i) => { known[last - added.length + 1 + i] = m })
+  for (first = chat.last + 1; first - 1 in known;) first--
+  $('earlier').hidden = first === 1
+  $('messages').replaceChildren(...known.slice(first, chat.last + 1).map(m => Object.assign(document.createElement('p'), {
+    className: m.role,
+    textContent: [m.content, m.tool_calls?.[0].function.arguments].filter(Boolean).join('\n'),
+  })))
+}
+
 // Shows the running answer: its last checkpoint, and the tokens after it. Returns false if tokens are
 // missing in between, as they are after a reload until the next checkpoint.
 function showDraft() {
-  const tokens = answer.key === String(chat.messages.length) ? answer.tokens : []
+  const tokens = answer.key === String(chat.last) ? answer.tokens : []
   let text = chat.draft, i = chat.tokens
   while (i in tokens) text += tokens[i++]
   $('draft').textContent = text
@@ -39,6 +48,10 @@ function showDraft() {
 $('form').onsubmit = e => {
   e.preventDefault()
   call(session, 'ask', $('question').value).then(() => { $('question').value = '' }, report)
+}
+$('earlier').onclick = () => {
+  const last = first - 1
+  query(session, 'earlier', first).then(messages => showMessages(messages, last), report)
 }
 $('stop').onclick = () => call(session, 'stop').catch(report)
 $('approve').onclick = () => call(session, 'decide', true).catch(report)

@@ -49,6 +49,7 @@ var sessionRoutes = []route{
 	{http.MethodDelete, "/keys/*", "key_delete", mayCall, true, (*exchange).serveDeleteKey},
 	{http.MethodPost, "/keys/*/incr", "key_incr", mayCall, true, (*exchange).serveIncr},
 	{http.MethodPost, "/keys/*/cas", "key_cas", mayCall, true, (*exchange).serveCAS},
+	{http.MethodGet, "/collections", "collections", wire.Permission_PERMISSION_INTERNAL, false, (*exchange).serveCollections},
 	{http.MethodPost, "/listen-tokens", "listen_token", mayListen, true, (*exchange).serveListenToken},
 	{http.MethodGet, "/pushes", labelPushes, mayListen, false, (*exchange).servePushes},
 }

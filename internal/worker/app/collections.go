@@ -13,9 +13,6 @@ import (
 // An app keeps no items. It sends the edits that its handler has made with its next read, or with its result, and the node
 // applies them to the transaction. So a read sees the handler's own edits, and an SDK needs no overlay.
 
-// CollectionPrefix begins the names of the collections of apps. No collection of a handler in Go has such a name.
-const CollectionPrefix = "app:"
-
 // editsMax bounds the edits in one message. Each of them changes an item, or clears a collection.
 const editsMax = 2 * wire.ItemChangesMax
 
@@ -29,7 +26,7 @@ type target struct {
 
 // id returns the collection's name in the session.
 func (t *target) id() handler.CollectionID {
-	return handler.CollectionID{Name: CollectionPrefix + t.List + t.Map, IsList: t.List != ""}
+	return handler.CollectionID{Name: wire.AppCollectionPrefix + t.List + t.Map, IsList: t.List != ""}
 }
 
 // itemKey returns "" if the target names no item.
@@ -200,7 +197,7 @@ func serveRead(from handler.Reader, m *message) ([]byte, error) {
 // lastNumbers returns the number of the last item of each list that belongs to apps.
 func lastNumbers(v *handler.View) (lists map[string]uint64) {
 	for _, l := range v.Collections() {
-		if name, ok := strings.CutPrefix(l.GetName(), CollectionPrefix); ok && l.GetList() {
+		if name, ok := strings.CutPrefix(l.GetName(), wire.AppCollectionPrefix); ok && l.GetList() {
 			if lists == nil {
 				lists = map[string]uint64{}
 			}

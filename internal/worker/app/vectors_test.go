@@ -59,6 +59,8 @@ func checkNodeVector(data []byte) error {
 	var v any = new(notice)
 	if _ = json.Unmarshal(data, &want); want["type"] == "run" || want["type"] == "task" {
 		v = new(request)
+	} else if want["type"] == "page" {
+		v = new(page)
 	}
 	if err := decodeStrictly(data, v); err != nil {
 		return err

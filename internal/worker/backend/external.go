@@ -2,6 +2,7 @@ package backend
 
 import (
 	"context"
+	"slices"
 	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -40,17 +41,18 @@ func (c *Caller) CallAs(ctx context.Context, req Request) (Response, error) {
 	return c.call(ctx, req)
 }
 
-// QueryAs is Query for a caller outside the cluster. It ignores the request's key.
+// QueryAs is Query for a caller outside the cluster. It ignores the request's key. The method may be
+// wire.ReadMethod, which then only describes the collections.
 func (c *Caller) QueryAs(ctx context.Context, req Request) (Response, error) {
-	if err := req.check(); err != nil {
+	if err := req.check(wire.ReadMethod); err != nil {
 		return Response{}, err
 	}
 	return c.query(ctx, req)
 }
 
 // check refuses a request that the owner must not get. Text that is not UTF-8 cannot be encoded,
-// and would block the other calls to the session.
-func (r *Request) check() error {
+// and would block the other calls to the session. Of the reserved methods it accepts only those that are allowed.
+func (r *Request) check(allowed ...string) error {
 	switch {
 	case !r.Caller.GetBackend() && r.Caller.GetGrant() == nil:
 		return wire.Errorf(wire.Code_PERMISSION_DENIED, "the request has neither an API token nor a ticket")
@@ -58,6 +60,8 @@ func (r *Request) check() error {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "an idempotency key has at most %d bytes", wire.IdempotencyKeyBytesMax)
 	case !utf8.ValidString(r.Key) || !utf8.ValidString(r.Method) || !utf8.ValidString(r.Caller.GetCredential()):
 		return wire.Errorf(wire.Code_BAD_REQUEST, "method, idempotency key and identity must be valid UTF-8")
+	case slices.Contains(allowed, r.Method):
+		return nil
 	}
 	return CheckMethod(r.Method)
 }

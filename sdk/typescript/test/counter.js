@@ -1,5 +1,5 @@
 // The session type of the test vectors in docs/app-protocol.json.
-import { AppError, call, defineSession, PermanentError, query, task } from 'baton-sdk'
+import { AppError, call, defineSession, list, map, PermanentError, query, task } from 'baton-sdk'
 
 const integer = {
   '~standard': { version: 1, validate: value => Number.isInteger(value) ? { value } : { issues: [{ message: 'expected an integer' }] } },
@@ -14,6 +14,7 @@ function add(tx, n) {
 
 export const counter = defineSession({
   state: { count: 0 },
+  collections: { notes: list(), files: map.ofBytes() },
   calls: {
     add: call(integer, add),
     reset: call(tx => { tx.state.count = undefined }, { internal: true }),
@@ -31,6 +32,13 @@ export const counter = defineSession({
       return tx.cancelTask('sum', { key: 'a' })
     },
     close: tx => tx.close(),
+    async note(tx, text) {
+      const number = tx.notes.append(text)
+      const { items } = await tx.notes.read({ limit: 2, reverse: true })
+      tx.notes.trim(number - 2)
+      tx.files.set('last', Buffer.from(text))
+      return items.map(item => item.value)
+    },
   },
   queries: {
     get: query(view => view.state.count),

@@ -1,6 +1,7 @@
 // The app that e2e.js deploys and kills.
 import { defineSession, PermanentError, serve, task } from 'baton-sdk'
 import { counter } from './counter.js'
+import { library } from './library.js'
 
 const job = defineSession({
   calls: {
@@ -39,4 +40,4 @@ const order = {
 }
 const hooked = defineSession({ ...order, onFailure: (tx, failure) => tx.push('failure', failure) })
 
-await serve({ tally: counter, job, order: defineSession(order), hooked })
+await serve({ tally: counter, job, order: defineSession(order), hooked, library })

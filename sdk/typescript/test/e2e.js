@@ -3,11 +3,13 @@ import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath, pathToFileURL } from 'node:url'
+import { checkLibrary } from './library.js'
 
 const repo = path => fileURLToPath(new URL(`../../../${path}`, import.meta.url))
 const bin = process.env.BATON_BIN ?? repo('bin/baton')
@@ -26,6 +28,14 @@ function start(command, args, options) {
     return pattern.exec(child.output)
   }
   return child
+}
+
+async function freeAddress() {
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const { port } = server.address()
+  await once(server.close(), 'close')
+  return `127.0.0.1:${port}`
 }
 
 async function nextValue(pushes, topic) {
@@ -55,11 +65,12 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
 
   const archive = run(repo('sdk/typescript'), 'npm', 'pack', '--silent', '--pack-destination', dir)
   cpSync(repo('examples/quickstart'), folder, { recursive: true })
-  for (const name of ['counter.js', 'e2e-app.js']) cpSync(repo(`sdk/typescript/test/${name}`), join(folder, name))
+  for (const name of ['counter.js', 'library.js', 'e2e-app.js']) cpSync(repo(`sdk/typescript/test/${name}`), join(folder, name))
   run(folder, 'npm', 'install', '--prefer-offline', '--no-audit', '--no-fund', join(dir, archive))
   const { connect } = await import(pathToFileURL(join(folder, 'node_modules/baton-sdk/dist/client.js')))
 
-  const dev = start(bin, ['dev', '--json', '--dir', join(dir, 'data'), '--', 'node', 'app.js'], { cwd: folder })
+  const metrics = await freeAddress()
+  const dev = start(bin, ['dev', '--json', '--http', metrics, '--dir', join(dir, 'data'), '--', 'node', 'app.js'], { cwd: folder })
   children.push(dev)
   const cluster = JSON.parse((await dev.until(/^\{.*\}$|^\{$[^]*?^\}$/m))[0])
   const nodes = cluster.urls
@@ -125,6 +136,27 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
 
   let app = startApp()
   await app.until(allConnected)
+
+  await t.test('collections', async t => {
+    const session = client.session('library:1')
+    await session.open()
+    await checkLibrary(session, async () => {
+      while (JSON.parse(baton('session', 'show', 'library:1', '--json')).contents.tasks.length > 0) await sleep(10)
+    })
+    assert.match(baton('session', 'show', 'library:1'), /^list "app:notes", items 11, /m)
+    assert.equal(baton('session', 'items', 'library:1', 'notes', '--limit', '1'), '1\t"again"')
+    assert.deepEqual(JSON.parse(baton('session', 'items', 'library:1', 'files', '--prefix', 'a/😀', '--json')), { key: 'a/😀', value: '', value_base64: '/wA=' })
+
+    async function logBytes() {
+      baton('limits') // returns when the node has all committed entries
+      return Number(/^baton_log_bytes_total (\S+)/m.exec(await (await fetch(`http://${metrics}/metrics`)).text())[1])
+    }
+    const before = await logBytes(), appends = 100
+    for (let i = 0; i < appends; i++) await session.call('add', ['x'.repeat(98)])
+    const each = (await logBytes() - before) / appends
+    t.diagnostic(`adding 100 bytes to a list of 900 KB writes ${each} bytes of log`)
+    assert.ok(each < 917)
+  })
 
   await t.test('calls, queries and errors', async t => {
     const { session, ticket, pushes } = await follow(t, 'tally:a/é')

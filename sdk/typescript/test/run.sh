@@ -9,3 +9,4 @@ node --test --test-reporter=spec test/e2e.js
 cd ../../examples/agent-ts
 install
 npm test
+node --import tsx --test --test-reporter=spec long.test.ts

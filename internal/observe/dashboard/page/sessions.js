@@ -49,7 +49,7 @@ const failuresCard = failures => card('Failures', 'kept until baton session retr
   ['Work', f => [f.kind, ' ', storedName(f.name), !!f.key && [' ', name(f.key)], !!f.to && [' to ', sessionLink(f.to)]]],
   ['Error', f => [span('bad', words(f.code)), f.later > 0 && span('dim', `, and ${count(f.later)} later occurrences`)]]))
 
-function contentCards({ keys, key_count: keyCount, alarms, tasks }, { clients, total, unreachable }) {
+function contentCards({ keys, key_count: keyCount, collections, alarms, tasks }, { clients, total, unreachable }) {
   return html('div', { class: 'columns two' },
     card('Keys', shownOf(keys, keyCount) || 'values are not shown', table(keys, 'No keys.',
       ['Key', k => storedName(k.key)],
@@ -58,6 +58,11 @@ function contentCards({ keys, key_count: keyCount, alarms, tasks }, { clients, t
       ['Identity', c => nameOr(c.identity, 'anonymous')],
       ['Instance', c => span('dim', name(c.client))],
       ['Permission', c => c.permission])),
+    collections.length > 0 && card('Collections', 'baton session items shows their items', table(collections, '',
+      ['Collection', c => name(c.name)],
+      ['Kind', c => c.kind],
+      ['Items', c => count(c.items), 'number'],
+      ['Size', c => bytes(c.bytes), 'number'])),
     card('Alarms', '', table(alarms, 'No alarms.',
       ['Alarm', a => storedName(a.name)],
       ['Due', a => dueIn(a.due_in_us), 'number'],

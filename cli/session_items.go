@@ -1,0 +1,88 @@
+package cli
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/admin"
+)
+
+// itemsListed is the default of --limit for "session items".
+const itemsListed = 100
+
+func newSessionItemsCmd(con *console) *cobra.Command {
+	var (
+		u   clientFlags
+		req admin.ItemsRequest
+	)
+	cmd := &cobra.Command{
+		Use:     "items ID COLLECTION",
+		Short:   "Print a page of a session's list or map",
+		Long:    "Prints items of a collection; `baton session show` lists the collections. The session's user does not notice.\n" + operatorHelp,
+		Example: "  baton session items chat:7 messages --reverse --limit 10\n  baton session items doc:7 blocks --prefix a --after a7 --json",
+		Args:    cobra.ExactArgs(2),
+	}
+	u.clusterFlags.addFlags(cmd)
+	u.addSecretFlag(cmd)
+	f := cmd.Flags()
+	f.StringVar(&req.After, "after", "", "only greater keys, or higher numbers")
+	f.StringVar(&req.Before, "before", "", "only lower keys or numbers")
+	f.StringVar(&req.Prefix, "prefix", "", "only keys of a map that begin with this")
+	f.BoolVar(&req.Reverse, "reverse", false, "begin with the last item of a list")
+	f.IntVar(&req.Limit, "limit", itemsListed, "at most this many, up to 1000")
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		read, _, err := prepareRead(ctx, con, &u, admin.ReadRequest{})
+		if err != nil {
+			return err
+		}
+		req.ID, req.Collection, req.SecretHash = args[0], args[1], read.SecretHash
+		return u.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
+			page, err := a.ReadItems(ctx, req)
+			if err == nil {
+				printItems(con, page, req.Reverse)
+			}
+			return err
+		})
+	})
+	return cmd
+}
+
+// itemJSON is one line of `session items --json`. A value that is not valid UTF-8 is in Base64 instead of Value.
+type itemJSON struct {
+	Key    string `json:"key"`
+	Value  string `json:"value"`
+	Base64 string `json:"value_base64,omitempty"`
+}
+
+func printItems(con *console, page admin.ItemPage, reverse bool) {
+	for _, item := range page.Items {
+		out := itemJSON{Key: item.Key, Value: string(item.Value)}
+		if !utf8.Valid(item.Value) {
+			out.Value, out.Base64 = "", base64.StdEncoding.EncodeToString(item.Value)
+		}
+		con.print(out, func(w io.Writer) {
+			fmt.Fprintf(w, "%s\t%s\n", quoteUnlessPrintable(item.Key), quoteUnlessPrintable(string(item.Value)))
+		})
+	}
+	if flag := "--after"; page.More {
+		if reverse {
+			flag = "--before"
+		}
+		con.logf("there are more items: continue with %s %q", flag, page.Items[len(page.Items)-1].Key)
+	}
+}
+
+// quoteUnlessPrintable keeps the control characters that a client has stored from the terminal.
+func quoteUnlessPrintable(s string) string {
+	if utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !strconv.IsPrint(r) }) {
+		return s
+	}
+	return strconv.Quote(s)
+}
