@@ -116,6 +116,10 @@ func (t *torture) finalRead(ctx context.Context, n *lane, ops []history.Op) {
 			t.complain(check.Violation{Check: "unavailable", Session: n.id, Detail: "a stream after healing: " + err.Error()})
 		}
 	}
+	if n.kind == items {
+		t.finalItems(ctx, n, ops)
+		return
+	}
 	if n.kind == alarms {
 		t.finalAlarms(ctx, n, s, ops)
 		return

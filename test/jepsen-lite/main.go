@@ -126,7 +126,7 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	f.IntVar(&o.nodes, "nodes", 3, "node processes; of an even number all but one vote")
 	f.IntVar(&o.cells, "cells", 1, "grow to so many cells of three nodes and shrink back, under a lighter load, however long that takes")
 	f.IntVar(&o.clients, "clients", 3, "client hosts")
-	f.IntVar(&o.slots, "slots", 12, "sessions under load at a time")
+	f.IntVar(&o.slots, "slots", len(slotKinds), "sessions under load at a time")
 	f.IntVar(&o.accounts, "accounts", 100, "sessions that exchange messages, and run tasks and recurring alarms")
 	f.DurationVar(&o.think, "think", 20*time.Millisecond, "mean pause of a worker between its operations")
 	f.StringVar(&kinds, "faults", "all", "comma-separated kinds of faults, all or none")

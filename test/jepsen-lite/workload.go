@@ -32,12 +32,13 @@ const (
 	theft    slotKind = "theft" // others try to get at it
 	alarms   slotKind = "alarm"
 	revoking slotKind = "revocation" // a room whose users are disconnected
+	items    slotKind = "items"      // a list and a map that several clients share
 )
 
-var slotKinds = []slotKind{counter, register, shared, streams, appends, pushes, churning, shared, theft, register, alarms, revoking}
+var slotKinds = []slotKind{counter, register, shared, streams, appends, pushes, churning, shared, theft, register, alarms, revoking, items, items}
 
 // cellSlotKinds replaces slotKinds in a run with cells.
-var cellSlotKinds = []slotKind{counter, register, shared, streams, appends, pushes, churning, alarms, revoking}
+var cellSlotKinds = []slotKind{counter, register, shared, streams, appends, pushes, churning, alarms, revoking, items, items}
 
 const (
 	// opLimit is long, so that an operation outlives most faults and its outcome
@@ -169,6 +170,9 @@ func (l *load) slot(ctx context.Context, k, g int, rng *rand.Rand) {
 	case shared:
 		hands = 0
 		n.share(span, rng, &wg)
+	case items:
+		hands = 0
+		n.collect(span, rng)
 	case churning:
 		hands = 0
 		n.churn(span, rng, &wg)
@@ -209,7 +213,7 @@ func (l *load) slot(ctx context.Context, k, g int, rng *rand.Rand) {
 func (n *lane) open(ctx context.Context) bool {
 	octx, cancel := context.WithTimeout(ctx, opLimit)
 	defer cancel()
-	s, err := n.load.clients[n.home].Open(octx, baton.OpenOptions{ID: n.id, TTL: lifeTTL, Shared: n.kind == shared || n.kind == revoking})
+	s, err := n.load.clients[n.home].Open(octx, baton.OpenOptions{ID: n.id, TTL: lifeTTL, Shared: n.kind == shared || n.kind == revoking || n.kind == items})
 	if err != nil {
 		if octx.Err() == nil {
 			n.load.complain("open", n.id, err.Error())
@@ -473,7 +477,7 @@ func (n *lane) do(client int, op history.Op, call func(context.Context) (string,
 
 // note counts the unknown outcomes that make a check costly.
 func (n *lane) note(op history.Op, err error) {
-	if op.Outcome == history.Unknown && (op.Kind == history.Incr || op.Kind == history.CAS) {
+	if op.Outcome == history.Unknown && (op.Kind == history.Incr || op.Kind == history.CAS || n.kind == items && !op.ReadOnly()) {
 		n.mu.Lock()
 		n.unknown++
 		n.mu.Unlock()

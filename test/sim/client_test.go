@@ -72,11 +72,12 @@ func (w *world) application() *server.Mux {
 				return nil, err
 			}
 		}
-		return sum, tx.Push(sum)
+		return sum, errors.Join(recordBump(tx, sum, ballast), tx.Push(sum))
 	})
 	m.Handle("tomorrow", func(tx *server.Tx, _ []byte) ([]byte, error) { // for jumps of log time, so ring accepts it at any time
 		return nil, errors.Join(tx.Put(alarmPrefix+"tomorrow", nil), tx.SetAlarm("tomorrow", time.Now().Add(24*time.Hour), []byte("0 0")))
 	})
+	m.HandleRead("count", w.readCount)
 	m.Handle("tally", handleTally)
 	bank.Register(m, w.ring)
 	m.HandleRead("count", func(v *server.View, _ []byte) ([]byte, error) {
@@ -262,7 +263,7 @@ func (c *client) read(s *baton.Session, l *ledger) {
 		for c.pause(rng, 2*time.Second) {
 			floor := l.floor()
 			ctx, cancel := context.WithTimeout(c.ctx, callTime)
-			v, err := s.Get(ctx, counterKey)
+			v, err := getCount(ctx, s, rng)
 			cancel()
 			if err != nil {
 				l.fail(err, false)

@@ -36,7 +36,11 @@ func testLives(t *testing.T, b client) {
 	// A ticket fits the next session if that has the same secret.
 	open := func(secret byte) client {
 		options := fmt.Sprintf(`{"secret":%q}`, base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{secret}, 32)))
-		return b.as(b.expect("201", "PUT room", options).field("ticket"))
+		page := b.as(b.expect("201", "PUT room", options).field("ticket"))
+		// A node that still has the former session takes the ticket for that one's, and the owner refuses it. An unknown
+		// token makes the node catch up.
+		b.as("unknown").expect("401 token_unknown", "GET room/keys/k", "")
+		return page
 	}
 	page := open(1)
 	key(page, "add").expect("200 1", "POST room/calls/add", "")

@@ -93,6 +93,9 @@ func Linear(ops []history.Op, limit time.Duration) []Violation {
 				model = counterModel
 			}
 		}
+		if part[0].Key == history.ItemsKey {
+			model = itemsModel
+		}
 		part = reduce(part)
 		all := operations(part)
 		result := porcupine.CheckOperationsTimeout(model, all, limit)

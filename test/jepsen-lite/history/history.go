@@ -20,7 +20,18 @@ const (
 	Push Kind = "push" // Arg: the payload
 
 	Alarm Kind = "alarm" // Arg: its name
+
+	// These act on a session's list and map. Arg and Ret are as in the methods of the same names in package control.
+	Append     Kind = "append"
+	Trim       Kind = "trim"
+	SetItem    Kind = "set-item"
+	DeleteItem Kind = "delete-item"
+	ClearMap   Kind = "clear-map"
+	Look       Kind = "look"
 )
+
+// ItemsKey is the Key of the operations on a session's list and map, which are one object.
+const ItemsKey = "items"
 
 // Outcome of an operation.
 type Outcome string
@@ -61,7 +72,7 @@ type Op struct {
 }
 
 // ReadOnly reports whether the operation cannot write.
-func (o *Op) ReadOnly() bool { return o.Kind == Get }
+func (o *Op) ReadOnly() bool { return o.Kind == Get || o.Kind == Look }
 
 // Received is one push as a client got it.
 type Received struct {

@@ -22,6 +22,7 @@ import (
 func app() *server.Mux {
 	m := server.KV()
 	m.Handle(control.Remind, remind)
+	handleItems(m)
 	bank.Register(m, remember)
 	m.HandleRead(control.Reminded, reminded)
 	m.HandleStream("sum", sum, server.Resumable())

@@ -1,0 +1,71 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/jepsen-lite/control"
+)
+
+// item is padded, so that a session soon has more items than fit a page, or one piece of a handoff.
+type item struct{ Value, Padding string }
+
+var (
+	theList = server.List[item]("list")
+	theMap  = server.Map[string]("map")
+	padding = strings.Repeat(".", 4<<10)
+)
+
+func handleItems(m *server.Mux) {
+	m.Handle(control.Append, func(tx *server.Tx, value []byte) ([]byte, error) {
+		n, err := theList.Append(tx, item{string(value), padding})
+		return fmt.Append(nil, n), err
+	})
+	m.Handle(control.Trim, func(tx *server.Tx, upTo []byte) ([]byte, error) {
+		n, err := strconv.ParseInt(string(upTo), 10, 64)
+		for more := true; more && err == nil; {
+			more, err = theList.Trim(tx, n)
+		}
+		return nil, err
+	})
+	m.Handle(control.SetItem, func(tx *server.Tx, payload []byte) ([]byte, error) {
+		key, value, _ := strings.Cut(string(payload), "=")
+		return nil, theMap.Set(tx, key, value)
+	})
+	m.Handle(control.DeleteItem, func(tx *server.Tx, key []byte) ([]byte, error) {
+		had, err := theMap.Delete(tx, string(key))
+		return fmt.Append(nil, had), err
+	})
+	m.Handle(control.ClearMap, func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, theMap.Clear(tx) })
+	m.HandleRead(control.Look, look)
+	m.HandleRead(control.ListAfter, func(v *server.View, after []byte) ([]byte, error) {
+		n, err := strconv.ParseInt(string(after), 10, 64)
+		if err != nil {
+			return nil, err
+		}
+		return appendItems(nil, v, server.Span{After: n})
+	})
+}
+
+func appendItems(text []byte, v *server.View, s server.Span) ([]byte, error) {
+	page, err := theList.Read(v, s)
+	for _, it := range page.Items {
+		text = fmt.Appendf(text, " %d=%s", it.Number, it.Value.Value)
+	}
+	return text, err
+}
+
+func look(v *server.View, _ []byte) ([]byte, error) {
+	length, err1 := theList.Len(v)
+	last, err2 := theList.Last(v)
+	text, err3 := appendItems(fmt.Appendf(nil, "%d %d", length, last), v, server.Span{Limit: control.LookItems, Reverse: true})
+	page, err4 := theMap.Read(v, server.Range{})
+	text = append(text, " |"...)
+	for _, it := range page.Items {
+		text = fmt.Appendf(text, " %s=%s", it.Key, it.Value)
+	}
+	return text, cmp.Or(err1, err2, err3, err4)
+}
