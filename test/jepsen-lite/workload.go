@@ -483,8 +483,8 @@ func (n *lane) note(op history.Op, err error) {
 		n.mu.Unlock()
 	}
 	code := baton.CodeOf(err).String()
-	if code == "not_attached" && n.replaced(op.Client) {
-		return // begun on a client that was displaced, and has left since
+	if code == "not_attached" && (n.replaced(op.Client) || int64(op.Client) <= n.napped.Load()) {
+		return // begun on a client that has left since: it was displaced, or has let the session sleep
 	}
 	switch code {
 	case "ok", "deadline_exceeded", "displaced", "unavailable", "retry", "overloaded", "shutting_down", "cancelled":
