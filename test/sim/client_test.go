@@ -77,10 +77,10 @@ func (w *world) application() *server.Mux {
 	m.Handle("tomorrow", func(tx *server.Tx, _ []byte) ([]byte, error) { // for jumps of log time, so ring accepts it at any time
 		return nil, errors.Join(tx.Put(alarmPrefix+"tomorrow", nil), tx.SetAlarm("tomorrow", time.Now().Add(24*time.Hour), []byte("0 0")))
 	})
-	m.HandleRead("count", w.readCount)
+	m.HandleRead("count with items", w.readCount)
 	m.Handle("tally", handleTally)
 	bank.Register(m, w.ring)
-	m.HandleRead("count", func(v *server.View, _ []byte) ([]byte, error) {
+	m.HandleRead("count with items", func(v *server.View, _ []byte) ([]byte, error) {
 		count, _ := v.Get(counterKey)
 		return count, nil
 	})

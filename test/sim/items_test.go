@@ -64,6 +64,6 @@ func getCount(ctx context.Context, s *baton.Session, rng *rand.Rand) (baton.Valu
 	if rng.IntN(2) == 0 {
 		return s.Get(ctx, counterKey)
 	}
-	r, err := s.Query(ctx, "count", nil)
+	r, err := s.Query(ctx, "count with items", nil)
 	return baton.Value{Value: r.Payload, Owner: r.Node, Epoch: r.Epoch}, err
 }

@@ -91,6 +91,7 @@ func testCalls(t *testing.T, b client) {
 func testKeys(_ *testing.T, b client) {
 	b.expect("200 null", "PUT keys/keys/a%2Fb?open", `{"x": 1}`)
 	b.at(1).expect(`200 {"x":1}`, "GET keys/keys/a%2Fb", "")
+	b.at(1).expect("200 []", "GET keys/collections", "")
 	b.expect("200 false", "POST keys/keys/a%2Fb/cas", `{"value": 2}`)
 	b.expect("200 true", "POST keys/keys/a%2Fb/cas", `{"old": { "x":1 }, "value": null}`)
 	b.expect("200 true", "POST keys/keys/a%2Fb/cas", `{"old": null, "value": 2}`)
