@@ -80,7 +80,7 @@ func (w *world) application() *server.Mux {
 	m.HandleRead("count with items", w.readCount)
 	m.Handle("tally", handleTally)
 	bank.Register(m, w.ring)
-	m.HandleRead("count with items", func(v *server.View, _ []byte) ([]byte, error) {
+	m.HandleRead("count", func(v *server.View, _ []byte) ([]byte, error) {
 		count, _ := v.Get(counterKey)
 		return count, nil
 	})
