@@ -26,11 +26,22 @@ type cache struct {
 	spans           *btree.BTreeG[*span] // by end
 	probe           span
 	bytes, bytesMax int
+	probed          [256]bool // see isFirstMiss
 }
 
 func (c *cache) reset() {
 	c.spans = btree.NewBTreeGOptions(func(a, b *span) bool { return bytes.Compare(a.end, b.end) < 0 }, btree.Options{NoLocks: true})
 	c.bytes = 0
+	clear(c.probed[:])
+}
+
+// isFirstMiss reports true once for each table after a reset.
+func (c *cache) isFirstMiss(table byte) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	first := !c.probed[table]
+	c.probed[table] = true
+	return first
 }
 
 // after returns the first span that ends after key, or nil. c.mu is held.

@@ -85,11 +85,7 @@ func (m *merger) skipped() int {
 	return m.deleted + m.below.iter.Stats().ForwardStepCount[pebble.InternalIterCall]
 }
 
-func (m *merger) close() {
-	if m.below.iter != nil {
-		_ = m.below.iter.Close() // it repeats the errors that advance has seen
-	}
-}
+func (m *merger) close() { m.below.close() }
 
 // cachedRowsMax bounds the rows that one scan adds to the cache.
 const cachedRowsMax = 64
@@ -113,12 +109,10 @@ func (c *cursor) advance(from []byte) {
 		if c.key, c.value, found = c.cache.first(from, c.to); found {
 			return
 		}
+		c.db.probe(from)
 	}
 	if err := c.read(from); err != nil {
-		if c.iter != nil {
-			_ = c.iter.Close()
-			c.iter = nil
-		}
+		c.close()
 		c.db.abort(err)
 	}
 	if c.cached++; c.cache == nil || c.cached > cachedRowsMax {
@@ -128,6 +122,13 @@ func (c *cursor) advance(from []byte) {
 		c.cache.add(span{from: bytes.Clone(from), end: table.Key(c.key).Next(), value: c.value, endsInKey: true})
 	} else if c.to != nil {
 		c.cache.add(span{from: bytes.Clone(from), end: bytes.Clone(c.to)})
+	}
+}
+
+func (c *cursor) close() {
+	if c.iter != nil {
+		_ = c.iter.Close() // it repeats the errors that advance has seen
+		c.iter = nil
 	}
 }
 

@@ -14,34 +14,19 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
 )
 
 const (
+	ttl        = 24 * time.Hour
 	valueBytes = 1 << 10
 	// A large session has itemCount items of itemBytes.
 	itemCount, itemBytes = 1000, 100_000
 
 	clients     = 256 // that work at once
 	sampleSize  = 1000
-	reportEvery = 30 * time.Second
+	batchSize   = 250
+	reportEvery = 100_000 // sessions
 )
-
-var items = server.List[[]byte]("items")
-
-func newMux() *server.Mux {
-	mux := server.KV()
-	mux.Handle("append", func(tx *server.Tx, item []byte) ([]byte, error) {
-		n, err := items.Append(tx, item)
-		return strconv.AppendInt(nil, n, 10), err
-	})
-	mux.HandleRead("item", func(v *server.View, number []byte) ([]byte, error) {
-		n, _ := strconv.ParseInt(string(number), 10, 64)
-		item, _, err := items.Get(v, n)
-		return item, err
-	})
-	return mux
-}
 
 // random returns bytes that do not compress, and that depend only on the arguments.
 func random(size int, session string, part int) []byte {
@@ -71,39 +56,28 @@ func untilRoom(ctx context.Context, fn func() error) error {
 
 func (t *trial) open(ctx context.Context, id string, node int) (s *baton.Session, err error) {
 	err = untilRoom(ctx, func() (err error) {
-		s, err = t.client.Open(ctx, baton.OpenOptions{ID: id, Secret: secretOf(id), TTL: 24 * time.Hour, Node: t.nodes.Nodes[node%3].Name})
+		s, err = t.client.Open(ctx, baton.OpenOptions{ID: id, Secret: secretOf(id), TTL: ttl, Node: t.nodes.Nodes[node%3].Name})
 		return err
 	})
 	return s, err
 }
 
-// forEach calls fn for the numbers below n, from many goroutines, and reports the progress.
-func (t *trial) forEach(ctx context.Context, n int, fn func(ctx context.Context, i int) error) error {
-	var next atomic.Int64
-	ticker := time.NewTicker(reportEvery)
-	defer ticker.Stop()
+// forEach calls fn for the numbers below n, from many goroutines.
+func forEach(ctx context.Context, n int, fn func(ctx context.Context, i int) error) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for range clients {
-		g.Go(func() error {
-			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
-				if err := fn(ctx, i); err != nil {
-					return fmt.Errorf("session %d: %w", i, err)
-				}
-				select {
-				case <-ticker.C:
-					logf("%d of %d; %s", i, n, t.watch.describe())
-				default:
-				}
-			}
-			return nil
-		})
+	g.SetLimit(clients)
+	for i := 0; i < n && ctx.Err() == nil; i++ {
+		g.Go(func() error { return fn(ctx, i) })
 	}
 	return g.Wait()
 }
 
 func (t *trial) fill(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return t.forEach(ctx, t.sessions, t.writeSmall) })
+	var next atomic.Int64
+	for node := range 2 * len(t.nodes.Nodes) {
+		g.Go(func() error { return t.writeSmall(ctx, node, &next) })
+	}
 	g.Go(func() (err error) {
 		for i := 0; i < t.large && err == nil; i++ {
 			err = t.writeLarge(ctx, i)
@@ -115,15 +89,21 @@ func (t *trial) fill(ctx context.Context) error {
 	return err
 }
 
-func (t *trial) writeSmall(ctx context.Context, i int) error {
-	s, err := t.open(ctx, smallID(i), i)
+// writeSmall has a node write batches of small sessions, until next has passed the last.
+func (t *trial) writeSmall(ctx context.Context, node int, next *atomic.Int64) error {
+	s, err := t.open(ctx, fmt.Sprint("filler-", node), node)
 	if err != nil {
 		return err
 	}
-	return errors.Join(untilRoom(ctx, func() error {
-		_, err := s.Put(ctx, "value", random(valueBytes, s.ID(), 0))
-		return err
-	}), s.Detach(ctx))
+	for end := int(next.Add(batchSize)); end-batchSize < t.sessions; end = int(next.Add(batchSize)) {
+		if _, err := s.Query(ctx, "fill", fmt.Append(nil, end-batchSize, min(end, t.sessions))); err != nil {
+			return err
+		}
+		if end%reportEvery == 0 {
+			logf("%d of %d; %s", end, t.sessions, t.watch.describe())
+		}
+	}
+	return s.Close(ctx)
 }
 
 func (t *trial) writeLarge(ctx context.Context, i int) error {
@@ -178,7 +158,7 @@ func (t *trial) readLarge(ctx context.Context, i int) error {
 func (t *trial) readSome(ctx context.Context, n int) error {
 	step := t.sessions / n
 	first := rand.IntN(step)
-	return t.forEach(ctx, n, func(ctx context.Context, i int) error { return t.readSmall(ctx, first+i*step) })
+	return forEach(ctx, n, func(ctx context.Context, i int) error { return t.readSmall(ctx, first+i*step) })
 }
 
 // readSample checks the number of sessions, all large ones, and some small ones.
@@ -191,7 +171,7 @@ func (t *trial) readSample(ctx context.Context) error {
 		err = fmt.Errorf("the cluster has %d sessions, want %d", st.Sessions.Total, t.sessions+t.large)
 	}
 	if err == nil {
-		err = errors.Join(t.readSome(ctx, min(t.sessions, sampleSize)), t.forEach(ctx, t.large, t.readLarge))
+		err = errors.Join(t.readSome(ctx, min(t.sessions, sampleSize)), forEach(ctx, t.large, t.readLarge))
 	}
 	if err == nil {
 		logf("the sessions are intact; %s", t.watch.describe())

@@ -18,28 +18,23 @@ import (
 	"strings"
 	"syscall"
 	"time"
-
-	"github.com/baton-cluster/baton/cli"
 )
 
 type options struct {
 	sessions, large int
 	memoryMiB       int
-	dir, baton      string
-	measure         bool
+	dir             string
 }
 
 func main() {
 	if len(os.Args) > 1 && !strings.HasPrefix(os.Args[1], "-") {
-		cli.Main(newMux())
+		runBaton()
 	}
 	var o options
 	flag.IntVar(&o.sessions, "sessions", 2_000_000, "sessions of 1 KiB")
 	flag.IntVar(&o.large, "large", 10, "sessions of 100 MB")
 	flag.IntVar(&o.memoryMiB, "memory", 512, "the limit of each process, in MiB; 0: none")
 	flag.StringVar(&o.dir, "dir", "", "the directory for the nodes' files, which then stay (default: a temporary one)")
-	flag.StringVar(&o.baton, "baton", "", "another build to run the nodes with; needs -large 0")
-	flag.BoolVar(&o.measure, "measure", false, "stop after measuring the memory at rest and a restart")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	ctx, cancel := context.WithTimeout(ctx, 45*time.Minute)
@@ -79,9 +74,6 @@ func run(ctx context.Context, o options) (err error) {
 		{"an empty node joins under load, and another leaves", t.replaceNode},
 		{"verify --deep", t.verify},
 		{"restore a backup into a new cluster", t.restore},
-	}
-	if o.measure {
-		steps = steps[:4]
 	}
 	for _, s := range steps {
 		logf("== %s", s.name)

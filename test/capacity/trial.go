@@ -44,9 +44,10 @@ func (t *trial) close() {
 
 // prepare prepares a cluster in a subdirectory.
 func (t *trial) prepare(name string) (err error) {
-	if t.nodes, err = localcluster.New(t.baton, filepath.Join(t.dir, name), 0); err != nil {
+	if t.nodes, err = localcluster.New("", filepath.Join(t.dir, name), 0); err != nil {
 		return err
 	}
+	t.nodes.AddFlags("--sleep-after", "10s")
 	t.nodes.SetProfile("wan") // all processes share a machine, which they keep busy
 	if t.memoryMiB > 0 {
 		t.nodes.AddFlags("--memory-limit", fmt.Sprint(t.memoryMiB, "MiB"))
@@ -103,7 +104,7 @@ func (t *trial) await(ctx context.Context, done func(admin.Status) bool) error {
 }
 
 func (t *trial) wake(ctx context.Context) error {
-	if err := t.readSome(ctx, min(max(t.sessions/10, 1), 100_000)); err != nil || t.baton != "" {
+	if err := t.readSome(ctx, min(max(t.sessions/10, 1), 100_000)); err != nil {
 		return err
 	}
 	return t.await(ctx, func(st admin.Status) bool { return st.Sessions.Asleep == st.Sessions.Total })

@@ -22,8 +22,8 @@ forgetAfter: 1m
 # The Secret with ca.crt, ca.key and cluster.key. Default: RELEASE-pki.
 pkiSecret: ""
 
-# The total size of a cell's sessions. Each of its pods holds all of them, so keep it at half of the memory
-# limit at most. Change it here: a pod that starts overrides `baton limits set`.
+# The total size of a cell's awake sessions and Redis keys. Keep it at half of the memory limit at most.
+# Change it here: a pod that starts overrides `baton limits set`. The disk budget is a quarter of a volume.
 byteBudget: 512MiB
 resources:
   requests: { cpu: "1", memory: 1Gi }
