@@ -9,7 +9,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-const snapshotBytes = 64 << 20
+// The bytes of log after which a snapshot is due at the latest, and if the log is quiet.
+const snapshotBytes, quietBytes = 64 << 20, 4 << 20
 
 // TestLogIsCompacted: a node takes a snapshot by itself once its log has grown, and
 // counts from there, also after a restart.
@@ -26,15 +27,17 @@ func TestLogIsCompacted(t *testing.T) {
 	for seq := uint64(1); n.c.FSM().Backlog().Snapshot == 0; seq++ {
 		written += w.writeMuch(t, n, epoch, seq)
 	}
-	if b := n.c.FSM().Backlog(); written < snapshotBytes || b.Bytes > uint64(written)-snapshotBytes/2 {
+	if b := n.c.FSM().Backlog(); written < quietBytes/2 || b.Bytes > uint64(written)-quietBytes/2 {
 		t.Errorf("a snapshot after %d bytes leaves %+v", written, b)
 	}
+	must(t, n.c.Stop())
 	before, index, _ := n.c.FSM().HashAt(0)
 	size := n.c.FSM().Backlog().Snapshot
 	n.close()
+	n.edit = func(c *Config) { c.Timings.Compact = time.Hour }
 	n.mustOpen(1)
 	waitReady(t, n)
-	if b := n.c.FSM().Backlog(); b.Snapshot != size || b.Bytes > uint64(written)-snapshotBytes/2 {
+	if b := n.c.FSM().Backlog(); b.Snapshot != size || b.Bytes > uint64(written)-quietBytes/2 {
 		t.Errorf("after a restart: %+v, the snapshot had %d bytes", b, size)
 	}
 	// The node may have written a tick since.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"slices"
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/hashicorp/raft"
@@ -33,13 +32,24 @@ func (g *Group) compactLoop(ctx context.Context) {
 	}
 }
 
-// followerNeedsLog reports whether this node leads and another server lacks more than kept entries, or the entry before
-// them. A server that installs a large snapshot is behind by the entries written meanwhile. Without them it would need
-// the next snapshot too, and in a busy cluster would never catch up.
-func (g *Group) followerNeedsLog(kept uint64) bool {
-	return g.LeaderTerm() != nil && slices.ContainsFunc(g.requestStatuses(g.ctx), func(a statusResponse) bool {
-		return a.behind >= kept || a.err != nil && !errors.Is(a.err, transport.ErrAway) // a server that timed out is slow, not gone
-	})
+// oldestNeeded returns the oldest entry that a repair needs or, if this node leads, another server. A server that installs a
+// large snapshot is behind by the entries written meanwhile. Without them it would need the next snapshot too, and in a
+// busy cluster would never catch up.
+func (g *Group) oldestNeeded(b Backlog) uint64 {
+	if g.logKeepers.Load() > 0 {
+		return 0
+	}
+	oldest := uint64(math.MaxUint64)
+	if g.LeaderTerm() == nil {
+		return oldest
+	}
+	for _, a := range g.requestStatuses(g.ctx) {
+		if a.ID != g.cfg.ID && !errors.Is(a.err, transport.ErrAway) { // a server that timed out is slow, not gone
+			oldest = min(oldest, a.last)
+		}
+	}
+	last := g.raft.LastIndex()
+	return max(oldest, last-min(last, g.cfg.LogLimits.entriesKept(b, true)))
 }
 
 // snapshotDue reports whether the log has grown enough for a snapshot. A snapshot writes only what has changed, so the
@@ -74,10 +84,8 @@ func (g *Group) KeepLog() (release func()) {
 // nothing has been applied since the start.
 func (g *Group) TakeSnapshot() error {
 	conf, b := g.raft.ReloadableConfig(), g.fsm.Backlog()
-	conf.TrailingLogs = g.cfg.LogLimits.entriesKept(b, g.followerNeedsLog(g.cfg.LogLimits.entriesKept(b, false)))
-	if g.logKeepers.Load() > 0 {
-		conf.TrailingLogs = math.MaxUint64
-	}
+	conf.TrailingLogs = g.cfg.LogLimits.entriesKept(b, false)
+	g.log.KeepFrom(g.oldestNeeded(b))
 	if err := g.raft.ReloadConfig(conf); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"errors"
+	"math"
 	"sync"
 	"sync/atomic"
 
@@ -25,6 +26,7 @@ type Log struct {
 	// former is the last index of the entries that survive from before this
 	// process started.
 	former atomic.Uint64
+	keep   atomic.Uint64 // see KeepFrom
 	bytes  atomic.Uint64 // bytes appended since the process started
 	// parallel reports whether entries may be sent before they are synced: this
 	// server leads, and a commit needs another voter.
@@ -64,6 +66,7 @@ func NewLog(store raft.LogStore, guard *Guard, boundary *Boundary, parallel func
 	l := &Log{store: store, guard: guard, boundary: boundary, observers: observers, parallel: parallel}
 	last, err := store.LastIndex()
 	l.former.Store(last)
+	l.keep.Store(math.MaxUint64)
 	return l, err
 }
 
@@ -116,12 +119,14 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
+// KeepFrom makes trims spare the entries from index on. It does not keep the whole log from being discarded.
+func (l *Log) KeepFrom(index uint64) { l.keep.Store(index) }
+
 // DeleteRange trims old entries from the front in chunks, oldest first, so that
 // a crash between two leaves a shorter log. A conflicting tail is removed in
 // one transaction: a crash between chunks would leave a hole. A monotonic store
 // drops whole files at once.
 func (l *Log) DeleteRange(lo, hi uint64) error {
-	l.cache.dropRange(lo, hi)
 	first, err := l.store.FirstIndex()
 	if err != nil {
 		return err
@@ -130,6 +135,13 @@ func (l *Log) DeleteRange(lo, hi uint64) error {
 	if err != nil {
 		return err
 	}
+	if keep := l.keep.Load(); lo <= first && hi < last && hi >= keep {
+		if keep <= lo {
+			return nil
+		}
+		hi = keep - 1
+	}
+	l.cache.dropRange(lo, hi)
 	if lo > first || l.IsMonotonic() {
 		err := l.guard.runSyncedWrite("truncate", func() error { return l.store.DeleteRange(lo, hi) })
 		if err == nil {
