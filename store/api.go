@@ -60,3 +60,6 @@ const ReasonWoken = state.ReasonWoken
 func IsWokenAfter(history []*wire.OwnerChange, epoch uint64) bool {
 	return state.IsWokenAfter(history, epoch)
 }
+
+// AppsOfActive is state.AppsOfActive.
+func AppsOfActive(workers []*wire.WorkerRow) []string { return state.AppsOfActive(workers) }

@@ -199,8 +199,8 @@ func (w *world) auditDeparture(c *testCell, id string, cmd *wire.Command) error 
 			w.seen["expiry"]++
 		}
 		return nil
-	case pivot != nil && (e.ownerValid && pivot.Attested == 0 || pivot.Change != e.row.Change), pivot == nil && len(e.row.Attachments) > 0,
-		cmd.GetExportAsleep() != nil && e.row.Owner.Worker != "":
+	case pivot != nil && (e.ownerValid && pivot.Attested == 0 || pivot.Change != e.row.Change), cmd.GetMoveIdle() != nil && len(e.row.Attachments) > 0,
+		cmd.GetExportUnowned() != nil && e.ownerValid:
 		return errors.New("C2: it is exported while its owner may serve it")
 	}
 	e.parcelIn, e.versionsAtExport = c, c.s.Cells().Versions()

@@ -405,8 +405,8 @@ func (a *actors) export(c *testCell, h *wire.Handoff, sum Summary) {
 		for i := 0; i < 3 && c.s.HasSession(sum.ID); i++ {
 			a.copyPiece(c, h, sum.ID, pick(a.world, []int{200, 1 << 20}))
 		}
-	case sum.Asleep || a.fault(10):
-		a.send(c, &wire.ExportAsleep{Handoff: h, Sessions: []string{sum.ID, pick(a.world, sessionIDs)}}, nil)
+	case sum.Asleep || !sum.Valid && a.oneIn(2) || a.fault(10):
+		a.send(c, &wire.ExportUnowned{Handoff: h, Sessions: []string{sum.ID, pick(a.world, sessionIDs)}}, nil)
 	case sum.Migration != 0 && a.oneIn(4):
 		a.send(c, abortCmd(sum.Migration), nil)
 	case sum.Migration != 0:

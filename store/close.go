@@ -9,12 +9,30 @@ import (
 
 func init() {
 	declare((*wire.Command).GetClose, applyClose, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetCloseUnowned, applyCloseUnowned, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
 	declare((*wire.Command).GetBindClose, applyBindClose, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
 	declare((*wire.Command).GetExpire, applyExpire, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
 }
 
 func applyClose(tx *state.Tx, c *wire.CloseSession, res *wire.Result) {
 	if s := findOwnedSession(tx, c, res); s != nil {
+		endSession(tx, s, wire.Code_SESSION_CLOSED, "session closed")
+		res.After = tx.Position()
+	}
+}
+
+// applyCloseUnowned needs no owner's consent, because no lease covers the session. Like an Assign, it waits for the leases
+// of a former cluster.
+func applyCloseUnowned(tx *state.Tx, c *wire.CloseUnowned, res *wire.Result) {
+	switch s := findSession(tx, c.GetSession(), res); {
+	case s == nil:
+	case s.Epoch != c.GetEpoch():
+		res.Code = wire.Code_STALE_EPOCH
+	case tx.IsValid(s.Owner):
+		res.Code = wire.Code_OWNER_VALID
+	case tx.AwaitsFormerClusterLeases():
+		res.Code = wire.Code_RETRY
+	default:
 		endSession(tx, s, wire.Code_SESSION_CLOSED, "session closed")
 		res.After = tx.Position()
 	}

@@ -195,7 +195,7 @@ func (g *generator) command() *wire.Command {
 	client := []byte(g.pick("client", "c1", "c1", "c2", "c3"))
 	worker := g.pick("worker", "w1", "w2", "w3")
 	kind := g.pick("kind", "open", "attach", "attach", "detach", "claim", "write", "write", "write", "write", "cancel", "ack",
-		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "bind close", "api token", "lift", "secret", "idle", "idle", "sleep", "sleep", "sync", "sync")
+		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "bind close", "api token", "lift", "secret", "idle", "idle", "sleep", "sleep", "sync", "sync", "apps", "close unowned")
 	switch kind {
 	case "open":
 		return &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
@@ -249,6 +249,9 @@ func (g *generator) command() *wire.Command {
 		return actCmd(g.pick("session", "a", "b", "c"), g.pick("act", "read", "close"))
 	case "state":
 		return stateCmd(worker, wire.WorkerState(rapid.IntRange(1, 2).Draw(g.t, "state")), rapid.Bool().Draw(g.t, "until"))
+	case "apps":
+		prefixes := rapid.SliceOfN(rapid.SampledFrom([]string{"a:", "a:1", "b:", "c:", ""}), 0, 3).Draw(g.t, "prefixes")
+		return commandOf(&wire.ReportApps{Owner: g.owner(worker), Prefixes: prefixes})
 	case "marker":
 		return &wire.Command{Kind: &wire.Command_ReadMarker{ReadMarker: &wire.ReadMarker{Owner: g.owner(worker)}}}
 	case "drain", "rebalance", "update job", "end job":
@@ -305,6 +308,8 @@ func (g *generator) command() *wire.Command {
 		return &wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: id, Epoch: epoch, Owner: o}}}
 	case "close":
 		return &wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: id, Epoch: epoch, Owner: o}}}
+	case "close unowned":
+		return commandOf(&wire.CloseUnowned{Session: id, Epoch: epoch})
 	case "assign":
 		return &wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{
 			Session: id, Replaces: epoch, Owner: g.owner(worker), Reason: "why", By: "by", ReturnUs: g.number("return", 1) * second,

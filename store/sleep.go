@@ -7,7 +7,7 @@ import (
 
 func init() {
 	declare((*wire.Command).GetSleep, applySleep, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetExportAsleep, applyExportAsleep, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetExportUnowned, applyExportUnowned, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
 }
 
 // applySleep takes a batch of idle sessions from their owner, at its own request (S3, H9). Assign wakes them.
@@ -31,8 +31,9 @@ func applySleep(tx *state.Tx, c *wire.Sleep, res *wire.Result) {
 	}
 }
 
-// applyExportAsleep needs no owner's consent, because a sleeping session has no lease (C2, D6).
-func applyExportAsleep(tx *state.Tx, c *wire.ExportAsleep, res *wire.Result) {
+// applyExportUnowned needs no owner's consent, because no lease covers a session that sleeps, or whose owner's incarnation
+// has ended (C2, D6).
+func applyExportUnowned(tx *state.Tx, c *wire.ExportUnowned, res *wire.Result) {
 	switch h := c.GetHandoff(); {
 	case len(c.GetSessions()) > wire.IdleBatchMax:
 		res.Code = wire.Code_BAD_REQUEST
@@ -40,9 +41,15 @@ func applyExportAsleep(tx *state.Tx, c *wire.ExportAsleep, res *wire.Result) {
 		res.Code = wire.Code_HANDOFF_ENDED
 	default:
 		for _, id := range c.GetSessions() {
-			if s := tx.Edit(id); s != nil && s.IsAsleep() && h.Contains(wire.SlotOf(id)) {
+			if s := tx.Edit(id); s != nil && !hasLease(tx, s) && h.Contains(wire.SlotOf(id)) {
+				abortMigrationOf(tx, s, "session handed off")
 				exportSession(tx, s, state.Owner{}, true)
 			}
 		}
 	}
+}
+
+// hasLease reports whether some worker may still answer a session's queries from its memory.
+func hasLease(tx *state.Tx, s *state.Session) bool {
+	return tx.IsValid(s.Owner) || !s.IsAsleep() && tx.AwaitsFormerClusterLeases()
 }

@@ -29,3 +29,14 @@ func TestUpgradedSessionGoesToNoOlderWorker(t *testing.T) {
 		t.Errorf("to be assigned: %v; %d are unreadable", list, h.s.UnreadableSessions())
 	}
 }
+
+func TestSessionWithoutOwnerIsClosed(t *testing.T) {
+	h := newHarness(t)
+	h.open("s", "w1")
+	epoch := h.row("s").Epoch
+	h.refuse(wire.Code_OWNER_VALID, commandOf(&wire.CloseUnowned{Session: "s", Epoch: epoch}))
+	h.ok(fenceCmd(h.owner("w1")))
+	h.refuse(wire.Code_STALE_EPOCH, commandOf(&wire.CloseUnowned{Session: "s", Epoch: epoch - 1}))
+	h.ok(commandOf(&wire.CloseUnowned{Session: "s", Epoch: epoch}))
+	h.refuse(wire.Code_SESSION_CLOSED, commandOf(&wire.CloseUnowned{Session: "s", Epoch: epoch}))
+}

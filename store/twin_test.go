@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"sort"
+	"strings"
 
 	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/proto"
@@ -210,6 +211,10 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 		return w.gated(k.Ack, func(r *wire.SessionRow) *wire.Result { return w.ack(r, k.Ack) })
 	case *wire.Command_Close:
 		return w.gated(k.Close, func(r *wire.SessionRow) *wire.Result { return w.retire(r, wire.Code_SESSION_CLOSED, "session closed") })
+	case *wire.Command_CloseUnowned:
+		return w.closeUnowned(k.CloseUnowned)
+	case *wire.Command_ReportApps:
+		return w.reportApps(k.ReportApps)
 	case *wire.Command_Expire:
 		return w.expire(k.Expire)
 	case *wire.Command_Assign:
@@ -367,6 +372,7 @@ func (w *twin) register(c *wire.RegisterWorker) *wire.Result {
 	w.workers[c.Id] = &wire.WorkerRow{
 		Id: c.Id, Name: c.Name, Incarnation: w.epoch(), Nonce: c.Nonce, Endpoint: c.Endpoint, Zone: c.Zone,
 		Capacity: c.Capacity, Version: c.Version, State: state, Reason: reason, Job: drain, Place: c.Place, StateVersion: c.StateVersion,
+		FormerApps: slices.Concat(old.GetApps(), old.GetFormerApps()),
 	}
 	return &wire.Result{Epoch: w.cluster.Epochs}
 }
@@ -1010,6 +1016,42 @@ func (w *twin) assign(c *wire.Assign) *wire.Result {
 		res.Epoch, res.After = r.Epoch, w.cluster.Position
 	}
 	return res
+}
+
+func (w *twin) closeUnowned(c *wire.CloseUnowned) *wire.Result {
+	r := w.sessions[c.Session]
+	if r == nil {
+		return code(w.gone(c.Session))
+	}
+	res := &wire.Result{Before: r.Change, After: r.Change}
+	switch {
+	case r.Epoch != c.Epoch:
+		res.Code = wire.Code_STALE_EPOCH
+	case w.valid(r.Owner):
+		res.Code = wire.Code_OWNER_VALID
+	default:
+		w.retire(r, wire.Code_SESSION_CLOSED, "session closed")
+		res.After = w.cluster.Position
+	}
+	return res
+}
+
+func (w *twin) reportApps(c *wire.ReportApps) *wire.Result {
+	if slices.Contains(c.Prefixes, "") {
+		return code(wire.Code_BAD_REQUEST)
+	}
+	if !w.valid(c.Owner) {
+		return code(wire.Code_STALE_INCARNATION)
+	}
+	apps := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(c.Prefixes))), func(p string) bool {
+		return slices.ContainsFunc(c.Prefixes, func(other string) bool { return other != p && strings.HasPrefix(p, other) })
+	})
+	row := w.workers[c.Owner.Worker]
+	if slices.Equal(apps, row.Apps) {
+		return &wire.Result{Duplicate: true}
+	}
+	row.Apps, row.FormerApps = apps, slices.DeleteFunc(slices.Concat(row.Apps, row.FormerApps), func(p string) bool { return slices.Contains(apps, p) })
+	return code(wire.Code_OK)
 }
 
 func (w *twin) noteRun(r *wire.SessionRow, c *wire.NoteRun) *wire.Result {

@@ -13,6 +13,7 @@ import (
 
 func init() {
 	declare((*wire.Command).GetReportDisk, applyReportDisk, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetReportApps, applyReportApps, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
 	declare((*wire.Command).GetRegisterWorker, applyRegisterWorker, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
 	declare((*wire.Command).GetFenceWorker, applyFenceWorker, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
 	declare((*wire.Command).GetSetWorkerState, applySetWorkerState, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
@@ -61,6 +62,7 @@ func applyRegisterWorker(tx *state.Tx, c *wire.RegisterWorker, res *wire.Result)
 	w := &wire.WorkerRow{
 		Id: c.GetId(), Name: c.GetName(), Nonce: c.GetNonce(), Endpoint: cmp.Or(c.GetEndpoint(), &wire.Endpoint{}), Zone: c.GetZone(), Capacity: c.GetCapacity(),
 		State: wire.WorkerState_WORKER_STATE_ACTIVE, Version: c.GetVersion(), StateVersion: c.GetStateVersion(), Place: c.GetPlace(),
+		FormerApps: formerApps(old, nil),
 	}
 	if old != nil && old.State != wire.WorkerState_WORKER_STATE_ACTIVE && !old.UntilRegister {
 		w.State, w.Reason, w.Job = wire.WorkerState_WORKER_STATE_DRAINING, old.Reason, old.Job
@@ -148,6 +150,29 @@ func applyReportDisk(tx *state.Tx, c *wire.ReportDisk, res *wire.Result) {
 			}
 		})
 	}
+}
+
+func applyReportApps(tx *state.Tx, c *wire.ReportApps, res *wire.Result) {
+	isInvalid := func(prefix string) bool { return prefix == "" || len(prefix) > wire.SessionIDBytesMax }
+	switch old, apps := tx.Worker(c.GetOwner().GetWorker()), wire.ReducePrefixes(slices.Clone(c.GetPrefixes())); {
+	case len(c.GetPrefixes()) > wire.AppPrefixesMax || slices.ContainsFunc(c.GetPrefixes(), isInvalid):
+		res.Code = wire.Code_BAD_REQUEST
+	case !tx.IsValidOwner(c.GetOwner()):
+		res.Code = wire.Code_STALE_INCARNATION
+	case slices.Equal(apps, old.Apps):
+		res.Duplicate = true
+	default:
+		updateWorker(tx, old, func(w *wire.WorkerRow) { w.Apps, w.FormerApps = apps, formerApps(old, apps) })
+	}
+}
+
+// formerApps returns the FormerApps of a worker, which may be nil, after its apps have changed to the sorted list now.
+func formerApps(w *wire.WorkerRow, now []string) []string {
+	former := slices.DeleteFunc(slices.Concat(w.GetApps(), w.GetFormerApps()), func(prefix string) bool {
+		_, stays := slices.BinarySearch(now, prefix)
+		return stays
+	})
+	return former[:min(len(former), wire.AppPrefixesMax)]
 }
 
 // applyReadMarker confirms that an incarnation is still valid at this log position, which makes a read from its memory linearizable.

@@ -231,6 +231,9 @@ const AckMethod = "baton.ack"
 // AppPrefix begins the keys that apps keep in a session.
 const AppPrefix = "baton.app/"
 
+// AppPrefixesMax bounds the prefixes of session ids for which one worker has apps.
+const AppPrefixesMax = 1024
+
 // IsAppTask reports whether a task belongs to an app. Such a task is named TYPE:NAME, after its session type.
 func IsAppTask(name string) bool { return strings.Contains(name, ":") }
 
@@ -249,7 +252,7 @@ func IsReservedMethod(name string) bool {
 // SuspectsBytesMax bounds NoteRun.Suspects.
 const SuspectsBytesMax = 512
 
-// IdleBatchMax bounds the sessions of one MoveIdle, Sleep or ExportAsleep, so that it applies in milliseconds (S6).
+// IdleBatchMax bounds the sessions of one MoveIdle, Sleep or ExportUnowned, so that it applies in milliseconds (S6).
 const IdleBatchMax = 1024
 
 const (

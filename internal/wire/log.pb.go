@@ -898,9 +898,11 @@ type Command struct {
 	//	*Command_PurgeSessions
 	//	*Command_BindClose
 	//	*Command_Sleep
-	//	*Command_ExportAsleep
+	//	*Command_ExportUnowned
 	//	*Command_CopyItems
 	//	*Command_ReportDisk
+	//	*Command_ReportApps
+	//	*Command_CloseUnowned
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1505,10 +1507,10 @@ func (x *Command) GetSleep() *Sleep {
 	return nil
 }
 
-func (x *Command) GetExportAsleep() *ExportAsleep {
+func (x *Command) GetExportUnowned() *ExportUnowned {
 	if x != nil {
-		if x, ok := x.Kind.(*Command_ExportAsleep); ok {
-			return x.ExportAsleep
+		if x, ok := x.Kind.(*Command_ExportUnowned); ok {
+			return x.ExportUnowned
 		}
 	}
 	return nil
@@ -1527,6 +1529,24 @@ func (x *Command) GetReportDisk() *ReportDisk {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_ReportDisk); ok {
 			return x.ReportDisk
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetReportApps() *ReportApps {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ReportApps); ok {
+			return x.ReportApps
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetCloseUnowned() *CloseUnowned {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_CloseUnowned); ok {
+			return x.CloseUnowned
 		}
 	}
 	return nil
@@ -1788,8 +1808,8 @@ type Command_Sleep struct {
 	Sleep *Sleep `protobuf:"bytes,601,opt,name=sleep,proto3,oneof"`
 }
 
-type Command_ExportAsleep struct {
-	ExportAsleep *ExportAsleep `protobuf:"bytes,602,opt,name=export_asleep,json=exportAsleep,proto3,oneof"`
+type Command_ExportUnowned struct {
+	ExportUnowned *ExportUnowned `protobuf:"bytes,602,opt,name=export_unowned,json=exportUnowned,proto3,oneof"`
 }
 
 type Command_CopyItems struct {
@@ -1798,6 +1818,14 @@ type Command_CopyItems struct {
 
 type Command_ReportDisk struct {
 	ReportDisk *ReportDisk `protobuf:"bytes,604,opt,name=report_disk,json=reportDisk,proto3,oneof"`
+}
+
+type Command_ReportApps struct {
+	ReportApps *ReportApps `protobuf:"bytes,605,opt,name=report_apps,json=reportApps,proto3,oneof"`
+}
+
+type Command_CloseUnowned struct {
+	CloseUnowned *CloseUnowned `protobuf:"bytes,606,opt,name=close_unowned,json=closeUnowned,proto3,oneof"`
 }
 
 func (*Command_InitCluster) isCommand_Kind() {}
@@ -1926,11 +1954,15 @@ func (*Command_BindClose) isCommand_Kind() {}
 
 func (*Command_Sleep) isCommand_Kind() {}
 
-func (*Command_ExportAsleep) isCommand_Kind() {}
+func (*Command_ExportUnowned) isCommand_Kind() {}
 
 func (*Command_CopyItems) isCommand_Kind() {}
 
 func (*Command_ReportDisk) isCommand_Kind() {}
+
+func (*Command_ReportApps) isCommand_Kind() {}
+
+func (*Command_CloseUnowned) isCommand_Kind() {}
 
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
@@ -5060,11 +5092,12 @@ type TimerState struct {
 	Cause uint64       `protobuf:"varint,5,opt,name=cause,proto3" json:"cause,omitempty"`
 	Kept  *KeptFailure `protobuf:"bytes,6,opt,name=kept,proto3" json:"kept,omitempty"`
 	// The remaining fields belong to tasks.
-	Attempts          uint32 `protobuf:"varint,11,opt,name=attempts,proto3" json:"attempts,omitempty"` // attempts that have begun
-	Checkpoint        []byte `protobuf:"bytes,12,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
-	CheckpointOutputs uint64 `protobuf:"varint,13,opt,name=checkpoint_outputs,json=checkpointOutputs,proto3" json:"checkpoint_outputs,omitempty"` // outputs that were sent before the checkpoint
-	Result            *Reply `protobuf:"bytes,14,opt,name=result,proto3" json:"result,omitempty"`                                                 // set when the task has ended: its result handler runs next
-	Traceparent       string `protobuf:"bytes,15,opt,name=traceparent,proto3" json:"traceparent,omitempty"`                                       // the span of the handler that started the task, as in Message
+	Attempts          uint32      `protobuf:"varint,11,opt,name=attempts,proto3" json:"attempts,omitempty"` // attempts that have begun
+	Checkpoint        []byte      `protobuf:"bytes,12,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
+	CheckpointOutputs uint64      `protobuf:"varint,13,opt,name=checkpoint_outputs,json=checkpointOutputs,proto3" json:"checkpoint_outputs,omitempty"` // outputs that were sent before the checkpoint
+	Result            *Reply      `protobuf:"bytes,14,opt,name=result,proto3" json:"result,omitempty"`                                                 // set when the task has ended: its result handler runs next
+	Traceparent       string      `protobuf:"bytes,15,opt,name=traceparent,proto3" json:"traceparent,omitempty"`                                       // the span of the handler that started the task, as in Message
+	Losses            *TaskLosses `protobuf:"bytes,16,opt,name=losses,proto3" json:"losses,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -5171,6 +5204,77 @@ func (x *TimerState) GetTraceparent() string {
 	return ""
 }
 
+func (x *TimerState) GetLosses() *TaskLosses {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
+// TaskLosses describes the attempts of a task whose app was lost; see internal/worker/app/losses.go.
+type TaskLosses struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         uint32                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	Excused       uint32                 `protobuf:"varint,2,opt,name=excused,proto3" json:"excused,omitempty"`          // those of count that do not count against the task's attempts
+	RanUs         uint64                 `protobuf:"varint,3,opt,name=ran_us,json=ranUs,proto3" json:"ran_us,omitempty"` // how long the last of them had run
+	Alike         uint32                 `protobuf:"varint,4,opt,name=alike,proto3" json:"alike,omitempty"`              // how many in a row have run for as long as the one before
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TaskLosses) Reset() {
+	*x = TaskLosses{}
+	mi := &file_wire_log_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TaskLosses) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TaskLosses) ProtoMessage() {}
+
+func (x *TaskLosses) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *TaskLosses) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *TaskLosses) GetExcused() uint32 {
+	if x != nil {
+		return x.Excused
+	}
+	return 0
+}
+
+func (x *TaskLosses) GetRanUs() uint64 {
+	if x != nil {
+		return x.RanUs
+	}
+	return 0
+}
+
+func (x *TaskLosses) GetAlike() uint32 {
+	if x != nil {
+		return x.Alike
+	}
+	return 0
+}
+
 // KeptFailure is an alarm, a task's result or a returned message that neither its handler nor a hook has applied.
 // It waits for an operator.
 type KeptFailure struct {
@@ -5187,7 +5291,7 @@ type KeptFailure struct {
 
 func (x *KeptFailure) Reset() {
 	*x = KeptFailure{}
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5199,7 +5303,7 @@ func (x *KeptFailure) String() string {
 func (*KeptFailure) ProtoMessage() {}
 
 func (x *KeptFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5264,7 +5368,7 @@ type ResolveFailure struct {
 
 func (x *ResolveFailure) Reset() {
 	*x = ResolveFailure{}
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5276,7 +5380,7 @@ func (x *ResolveFailure) String() string {
 func (*ResolveFailure) ProtoMessage() {}
 
 func (x *ResolveFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5318,13 +5422,15 @@ type TaskReport struct {
 	CheckpointOutputs uint64                 `protobuf:"varint,5,opt,name=checkpoint_outputs,json=checkpointOutputs,proto3" json:"checkpoint_outputs,omitempty"`
 	Result            *Reply                 `protobuf:"bytes,6,opt,name=result,proto3" json:"result,omitempty"`                   // set if the attempt has ended
 	RetryUs           uint64                 `protobuf:"varint,7,opt,name=retry_us,json=retryUs,proto3" json:"retry_us,omitempty"` // if not 0, result is an error, and the next attempt begins after this delay
+	Losses            *TaskLosses            `protobuf:"bytes,8,opt,name=losses,proto3" json:"losses,omitempty"`                   // if set, replaces those of the timer
+	Postponed         bool                   `protobuf:"varint,9,opt,name=postponed,proto3" json:"postponed,omitempty"`            // with retry_us: the task's function has not begun, so the next attempt has the same number
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *TaskReport) Reset() {
 	*x = TaskReport{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5336,7 +5442,7 @@ func (x *TaskReport) String() string {
 func (*TaskReport) ProtoMessage() {}
 
 func (x *TaskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5396,6 +5502,20 @@ func (x *TaskReport) GetRetryUs() uint64 {
 	return 0
 }
 
+func (x *TaskReport) GetLosses() *TaskLosses {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
+func (x *TaskReport) GetPostponed() bool {
+	if x != nil {
+		return x.Postponed
+	}
+	return false
+}
+
 // Cancel records the outcome CANCELLED for a seq, unless the request already ran. It is
 // never refused for lack of space.
 type Cancel struct {
@@ -5413,7 +5533,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5425,7 +5545,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5500,7 +5620,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5512,7 +5632,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5576,7 +5696,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5588,7 +5708,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5620,6 +5740,55 @@ func (x *CloseSession) GetOwner() *Owner {
 	return nil
 }
 
+// CloseUnowned closes a session that sleeps or has lost its owner, so no worker has to be able to read it. Refusals:
+// STALE_EPOCH, OWNER_VALID, RETRY.
+type CloseUnowned struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CloseUnowned) Reset() {
+	*x = CloseUnowned{}
+	mi := &file_wire_log_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CloseUnowned) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CloseUnowned) ProtoMessage() {}
+
+func (x *CloseUnowned) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CloseUnowned) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *CloseUnowned) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
 // BindClose binds an idempotency key to the session that a close is meant for, unless the key is bound already.
 // Result.epoch is the first epoch to which the key is bound. Refusals: BAD_REQUEST, TOO_MANY_KEYS, OTHER_CELL.
 type BindClose struct {
@@ -5633,7 +5802,7 @@ type BindClose struct {
 
 func (x *BindClose) Reset() {
 	*x = BindClose{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5645,7 +5814,7 @@ func (x *BindClose) String() string {
 func (*BindClose) ProtoMessage() {}
 
 func (x *BindClose) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5695,7 +5864,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5707,7 +5876,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5782,7 +5951,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5794,7 +5963,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5847,7 +6016,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5859,7 +6028,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5965,7 +6134,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5977,7 +6146,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6017,7 +6186,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6029,7 +6198,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6085,7 +6254,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6097,7 +6266,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6133,7 +6302,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6145,7 +6314,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6192,7 +6361,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6204,7 +6373,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6271,7 +6440,7 @@ type Sleep struct {
 
 func (x *Sleep) Reset() {
 	*x = Sleep{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6283,7 +6452,7 @@ func (x *Sleep) String() string {
 func (*Sleep) ProtoMessage() {}
 
 func (x *Sleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6334,7 +6503,7 @@ type ReportDisk struct {
 
 func (x *ReportDisk) Reset() {
 	*x = ReportDisk{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6346,7 +6515,7 @@ func (x *ReportDisk) String() string {
 func (*ReportDisk) ProtoMessage() {}
 
 func (x *ReportDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6371,6 +6540,55 @@ func (x *ReportDisk) GetLow() bool {
 	return false
 }
 
+// ReportApps records for which sessions a worker has an app. It guides placement, and no rule of the log depends on it. A
+// late copy is harmless, because the worker reports again whenever its row is wrong. Refusals: BAD_REQUEST, STALE_INCARNATION.
+type ReportApps struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Owner         *Owner                 `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
+	Prefixes      []string               `protobuf:"bytes,2,rep,name=prefixes,proto3" json:"prefixes,omitempty"` // of session ids; at most AppPrefixesMax
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportApps) Reset() {
+	*x = ReportApps{}
+	mi := &file_wire_log_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportApps) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportApps) ProtoMessage() {}
+
+func (x *ReportApps) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ReportApps) GetOwner() *Owner {
+	if x != nil {
+		return x.Owner
+	}
+	return nil
+}
+
+func (x *ReportApps) GetPrefixes() []string {
+	if x != nil {
+		return x.Prefixes
+	}
+	return nil
+}
+
 // ReadMarker is accepted while the incarnation is current and not fenced.
 type ReadMarker struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6381,7 +6599,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6393,7 +6611,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6420,7 +6638,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6432,7 +6650,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6458,7 +6676,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6470,7 +6688,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6500,7 +6718,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6512,7 +6730,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6570,7 +6788,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6582,7 +6800,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6627,7 +6845,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6639,7 +6857,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6694,7 +6912,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6706,7 +6924,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6815,7 +7033,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6827,7 +7045,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6889,7 +7107,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6901,7 +7119,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6969,7 +7187,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6981,7 +7199,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7044,7 +7262,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7056,7 +7274,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7124,7 +7342,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7136,7 +7354,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7186,7 +7404,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7198,7 +7416,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7237,7 +7455,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7249,7 +7467,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7332,7 +7550,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7344,7 +7562,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7436,7 +7654,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7448,7 +7666,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7504,7 +7722,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7516,7 +7734,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7562,7 +7780,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7574,7 +7792,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7674,7 +7892,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7686,7 +7904,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7728,7 +7946,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7740,7 +7958,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7779,7 +7997,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7791,7 +8009,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7847,7 +8065,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7859,7 +8077,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7901,7 +8119,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7913,7 +8131,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7985,7 +8203,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7997,7 +8215,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8043,7 +8261,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8055,7 +8273,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8101,7 +8319,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8113,7 +8331,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8170,7 +8388,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8182,7 +8400,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8252,7 +8470,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8264,7 +8482,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8343,7 +8561,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8355,7 +8573,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8390,7 +8608,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8402,7 +8620,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8434,7 +8652,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8446,7 +8664,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8493,7 +8711,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8505,7 +8723,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8559,7 +8777,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8571,7 +8789,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8627,7 +8845,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8639,7 +8857,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8668,7 +8886,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8680,7 +8898,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8722,7 +8940,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8734,7 +8952,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8865,7 +9083,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8877,7 +9095,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8943,7 +9161,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8955,7 +9173,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9004,7 +9222,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9016,7 +9234,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9094,7 +9312,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9106,7 +9324,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9191,7 +9409,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9203,7 +9421,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9246,7 +9464,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9258,7 +9476,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9343,13 +9561,16 @@ type WorkerRow struct {
 	ProcessEnded  bool                   `protobuf:"varint,18,opt,name=process_ended,json=processEnded,proto3" json:"process_ended,omitempty"`  // as in FenceWorker
 	StateVersion  uint32                 `protobuf:"varint,201,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"` // as in RegisterWorker
 	IdleBatch     uint64                 `protobuf:"varint,200,opt,name=idle_batch,json=idleBatch,proto3" json:"idle_batch,omitempty"`          // number of the incarnation's last MoveIdle or Sleep
+	Apps          []string               `protobuf:"bytes,202,rep,name=apps,proto3" json:"apps,omitempty"`                                      // the prefixes of the incarnation's last ReportApps, after ReducePrefixes
+	// The other prefixes that any incarnation has reported, the most recently lost first; at most AppPrefixesMax.
+	FormerApps    []string `protobuf:"bytes,203,rep,name=former_apps,json=formerApps,proto3" json:"former_apps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9361,7 +9582,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9484,6 +9705,20 @@ func (x *WorkerRow) GetIdleBatch() uint64 {
 	return 0
 }
 
+func (x *WorkerRow) GetApps() []string {
+	if x != nil {
+		return x.Apps
+	}
+	return nil
+}
+
+func (x *WorkerRow) GetFormerApps() []string {
+	if x != nil {
+		return x.FormerApps
+	}
+	return nil
+}
+
 type Attachment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
@@ -9494,7 +9729,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9506,7 +9741,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9541,7 +9776,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9553,7 +9788,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9595,7 +9830,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9607,7 +9842,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9677,7 +9912,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9689,7 +9924,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9732,7 +9967,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9744,7 +9979,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9872,7 +10107,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9884,7 +10119,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10176,7 +10411,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10188,7 +10423,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10379,7 +10614,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10391,7 +10626,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10574,7 +10809,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10586,7 +10821,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10624,7 +10859,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10636,7 +10871,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10689,7 +10924,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10701,7 +10936,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10758,7 +10993,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10770,7 +11005,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10814,7 +11049,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10826,7 +11061,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10963,7 +11198,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10975,7 +11210,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11005,7 +11240,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11017,7 +11252,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11059,7 +11294,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11071,7 +11306,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11094,7 +11329,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11106,7 +11341,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11152,7 +11387,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11164,7 +11399,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11222,7 +11457,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11234,7 +11469,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11285,7 +11520,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11297,7 +11532,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11358,7 +11593,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11370,7 +11605,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11526,7 +11761,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11538,7 +11773,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11631,7 +11866,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11643,7 +11878,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11697,7 +11932,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11709,7 +11944,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11809,7 +12044,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11821,7 +12056,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11872,7 +12107,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11884,7 +12119,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11969,7 +12204,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11981,7 +12216,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12019,7 +12254,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12031,7 +12266,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12078,7 +12313,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12090,7 +12325,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12198,7 +12433,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12210,7 +12445,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12265,7 +12500,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12277,7 +12512,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12347,7 +12582,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12359,7 +12594,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12419,8 +12654,8 @@ func (x *CopyItems) GetChangedTo() []byte {
 	return nil
 }
 
-// ExportAsleep exports those of the sessions that sleep, and can be exported. Refusals: BAD_REQUEST, HANDOFF_ENDED.
-type ExportAsleep struct {
+// ExportUnowned exports those of the sessions that sleep or have lost their owner, and can be exported. Refusals: BAD_REQUEST, HANDOFF_ENDED.
+type ExportUnowned struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Handoff       *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
 	Sessions      []string               `protobuf:"bytes,2,rep,name=sessions,proto3" json:"sessions,omitempty"` // at most IdleBatchMax
@@ -12428,21 +12663,21 @@ type ExportAsleep struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ExportAsleep) Reset() {
-	*x = ExportAsleep{}
-	mi := &file_wire_log_proto_msgTypes[133]
+func (x *ExportUnowned) Reset() {
+	*x = ExportUnowned{}
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ExportAsleep) String() string {
+func (x *ExportUnowned) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ExportAsleep) ProtoMessage() {}
+func (*ExportUnowned) ProtoMessage() {}
 
-func (x *ExportAsleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12453,14 +12688,14 @@ func (x *ExportAsleep) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-func (x *ExportAsleep) GetHandoff() *Handoff {
+func (x *ExportUnowned) GetHandoff() *Handoff {
 	if x != nil {
 		return x.Handoff
 	}
 	return nil
 }
 
-func (x *ExportAsleep) GetSessions() []string {
+func (x *ExportUnowned) GetSessions() []string {
 	if x != nil {
 		return x.Sessions
 	}
@@ -12477,7 +12712,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12489,7 +12724,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12527,7 +12762,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12539,7 +12774,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12590,7 +12825,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12602,7 +12837,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12639,7 +12874,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12651,7 +12886,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12686,7 +12921,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12698,7 +12933,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12726,7 +12961,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12738,7 +12973,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12760,7 +12995,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12772,7 +13007,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12805,7 +13040,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12817,7 +13052,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12872,7 +13107,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12884,7 +13119,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12935,7 +13170,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12947,7 +13182,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12997,7 +13232,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13009,7 +13244,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13114,7 +13349,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13126,7 +13361,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13158,7 +13393,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13170,7 +13405,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13220,7 +13455,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13232,7 +13467,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13263,7 +13498,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13275,7 +13510,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13321,7 +13556,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13333,7 +13568,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13385,7 +13620,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13397,7 +13632,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13442,7 +13677,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13454,7 +13689,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13496,7 +13731,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13508,7 +13743,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13588,7 +13823,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13600,7 +13835,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13635,7 +13870,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13647,7 +13882,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13669,7 +13904,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13681,7 +13916,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13721,7 +13956,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xc0\x1f\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xc7 \n" +
 	"\aCommand\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
 	"\x0fregister_worker\x18\x03 \x01(\v2\x1d.baton.wire.v1.RegisterWorkerH\x00R\x0eregisterWorker\x12?\n" +
@@ -13799,12 +14034,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0epurge_sessions\x18\xbc\x04 \x01(\v2\x1c.baton.wire.v1.PurgeSessionsH\x00R\rpurgeSessions\x12:\n" +
 	"\n" +
 	"bind_close\x18\xd8\x04 \x01(\v2\x18.baton.wire.v1.BindCloseH\x00R\tbindClose\x12-\n" +
-	"\x05sleep\x18\xd9\x04 \x01(\v2\x14.baton.wire.v1.SleepH\x00R\x05sleep\x12C\n" +
-	"\rexport_asleep\x18\xda\x04 \x01(\v2\x1b.baton.wire.v1.ExportAsleepH\x00R\fexportAsleep\x12:\n" +
+	"\x05sleep\x18\xd9\x04 \x01(\v2\x14.baton.wire.v1.SleepH\x00R\x05sleep\x12F\n" +
+	"\x0eexport_unowned\x18\xda\x04 \x01(\v2\x1c.baton.wire.v1.ExportUnownedH\x00R\rexportUnowned\x12:\n" +
 	"\n" +
 	"copy_items\x18\xdb\x04 \x01(\v2\x18.baton.wire.v1.CopyItemsH\x00R\tcopyItems\x12=\n" +
 	"\vreport_disk\x18\xdc\x04 \x01(\v2\x19.baton.wire.v1.ReportDiskH\x00R\n" +
-	"reportDiskB\x06\n" +
+	"reportDisk\x12=\n" +
+	"\vreport_apps\x18\xdd\x04 \x01(\v2\x19.baton.wire.v1.ReportAppsH\x00R\n" +
+	"reportApps\x12C\n" +
+	"\rclose_unowned\x18\xde\x04 \x01(\v2\x1b.baton.wire.v1.CloseUnownedH\x00R\fcloseUnownedB\x06\n" +
 	"\x04kind\"\xcd\x05\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
@@ -14089,7 +14327,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"AttemptRef\x12*\n" +
 	"\x04task\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x04task\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"\x97\x03\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"\xca\x03\n" +
 	"\n" +
 	"TimerState\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12.\n" +
@@ -14104,7 +14342,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"checkpoint\x12-\n" +
 	"\x12checkpoint_outputs\x18\r \x01(\x04R\x11checkpointOutputs\x12,\n" +
 	"\x06result\x18\x0e \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12 \n" +
-	"\vtraceparent\x18\x0f \x01(\tR\vtraceparent\"\xa6\x01\n" +
+	"\vtraceparent\x18\x0f \x01(\tR\vtraceparent\x121\n" +
+	"\x06losses\x18\x10 \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\"i\n" +
+	"\n" +
+	"TaskLosses\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\rR\x05count\x12\x18\n" +
+	"\aexcused\x18\x02 \x01(\rR\aexcused\x12\x15\n" +
+	"\x06ran_us\x18\x03 \x01(\x04R\x05ranUs\x12\x14\n" +
+	"\x05alike\x18\x04 \x01(\rR\x05alike\"\xa6\x01\n" +
 	"\vKeptFailure\x12\x14\n" +
 	"\x05cause\x18\x01 \x01(\x04R\x05cause\x12*\n" +
 	"\x05error\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\x05error\x12\x17\n" +
@@ -14119,7 +14364,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04Step\x12\x10\n" +
 	"\fSTEP_HANDLER\x10\x00\x12\r\n" +
 	"\tSTEP_HOOK\x10\x01\x12\x10\n" +
-	"\fSTEP_DISCARD\x10\x02\"\x98\x02\n" +
+	"\fSTEP_DISCARD\x10\x02\"\xe9\x02\n" +
 	"\n" +
 	"TaskReport\x123\n" +
 	"\aattempt\x18\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\aattempt\x12\x16\n" +
@@ -14130,7 +14375,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"checkpoint\x12-\n" +
 	"\x12checkpoint_outputs\x18\x05 \x01(\x04R\x11checkpointOutputs\x12,\n" +
 	"\x06result\x18\x06 \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12\x19\n" +
-	"\bretry_us\x18\a \x01(\x04R\aretryUs\"\xb4\x01\n" +
+	"\bretry_us\x18\a \x01(\x04R\aretryUs\x121\n" +
+	"\x06losses\x18\b \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\x12\x1c\n" +
+	"\tpostponed\x18\t \x01(\bR\tpostponed\"\xb4\x01\n" +
 	"\x06Cancel\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -14149,7 +14396,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\fCloseSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
-	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\"r\n" +
+	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\">\n" +
+	"\fCloseUnowned\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"r\n" +
 	"\tBindClose\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x1f\n" +
 	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
@@ -14214,7 +14464,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"ReportDisk\x12*\n" +
 	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x10\n" +
-	"\x03low\x18\x02 \x01(\bR\x03low\"8\n" +
+	"\x03low\x18\x02 \x01(\bR\x03low\"T\n" +
+	"\n" +
+	"ReportApps\x12*\n" +
+	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x1a\n" +
+	"\bprefixes\x18\x02 \x03(\tR\bprefixes\"8\n" +
 	"\n" +
 	"ReadMarker\x12*\n" +
 	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\"\"\n" +
@@ -14494,7 +14748,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\awall_us\x18\x06 \x01(\x03R\x06wallUs\x12\x0e\n" +
 	"\x02by\x18\a \x01(\tR\x02by\x12\x1f\n" +
 	"\vreplaced_us\x18\b \x01(\x04R\n" +
-	"replacedUs\"\x80\x04\n" +
+	"replacedUs\"\xb7\x04\n" +
 	"\tWorkerRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -14513,7 +14767,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rprocess_ended\x18\x12 \x01(\bR\fprocessEnded\x12$\n" +
 	"\rstate_version\x18\xc9\x01 \x01(\rR\fstateVersion\x12\x1e\n" +
 	"\n" +
-	"idle_batch\x18\xc8\x01 \x01(\x04R\tidleBatch\"<\n" +
+	"idle_batch\x18\xc8\x01 \x01(\x04R\tidleBatch\x12\x13\n" +
+	"\x04apps\x18\xca\x01 \x03(\tR\x04apps\x12 \n" +
+	"\vformer_apps\x18\xcb\x01 \x03(\tR\n" +
+	"formerApps\"<\n" +
 	"\n" +
 	"Attachment\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
@@ -14821,8 +15078,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vscanned_all\x18\x06 \x01(\bR\n" +
 	"scannedAll\x12\x1d\n" +
 	"\n" +
-	"changed_to\x18\a \x01(\fR\tchangedTo\"\\\n" +
-	"\fExportAsleep\x120\n" +
+	"changed_to\x18\a \x01(\fR\tchangedTo\"]\n" +
+	"\rExportUnowned\x120\n" +
 	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12\x1a\n" +
 	"\bsessions\x18\x02 \x03(\tR\bsessions\";\n" +
 	"\vCellVersion\x12\x12\n" +
@@ -15019,7 +15276,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 156)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 159)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
@@ -15075,123 +15332,126 @@ var file_wire_log_proto_goTypes = []any{
 	(*Attempt)(nil),          // 51: baton.wire.v1.Attempt
 	(*AttemptRef)(nil),       // 52: baton.wire.v1.AttemptRef
 	(*TimerState)(nil),       // 53: baton.wire.v1.TimerState
-	(*KeptFailure)(nil),      // 54: baton.wire.v1.KeptFailure
-	(*ResolveFailure)(nil),   // 55: baton.wire.v1.ResolveFailure
-	(*TaskReport)(nil),       // 56: baton.wire.v1.TaskReport
-	(*Cancel)(nil),           // 57: baton.wire.v1.Cancel
-	(*Ack)(nil),              // 58: baton.wire.v1.Ack
-	(*CloseSession)(nil),     // 59: baton.wire.v1.CloseSession
-	(*BindClose)(nil),        // 60: baton.wire.v1.BindClose
-	(*Assign)(nil),           // 61: baton.wire.v1.Assign
-	(*Expire)(nil),           // 62: baton.wire.v1.Expire
-	(*BeginMigration)(nil),   // 63: baton.wire.v1.BeginMigration
-	(*Label)(nil),            // 64: baton.wire.v1.Label
-	(*CommitPivot)(nil),      // 65: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),   // 66: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),     // 67: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),         // 68: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),            // 69: baton.wire.v1.Sleep
-	(*ReportDisk)(nil),       // 70: baton.wire.v1.ReportDisk
-	(*ReadMarker)(nil),       // 71: baton.wire.v1.ReadMarker
-	(*Locate)(nil),           // 72: baton.wire.v1.Locate
-	(*Tick)(nil),             // 73: baton.wire.v1.Tick
-	(*SyncTime)(nil),         // 74: baton.wire.v1.SyncTime
-	(*Pace)(nil),             // 75: baton.wire.v1.Pace
-	(*PlannedMove)(nil),      // 76: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),         // 77: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),        // 78: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),           // 79: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),       // 80: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),    // 81: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),     // 82: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),  // 83: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),         // 84: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),            // 85: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),         // 86: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),        // 87: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),           // 88: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),       // 89: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),       // 90: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),        // 91: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),      // 92: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),        // 93: baton.wire.v1.SetLimits
-	(*Quota)(nil),            // 94: baton.wire.v1.Quota
-	(*KeyQuota)(nil),         // 95: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),          // 96: baton.wire.v1.NoteAct
-	(*Revoke)(nil),           // 97: baton.wire.v1.Revoke
-	(*APIToken)(nil),         // 98: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),   // 99: baton.wire.v1.CreateAPIToken
-	(*RevokeAPIToken)(nil),   // 100: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),   // 101: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),    // 102: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),          // 103: baton.wire.v1.NoteRun
-	(*Suspects)(nil),         // 104: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),       // 105: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),       // 106: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),        // 107: baton.wire.v1.WallClock
-	(*TimeJump)(nil),         // 108: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),      // 109: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),        // 110: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),     // 111: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),    // 112: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),        // 113: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),       // 114: baton.wire.v1.Attachment
-	(*CachedReply)(nil),      // 115: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),     // 116: baton.wire.v1.ClientWindow
-	(*Push)(nil),             // 117: baton.wire.v1.Push
-	(*OwnerChange)(nil),      // 118: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),       // 119: baton.wire.v1.SessionRow
-	(*Migration)(nil),        // 120: baton.wire.v1.Migration
-	(*Job)(nil),              // 121: baton.wire.v1.Job
-	(*PauseBucket)(nil),      // 122: baton.wire.v1.PauseBucket
-	(*Closed)(nil),           // 123: baton.wire.v1.Closed
-	(*Revocation)(nil),       // 124: baton.wire.v1.Revocation
-	(*Row)(nil),              // 125: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),   // 126: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),    // 127: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),      // 128: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),       // 129: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),        // 130: baton.wire.v1.SlotRange
-	(*Handoff)(nil),          // 131: baton.wire.v1.Handoff
-	(*CellMember)(nil),       // 132: baton.wire.v1.CellMember
-	(*CellList)(nil),         // 133: baton.wire.v1.CellList
-	(*CellRecord)(nil),       // 134: baton.wire.v1.CellRecord
-	(*Settings)(nil),         // 135: baton.wire.v1.Settings
-	(*RevocationRange)(nil),  // 136: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),          // 137: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),     // 138: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),         // 139: baton.wire.v1.CellLink
-	(*MessageRef)(nil),       // 140: baton.wire.v1.MessageRef
-	(*Receipt)(nil),          // 141: baton.wire.v1.Receipt
-	(*Parcel)(nil),           // 142: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),       // 143: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),        // 144: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),        // 145: baton.wire.v1.CopyItems
-	(*ExportAsleep)(nil),     // 146: baton.wire.v1.ExportAsleep
-	(*CellVersion)(nil),      // 147: baton.wire.v1.CellVersion
-	(*NewCell)(nil),          // 148: baton.wire.v1.NewCell
-	(*AddCell)(nil),          // 149: baton.wire.v1.AddCell
-	(*SetCellState)(nil),     // 150: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),    // 151: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),       // 152: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),       // 153: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),       // 154: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),      // 155: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),       // 156: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),   // 157: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),        // 158: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),         // 159: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),      // 160: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil), // 161: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),  // 162: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),   // 163: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),        // 164: baton.wire.v1.FenceCell
-	(*CellReport)(nil),       // 165: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),    // 166: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),    // 167: baton.wire.v1.PurgeSessions
-	(*Suspects_Run)(nil),     // 168: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 169: baton.wire.v1.Code
-	(Permission)(0),          // 170: baton.wire.v1.Permission
+	(*TaskLosses)(nil),       // 54: baton.wire.v1.TaskLosses
+	(*KeptFailure)(nil),      // 55: baton.wire.v1.KeptFailure
+	(*ResolveFailure)(nil),   // 56: baton.wire.v1.ResolveFailure
+	(*TaskReport)(nil),       // 57: baton.wire.v1.TaskReport
+	(*Cancel)(nil),           // 58: baton.wire.v1.Cancel
+	(*Ack)(nil),              // 59: baton.wire.v1.Ack
+	(*CloseSession)(nil),     // 60: baton.wire.v1.CloseSession
+	(*CloseUnowned)(nil),     // 61: baton.wire.v1.CloseUnowned
+	(*BindClose)(nil),        // 62: baton.wire.v1.BindClose
+	(*Assign)(nil),           // 63: baton.wire.v1.Assign
+	(*Expire)(nil),           // 64: baton.wire.v1.Expire
+	(*BeginMigration)(nil),   // 65: baton.wire.v1.BeginMigration
+	(*Label)(nil),            // 66: baton.wire.v1.Label
+	(*CommitPivot)(nil),      // 67: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),   // 68: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),     // 69: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),         // 70: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),            // 71: baton.wire.v1.Sleep
+	(*ReportDisk)(nil),       // 72: baton.wire.v1.ReportDisk
+	(*ReportApps)(nil),       // 73: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),       // 74: baton.wire.v1.ReadMarker
+	(*Locate)(nil),           // 75: baton.wire.v1.Locate
+	(*Tick)(nil),             // 76: baton.wire.v1.Tick
+	(*SyncTime)(nil),         // 77: baton.wire.v1.SyncTime
+	(*Pace)(nil),             // 78: baton.wire.v1.Pace
+	(*PlannedMove)(nil),      // 79: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),         // 80: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),        // 81: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),           // 82: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),       // 83: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),    // 84: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),     // 85: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),  // 86: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),         // 87: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),            // 88: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),         // 89: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),        // 90: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),           // 91: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),       // 92: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),       // 93: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),        // 94: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),      // 95: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),        // 96: baton.wire.v1.SetLimits
+	(*Quota)(nil),            // 97: baton.wire.v1.Quota
+	(*KeyQuota)(nil),         // 98: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),          // 99: baton.wire.v1.NoteAct
+	(*Revoke)(nil),           // 100: baton.wire.v1.Revoke
+	(*APIToken)(nil),         // 101: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),   // 102: baton.wire.v1.CreateAPIToken
+	(*RevokeAPIToken)(nil),   // 103: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),   // 104: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),    // 105: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),          // 106: baton.wire.v1.NoteRun
+	(*Suspects)(nil),         // 107: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),       // 108: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),       // 109: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),        // 110: baton.wire.v1.WallClock
+	(*TimeJump)(nil),         // 111: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),      // 112: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),        // 113: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),     // 114: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),    // 115: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),        // 116: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),       // 117: baton.wire.v1.Attachment
+	(*CachedReply)(nil),      // 118: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),     // 119: baton.wire.v1.ClientWindow
+	(*Push)(nil),             // 120: baton.wire.v1.Push
+	(*OwnerChange)(nil),      // 121: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),       // 122: baton.wire.v1.SessionRow
+	(*Migration)(nil),        // 123: baton.wire.v1.Migration
+	(*Job)(nil),              // 124: baton.wire.v1.Job
+	(*PauseBucket)(nil),      // 125: baton.wire.v1.PauseBucket
+	(*Closed)(nil),           // 126: baton.wire.v1.Closed
+	(*Revocation)(nil),       // 127: baton.wire.v1.Revocation
+	(*Row)(nil),              // 128: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),   // 129: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),    // 130: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),      // 131: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),       // 132: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),        // 133: baton.wire.v1.SlotRange
+	(*Handoff)(nil),          // 134: baton.wire.v1.Handoff
+	(*CellMember)(nil),       // 135: baton.wire.v1.CellMember
+	(*CellList)(nil),         // 136: baton.wire.v1.CellList
+	(*CellRecord)(nil),       // 137: baton.wire.v1.CellRecord
+	(*Settings)(nil),         // 138: baton.wire.v1.Settings
+	(*RevocationRange)(nil),  // 139: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),          // 140: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),     // 141: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),         // 142: baton.wire.v1.CellLink
+	(*MessageRef)(nil),       // 143: baton.wire.v1.MessageRef
+	(*Receipt)(nil),          // 144: baton.wire.v1.Receipt
+	(*Parcel)(nil),           // 145: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),       // 146: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),        // 147: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),        // 148: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),    // 149: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),      // 150: baton.wire.v1.CellVersion
+	(*NewCell)(nil),          // 151: baton.wire.v1.NewCell
+	(*AddCell)(nil),          // 152: baton.wire.v1.AddCell
+	(*SetCellState)(nil),     // 153: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),    // 154: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),       // 155: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),       // 156: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),       // 157: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),      // 158: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),       // 159: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),   // 160: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),        // 161: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),         // 162: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),      // 163: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil), // 164: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),  // 165: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),   // 166: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),        // 167: baton.wire.v1.FenceCell
+	(*CellReport)(nil),       // 168: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),    // 169: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),    // 170: baton.wire.v1.PurgeSessions
+	(*Suspects_Run)(nil),     // 171: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 172: baton.wire.v1.Code
+	(Permission)(0),          // 173: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -15204,265 +15464,270 @@ var file_wire_log_proto_depIdxs = []int32{
 	28,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
 	29,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
 	39,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	57,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	58,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	59,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	61,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	62,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	63,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	65,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	66,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	67,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	71,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	72,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	73,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	77,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	78,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	79,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	80,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	58,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	59,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	60,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	63,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	64,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	65,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	67,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	68,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	69,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	74,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	75,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	76,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	80,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	81,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	82,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	83,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	20,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	25,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	81,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	82,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	83,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	84,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	93,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	96,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	105, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	103, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	97,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	101, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	102, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	68,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	74,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	99,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	100, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	129, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	149, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	150, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	151, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	152, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	153, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	154, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	155, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	156, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	157, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	158, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	159, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	160, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	161, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	162, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	163, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	164, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	166, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	167, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	60,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	69,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	146, // 64: baton.wire.v1.Command.export_asleep:type_name -> baton.wire.v1.ExportAsleep
-	145, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	70,  // 66: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	169, // 67: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	37,  // 68: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	119, // 69: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	120, // 70: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	16,  // 71: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	121, // 72: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	87,  // 73: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	141, // 74: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	17,  // 75: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	18,  // 76: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	169, // 77: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	148, // 78: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	18,  // 79: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	22,  // 80: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 81: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	17,  // 82: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	17,  // 83: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	17,  // 84: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	17,  // 85: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	33,  // 86: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	34,  // 87: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	52,  // 88: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	30,  // 89: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	31,  // 90: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	169, // 91: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	17,  // 92: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	40,  // 93: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	41,  // 94: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	42,  // 95: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	43,  // 96: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	44,  // 97: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	37,  // 98: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	30,  // 99: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	50,  // 100: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	45,  // 101: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	47,  // 102: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	32,  // 103: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	17,  // 104: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	38,  // 105: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	52,  // 106: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	48,  // 107: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	169, // 108: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	169, // 109: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	46,  // 110: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 111: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	48,  // 112: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	53,  // 113: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	51,  // 114: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	48,  // 115: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	53,  // 116: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	51,  // 117: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	17,  // 118: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	48,  // 119: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	37,  // 120: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	54,  // 121: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	37,  // 122: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	37,  // 123: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	48,  // 124: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 125: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	52,  // 126: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	37,  // 127: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	17,  // 128: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	17,  // 129: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	17,  // 130: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	38,  // 131: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	17,  // 132: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	17,  // 133: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	17,  // 134: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 135: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	64,  // 136: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	17,  // 137: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	76,  // 138: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	17,  // 139: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	17,  // 140: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	17,  // 141: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	17,  // 142: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 143: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 144: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	76,  // 145: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	17,  // 146: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	75,  // 147: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 148: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 149: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	75,  // 150: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 151: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	169, // 152: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	85,  // 153: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 154: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	169, // 155: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	86,  // 156: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	86,  // 157: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	90,  // 158: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	92,  // 159: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	87,  // 160: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	94,  // 161: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	94,  // 162: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	95,  // 163: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 164: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	170, // 165: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	98,  // 166: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	17,  // 167: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	168, // 168: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	17,  // 169: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	112, // 170: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	109, // 171: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	94,  // 172: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	94,  // 173: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	107, // 174: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	108, // 175: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	111, // 176: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	18,  // 177: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 178: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	22,  // 179: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	37,  // 180: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	115, // 181: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	17,  // 182: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	17,  // 183: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	114, // 184: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	30,  // 185: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	116, // 186: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	117, // 187: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	118, // 188: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	49,  // 189: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	46,  // 190: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	31,  // 191: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	17,  // 192: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	17,  // 193: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 194: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 195: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	64,  // 196: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 197: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 198: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	75,  // 199: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 200: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	169, // 201: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	122, // 202: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	76,  // 203: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	17,  // 204: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	169, // 205: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	127, // 206: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	125, // 207: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	95,  // 208: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	91,  // 209: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	89,  // 210: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	88,  // 211: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	128, // 212: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 213: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	132, // 214: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	130, // 215: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	131, // 216: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	131, // 217: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	133, // 218: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	130, // 219: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	139, // 220: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	113, // 221: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	135, // 222: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	112, // 223: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	98,  // 224: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	94,  // 225: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	94,  // 226: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	95,  // 227: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	124, // 228: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	134, // 229: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	159, // 230: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	138, // 231: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	140, // 232: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	141, // 233: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	169, // 234: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	45,  // 235: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	45,  // 236: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	124, // 237: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	17,  // 238: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	125, // 239: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	125, // 240: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	131, // 241: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	131, // 242: baton.wire.v1.ExportAsleep.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 243: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	134, // 244: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	136, // 245: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	131, // 246: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	131, // 247: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	131, // 248: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	147, // 249: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	142, // 250: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	143, // 251: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	125, // 252: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	124, // 253: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	144, // 254: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	131, // 255: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	131, // 256: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	131, // 257: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	45,  // 258: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	141, // 259: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	134, // 260: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	139, // 261: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	165, // 262: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	134, // 263: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	264, // [264:264] is the sub-list for method output_type
-	264, // [264:264] is the sub-list for method input_type
-	264, // [264:264] is the sub-list for extension type_name
-	264, // [264:264] is the sub-list for extension extendee
-	0,   // [0:264] is the sub-list for field type_name
+	84,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	85,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	86,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	87,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	96,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	99,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	108, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	106, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	100, // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	104, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	105, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	70,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	77,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	102, // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	103, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	132, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	152, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	153, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	154, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	155, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	156, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	157, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	158, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	159, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	160, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	161, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	162, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	163, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	164, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	165, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	166, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	167, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	169, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	170, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	62,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	71,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	149, // 64: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	148, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	72,  // 66: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	73,  // 67: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	61,  // 68: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
+	172, // 69: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	37,  // 70: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	122, // 71: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	123, // 72: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	16,  // 73: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	124, // 74: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	90,  // 75: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	144, // 76: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	17,  // 77: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	18,  // 78: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	172, // 79: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	151, // 80: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	18,  // 81: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	22,  // 82: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 83: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	17,  // 84: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	17,  // 85: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	17,  // 86: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	17,  // 87: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	33,  // 88: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	34,  // 89: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	52,  // 90: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	30,  // 91: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	31,  // 92: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	172, // 93: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	17,  // 94: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	40,  // 95: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	41,  // 96: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	42,  // 97: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	43,  // 98: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	44,  // 99: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	37,  // 100: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	30,  // 101: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	50,  // 102: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	45,  // 103: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	47,  // 104: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	32,  // 105: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	17,  // 106: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	38,  // 107: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	52,  // 108: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	48,  // 109: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	172, // 110: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	172, // 111: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	46,  // 112: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 113: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	48,  // 114: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	53,  // 115: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	51,  // 116: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	48,  // 117: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	53,  // 118: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	51,  // 119: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	17,  // 120: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	48,  // 121: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	37,  // 122: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	55,  // 123: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	37,  // 124: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	54,  // 125: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	37,  // 126: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	48,  // 127: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 128: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	52,  // 129: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	37,  // 130: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	54,  // 131: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	17,  // 132: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	17,  // 133: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	17,  // 134: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	38,  // 135: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	17,  // 136: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	17,  // 137: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	17,  // 138: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 139: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	66,  // 140: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	17,  // 141: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	79,  // 142: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	17,  // 143: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	17,  // 144: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	17,  // 145: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	17,  // 146: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	17,  // 147: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 148: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 149: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	79,  // 150: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	17,  // 151: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	78,  // 152: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 153: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 154: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	78,  // 155: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 156: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	172, // 157: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	88,  // 158: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 159: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	172, // 160: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	89,  // 161: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	89,  // 162: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	93,  // 163: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	95,  // 164: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	90,  // 165: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	97,  // 166: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	97,  // 167: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	98,  // 168: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 169: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	173, // 170: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	101, // 171: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	17,  // 172: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	171, // 173: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	17,  // 174: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	115, // 175: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	112, // 176: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	97,  // 177: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	97,  // 178: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	110, // 179: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	111, // 180: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	114, // 181: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	18,  // 182: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 183: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	22,  // 184: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	37,  // 185: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	118, // 186: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	17,  // 187: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	17,  // 188: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	117, // 189: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	30,  // 190: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	119, // 191: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	120, // 192: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	121, // 193: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	49,  // 194: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	46,  // 195: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	31,  // 196: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	17,  // 197: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	17,  // 198: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 199: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 200: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	66,  // 201: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 202: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 203: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	78,  // 204: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 205: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	172, // 206: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	125, // 207: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	79,  // 208: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	17,  // 209: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	172, // 210: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	130, // 211: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	128, // 212: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	98,  // 213: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	94,  // 214: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	92,  // 215: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	91,  // 216: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	131, // 217: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 218: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	135, // 219: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	133, // 220: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	134, // 221: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	134, // 222: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	136, // 223: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	133, // 224: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	142, // 225: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	116, // 226: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	138, // 227: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	115, // 228: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	101, // 229: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	97,  // 230: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	97,  // 231: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	98,  // 232: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	127, // 233: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	137, // 234: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	162, // 235: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	141, // 236: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	143, // 237: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	144, // 238: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	172, // 239: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	45,  // 240: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	45,  // 241: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	127, // 242: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	17,  // 243: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	128, // 244: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	128, // 245: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	134, // 246: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	134, // 247: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 248: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	137, // 249: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	139, // 250: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	134, // 251: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	134, // 252: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	134, // 253: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	150, // 254: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	145, // 255: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	146, // 256: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	128, // 257: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	127, // 258: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	147, // 259: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	134, // 260: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	134, // 261: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	134, // 262: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	45,  // 263: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	144, // 264: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	137, // 265: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	142, // 266: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	168, // 267: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	137, // 268: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	269, // [269:269] is the sub-list for method output_type
+	269, // [269:269] is the sub-list for method input_type
+	269, // [269:269] is the sub-list for extension type_name
+	269, // [269:269] is the sub-list for extension extendee
+	0,   // [0:269] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -15536,9 +15801,11 @@ func file_wire_log_proto_init() {
 		(*Command_PurgeSessions)(nil),
 		(*Command_BindClose)(nil),
 		(*Command_Sleep)(nil),
-		(*Command_ExportAsleep)(nil),
+		(*Command_ExportUnowned)(nil),
 		(*Command_CopyItems)(nil),
 		(*Command_ReportDisk)(nil),
+		(*Command_ReportApps)(nil),
+		(*Command_CloseUnowned)(nil),
 	}
 	file_wire_log_proto_msgTypes[26].OneofWrappers = []any{
 		(*Write_Client)(nil),
@@ -15547,7 +15814,7 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[113].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[116].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -15562,7 +15829,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   156,
+			NumMessages:   159,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -4375,10 +4375,12 @@ type CallResp struct {
 	Replies []*Reply               `protobuf:"bytes,1,rep,name=replies,proto3" json:"replies,omitempty"`
 	Refusal *Reply                 `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	// Of a query: the last push that the queried state includes, and the session's life.
-	LastSeq       uint64 `protobuf:"varint,3,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"`
-	FirstEpoch    uint64 `protobuf:"varint,4,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
-	Recovery      uint32 `protobuf:"varint,5,opt,name=recovery,proto3" json:"recovery,omitempty"`
-	Untouched     bool   `protobuf:"varint,6,opt,name=untouched,proto3" json:"untouched,omitempty"` // with refusal: this request has not run any of the remaining calls
+	LastSeq    uint64 `protobuf:"varint,3,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"`
+	FirstEpoch uint64 `protobuf:"varint,4,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
+	Recovery   uint32 `protobuf:"varint,5,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	Untouched  bool   `protobuf:"varint,6,opt,name=untouched,proto3" json:"untouched,omitempty"` // with refusal: this request has not run any of the remaining calls
+	// The number of calls at the end of the request that the owner has dropped. This request does not make them take effect.
+	Dropped       uint32 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4448,6 +4450,13 @@ func (x *CallResp) GetUntouched() bool {
 		return x.Untouched
 	}
 	return false
+}
+
+func (x *CallResp) GetDropped() uint32 {
+	if x != nil {
+		return x.Dropped
+	}
+	return 0
 }
 
 var File_wire_peer_proto protoreflect.FileDescriptor
@@ -4823,7 +4832,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\n" +
 	"token_hash\x18\x05 \x01(\fR\ttokenHash\x12 \n" +
 	"\vsecret_hash\x18\xd8\x04 \x01(\fR\n" +
-	"secretHash\"\xe0\x01\n" +
+	"secretHash\"\xfa\x01\n" +
 	"\bCallResp\x12.\n" +
 	"\areplies\x18\x01 \x03(\v2\x14.baton.wire.v1.ReplyR\areplies\x12.\n" +
 	"\arefusal\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\arefusal\x12\x19\n" +
@@ -4831,7 +4840,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\vfirst_epoch\x18\x04 \x01(\x04R\n" +
 	"firstEpoch\x12\x1a\n" +
 	"\brecovery\x18\x05 \x01(\rR\brecovery\x12\x1c\n" +
-	"\tuntouched\x18\x06 \x01(\bR\tuntouched*D\n" +
+	"\tuntouched\x18\x06 \x01(\bR\tuntouched\x12\x18\n" +
+	"\adropped\x18\a \x01(\rR\adropped*D\n" +
 	"\aVerdict\x12\x12\n" +
 	"\x0eVERDICT_ACCEPT\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_REJECT\x10\x01\x12\x11\n" +

@@ -9,7 +9,7 @@ const (
 	// EventSession: a session was opened, closed, expired or put to sleep, its owner or epoch
 	// changed, or its migration began or ended. Attachments and writes cause no event.
 	EventSession EventKind = iota + 1
-	// EventWorker: a worker registered, was fenced, or changed state.
+	// EventWorker: a worker registered, was fenced, changed state, or reported other apps.
 	EventWorker
 	// EventMigration: a migration began, pivoted or ended.
 	EventMigration

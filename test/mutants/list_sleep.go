@@ -34,7 +34,7 @@ var sleep = []Mutant{
 	},
 	{
 		Name: "awake-exported-as-asleep", Fault: "a session that has been woken leaves its cell without its owner's consent", Package: "store", Tests: "TestRandomCells",
-		Edits: []Edit{{"store/sleep.go", " && s.IsAsleep()", ""}},
+		Edits: []Edit{{"store/sleep.go", " && !hasLease(tx, s)", ""}},
 	},
 	{
 		Name: "no-disk-budget", Fault: "sessions grow beyond the disk budget", Package: "store", Tests: "TestBudgetsOfSleepingSessionsAndItems",

@@ -164,7 +164,7 @@ func (p *pass) exportIdle(b *idleBatch, ids []string) (notIdle []string, err err
 	if !b.sessions[0].Asleep {
 		return p.director.MoveIdle(ctx, b.sessions, b.targets, p.requester())
 	}
-	_, err = p.client.commit(ctx, p.id.GetSource(), &wire.Command{Kind: &wire.Command_ExportAsleep{ExportAsleep: &wire.ExportAsleep{Handoff: p.id, Sessions: ids}}})
+	_, err = p.client.commit(ctx, p.id.GetSource(), &wire.Command{Kind: &wire.Command_ExportUnowned{ExportUnowned: &wire.ExportUnowned{Handoff: p.id, Sessions: ids}}})
 	return nil, err
 }
 
