@@ -116,6 +116,8 @@ func decodeResponseFast(b []byte) *wire.ServerFrame {
 			r.Change = v
 		case 9:
 			r.LeaseLeftUs = v
+		case 15:
+			r.LastPush = v
 		default:
 			return false
 		}
@@ -232,5 +234,6 @@ func appendResponse(b []byte, r *wire.Response) []byte {
 	b = appendText(b, 6, r.Payload)
 	b = appendNumber(b, 7, protowire.EncodeBool(r.Settled))
 	b = appendNumber(b, 8, r.Change)
-	return appendNumber(b, 9, r.LeaseLeftUs)
+	b = appendNumber(b, 9, r.LeaseLeftUs)
+	return appendNumber(b, 15, r.LastPush)
 }

@@ -44,7 +44,7 @@ func admitClient(tx *state.Tx, s *state.Session, c *wire.Attach) wire.Code {
 	switch w := s.Window(client); {
 	case access != wire.Code_OK:
 		return access
-	case c.GetReturns() && isDisplaced(s, client):
+	case c.GetReturns() && !c.GetGuest() && isDisplaced(s, client):
 		return wire.Code_DISPLACED
 	case w != nil && w.Identity != identity, !s.Shared && s.Identity != "" && s.Identity != identity:
 		return wire.Code_NOT_AUTHORISED
@@ -53,34 +53,35 @@ func admitClient(tx *state.Tx, s *state.Session, c *wire.Attach) wire.Code {
 	case !c.GetFresh():
 		return wire.Code_CLIENT_GONE
 	}
-	drop, ok := windowToDrop(s, identity)
+	drop, ok := windowToDrop(s, identity, !s.Shared && !c.GetGuest())
 	if !ok {
 		return wire.Code_TOO_MANY
 	}
 	s.Attachments = slices.DeleteFunc(s.Attachments, func(a state.Attachment) bool { return a.Client == drop })
 	tx.DropWindow(s, drop)
 	s.AddWindow(client, identity)
+	s.Window(client).Guest = c.GetGuest()
 	return wire.Code_OK
 }
 
 // isDisplaced reports whether the session is not shared and another instance attached after client did. This stays true
 // after the other instance has left, as it would for a client that had stayed connected. A client without a window
-// counts as having attached first.
+// counts as having attached first. Guests do not count, on either side.
 func isDisplaced(s *state.Session, client string) bool {
-	attached := uint64(0)
-	if w := s.Window(client); w != nil {
-		attached = w.Attached
-	}
-	return !s.Shared && slices.ContainsFunc(s.Windows, func(o state.Window) bool { return o.Attached > attached })
+	own := cmp.Or(s.Window(client), &state.Window{})
+	return s.IsExclusive(own) && slices.ContainsFunc(s.Windows, func(o state.Window) bool { return !o.Guest && o.Attached > own.Attached })
 }
 
 // attachClient attaches a client that has a window, replacing its earlier attachment. In a session that is not shared it
-// displaces any other client.
+// displaces any other client, unless one of the two is a guest.
 func attachClient(tx *state.Tx, s *state.Session, client string, number uint64) {
-	s.Attachments = slices.DeleteFunc(s.Attachments, func(a state.Attachment) bool { return !s.Shared || a.Client == client })
+	w := s.Window(client)
+	s.Attachments = slices.DeleteFunc(s.Attachments, func(a state.Attachment) bool {
+		return a.Client == client || s.IsExclusive(w) && s.IsExclusive(s.Window(a.Client))
+	})
 	s.Attachments = append(s.Attachments, state.Attachment{Number: number, Client: client})
-	s.AttachHigh, s.ExpiresUS, s.Pushes.Held = number, 0, true
-	s.Window(client).Attached = tx.Position()
+	s.AttachHigh, s.ExpiresUS, s.Pushes.Held = number, 0, s.Pushes.Held || !w.Guest
+	w.Attached = tx.Position()
 	dropStaleWindows(tx, s)
 }
 
@@ -102,8 +103,9 @@ func dropStaleWindows(tx *state.Tx, s *state.Session) {
 // there is room. The identity with the most windows loses its least recently attached window, so that one user cannot
 // crowd out others (P9). Detached clients are evicted first, unless another user has more than half of the windows: then
 // that user loses a window, but anonymous clients are not evicted for a named client. An attached client is evicted only
-// if its identity has at least two more windows than the newcomer's. ok is false if no window may be evicted.
-func windowToDrop(s *state.Session, identity string) (client string, ok bool) {
+// if its identity has at least two more windows than the newcomer's. A client that an exclusive newcomer
+// displaces counts as detached. ok is false if no window may be evicted.
+func windowToDrop(s *state.Session, identity string, exclusive bool) (client string, ok bool) {
 	if len(s.Windows) < wire.ClientWindowsMax {
 		return "", true
 	}
@@ -114,7 +116,7 @@ func windowToDrop(s *state.Session, identity string) (client string, ok bool) {
 		switch {
 		case w.IsOfNode():
 			continue
-		case s.Shared && s.IsAttached(w.Client):
+		case s.IsAttached(w.Client) && (!exclusive || w.Guest):
 			attached = append(attached, w)
 		default:
 			detached = append(detached, w)
@@ -149,6 +151,9 @@ func applyDetach(tx *state.Tx, c *wire.Detach, res *wire.Result) {
 	i := slices.IndexFunc(s.Attachments, func(a state.Attachment) bool { return a.Number == c.GetNumber() })
 	if res.Duplicate = i < 0; res.Duplicate {
 		return
+	}
+	if c.GetForget() {
+		tx.DropWindow(s, s.Attachments[i].Client)
 	}
 	s.Attachments = slices.Delete(s.Attachments, i, i+1)
 	s.ResetTTL(tx.TimeUS())

@@ -25,7 +25,7 @@ func findAttached(s *state.Session, instance []byte, res *wire.Result) *state.Wi
 	if s.IsAttached(string(instance)) {
 		return s.Window(string(instance))
 	}
-	if res.Code = wire.Code_NOT_ATTACHED; !s.Shared && s.HasAttachedClient() {
+	if res.Code = wire.Code_NOT_ATTACHED; s.IsExclusive(cmp.Or(s.Window(string(instance)), &state.Window{})) && s.HasAttachedReceiver() {
 		res.Code = wire.Code_DISPLACED
 	}
 	return nil
@@ -123,7 +123,7 @@ func applyCall(tx *state.Tx, s *state.Session, c *wire.Write, from call, res *wi
 	}
 	acked := tx.RepliesBelow(s, from.window, from.ack)
 	kept := from.window.Replies.Plus(reply.Size()).Minus(acked.Size)
-	if kept.Exceeds(wire.RepliesMax, replyBytesMax(s)) {
+	if kept.Exceeds(wire.RepliesMax, replyBytesMax(s, from.window)) {
 		res.Code = wire.Code_REPLY_CACHE_FULL
 		return
 	}
@@ -155,8 +155,8 @@ func applyCall(tx *state.Tx, s *state.Session, c *wire.Write, from call, res *wi
 }
 
 // replyBytesMax returns the size of one caller's share of the session's replies.
-func replyBytesMax(s *state.Session) int {
-	if s.Shared {
+func replyBytesMax(s *state.Session, w *state.Window) int {
+	if !s.IsExclusive(w) {
 		return wire.SharedReplyBytesMax
 	}
 	return wire.ReplyBytesMax
@@ -200,14 +200,19 @@ func windowsToEvict(tx *state.Tx, s *state.Session) (clients []string, freed int
 }
 
 // pushesReceived returns the highest seq up to which all attached clients have received the pushes, given that client has
-// received them up to ack. If no client is attached it returns 0, which keeps the outbox for the next client.
+// received them up to ack. If no client is attached it returns 0, which keeps the outbox for the next client. Guests
+// do not count.
 func pushesReceived(s *state.Session, client string, ack uint64) uint64 {
-	if !s.HasAttachedClient() || s.Pushes.Outbox.Count == 0 {
+	if s.Pushes.Outbox.Count == 0 || !s.HasAttachedReceiver() {
 		return 0
 	}
 	floor := s.Pushes.Last
 	for _, a := range s.Attachments {
-		received := s.Window(a.Client).PushAck
+		w := s.Window(a.Client)
+		if w.Guest {
+			continue
+		}
+		received := w.PushAck
 		if a.Client == client {
 			received = max(received, ack)
 		}

@@ -158,7 +158,7 @@ func checkRow(t fataler, s *testStore, r *wire.SessionRow) {
 		t.Fatalf("session %s: its owner cannot read its state version", r.Id)
 	case (len(r.Attachments)+len(r.Timers)+len(r.Members) > 0 || r.Closing) == (r.ExpiresUs != 0):
 		t.Fatalf("session %s: TTL must run exactly while it has neither client nor alarm", r.Id)
-	case !r.Shared && len(r.Attachments) > 1:
+	case !r.Shared && len(receivers(r)) > 1:
 		t.Fatalf("session %s: it is not shared and has %d attachments", r.Id, len(r.Attachments))
 	case r.StateBytes > uint64(stateBytesMax), len(r.Clients) > wire.ClientWindowsMax, len(r.History) > wire.HistoryMax, len(r.Timers) > wire.AlarmsMax:
 		t.Fatalf("session %s: past a limit", r.Id)

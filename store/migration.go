@@ -194,18 +194,20 @@ func giveToTarget(tx *state.Tx, s *state.Session, to state.Owner, change *wire.O
 }
 
 // warmClients returns the clients that a pivot attaches at the target: the clients in warm, which have connected to the
-// target, if they have a window. A session that is not shared keeps only the most recently attached client, so that a
-// displaced client stays displaced.
+// target, if they have a window. Of the exclusive clients only the most recently attached remains, so that a displaced
+// client stays displaced.
 func warmClients(s *state.Session, warm [][]byte) (clients []string) {
 	for _, b := range warm {
 		if w := s.Window(string(b)); w != nil && !w.IsOfNode() && !slices.Contains(clients, w.Client) {
 			clients = append(clients, w.Client)
 		}
 	}
-	if s.Shared || len(clients) < 2 {
+	exclusive := slices.DeleteFunc(slices.Clone(clients), func(c string) bool { return !s.IsExclusive(s.Window(c)) })
+	if len(exclusive) < 2 {
 		return clients
 	}
-	return []string{slices.MaxFunc(clients, func(a, b string) int { return cmp.Compare(s.Window(a).Attached, s.Window(b).Attached) })}
+	latest := slices.MaxFunc(exclusive, func(a, b string) int { return cmp.Compare(s.Window(a).Attached, s.Window(b).Attached) })
+	return slices.DeleteFunc(clients, func(c string) bool { return c != latest && slices.Contains(exclusive, c) })
 }
 
 func applyAbortMigration(tx *state.Tx, c *wire.AbortMigration, res *wire.Result) {

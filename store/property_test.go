@@ -268,11 +268,12 @@ func (g *generator) command() *wire.Command {
 	case "attach":
 		return &wire.Command{Kind: &wire.Command_Attach{Attach: &wire.Attach{
 			Session: id, Epoch: epoch, Owner: o, Number: max(1, r.AttachHigh) + g.number("number", 2) - min(1, r.AttachHigh),
-			Client: client, Fresh: rapid.Bool().Draw(g.t, "fresh"), Returns: rapid.Bool().Draw(g.t, "returns"),
+			Client: client, Fresh: rapid.Bool().Draw(g.t, "fresh"), Returns: rapid.Bool().Draw(g.t, "returns"), Guest: g.number("guest", 2) == 1,
 			Identity: g.pick("identity", "", r.Identity, r.Identity, "bob"), IssuedUs: int64(g.number("issued", 3)), SecretVersion: g.secretVersion(r),
 		}}}
 	case "detach":
 		return &wire.Command{Kind: &wire.Command_Detach{Detach: &wire.Detach{
+			Forget: g.number("forget", 3) == 1,
 			Session: id, Epoch: epoch, Owner: o, Number: r.AttachHigh - min(r.AttachHigh, g.number("number", 1)),
 		}}}
 	case "revoke":

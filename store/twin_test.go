@@ -571,9 +571,9 @@ func (w *twin) attach(r *wire.SessionRow, c *wire.Attach) *wire.Result {
 	if w.revoked(r.Id, c.Identity, c.IssuedUs) {
 		return code(wire.Code_REVOKED)
 	}
-	if own := (*twinRow)(r).window(c.Client); c.Returns && !r.Shared {
+	if own := (*twinRow)(r).window(c.Client); c.Returns && !r.Shared && !c.Guest && !own.GetGuest() {
 		for _, other := range r.Clients {
-			if other.Attached > own.GetAttached() {
+			if !other.Guest && other.Attached > own.GetAttached() {
 				return code(wire.Code_DISPLACED)
 			}
 		}
@@ -584,7 +584,7 @@ func (w *twin) attach(r *wire.SessionRow, c *wire.Attach) *wire.Result {
 	if (*twinRow)(r).window(c.Client) == nil && !c.Fresh {
 		return code(wire.Code_CLIENT_GONE)
 	}
-	w.join(r, c.Client, c.Number)
+	w.join(r, c.Client, c.Number, c.Guest)
 	(*twinRow)(r).window(c.Client).Identity = c.Identity
 	return &wire.Result{Epoch: r.Epoch, Row: w.changed(r)}
 }
@@ -596,18 +596,18 @@ func (w *twin) changed(r *wire.SessionRow) *wire.SessionRow {
 	return r
 }
 
-func (w *twin) join(r *wire.SessionRow, client []byte, number uint64) {
-	r.Attachments = slices.DeleteFunc(r.Attachments, func(a *wire.Attachment) bool {
-		return !r.Shared || bytes.Equal(a.Client, client)
-	})
-	r.Attachments = append(r.Attachments, &wire.Attachment{Number: number, Client: client})
-	r.AttachHigh, r.ExpiresUs, w.held[r.FirstEpoch] = number, 0, true
+func (w *twin) join(r *wire.SessionRow, client []byte, number uint64, guest bool) {
 	win := (*twinRow)(r).window(client)
 	if win == nil {
-		win = &wire.ClientWindow{Client: client}
+		win = &wire.ClientWindow{Client: client, Guest: guest}
 		r.Clients = append(r.Clients, win)
 		slices.SortFunc(r.Clients, func(a, b *wire.ClientWindow) int { return bytes.Compare(a.Client, b.Client) })
 	}
+	r.Attachments = slices.DeleteFunc(r.Attachments, func(a *wire.Attachment) bool {
+		return !r.Shared && !win.Guest && !(*twinRow)(r).window(a.Client).Guest || bytes.Equal(a.Client, client)
+	})
+	r.Attachments = append(r.Attachments, &wire.Attachment{Number: number, Client: client})
+	r.AttachHigh, r.ExpiresUs, w.held[r.FirstEpoch] = number, 0, w.held[r.FirstEpoch] || !win.Guest
 	win.Attached = w.cluster.Position
 	w.dropPast(r)
 }
@@ -616,15 +616,21 @@ func (w *twin) join(r *wire.SessionRow, client []byte, number uint64) {
 func (w *twin) dropPast(r *wire.SessionRow) {
 	latest := uint64(0)
 	for _, c := range r.Clients {
-		latest = max(latest, c.Attached)
+		if !c.Guest {
+			latest = max(latest, c.Attached)
+		}
 	}
 	r.Clients = slices.DeleteFunc(r.Clients, func(c *wire.ClientWindow) bool {
-		return w.callsNoMore(c) || !r.Shared && c.Attached > 0 && c.Attached < latest
+		return w.callsNoMore(c) || !r.Shared && !c.Guest && c.Attached > 0 && c.Attached < latest
 	})
 }
 
 func (w *twin) detach(r *wire.SessionRow, c *wire.Detach) *wire.Result {
 	n := len(r.Attachments)
+	r.Clients = slices.DeleteFunc(r.Clients, func(win *wire.ClientWindow) bool {
+		a := (*twinRow)(r).attached(win.Client)
+		return c.Forget && a != nil && a.Number == c.Number
+	})
 	r.Attachments = slices.DeleteFunc(r.Attachments, func(a *wire.Attachment) bool { return a.Number == c.Number })
 	if len(r.Attachments) == n {
 		return &wire.Result{Duplicate: true}
@@ -651,7 +657,7 @@ func member(r *wire.SessionRow, client []byte) *wire.Result {
 	switch {
 	case (*twinRow)(r).attached(client) != nil:
 		return nil
-	case !r.Shared && len(r.Attachments) > 0:
+	case !r.Shared && !(*twinRow)(r).window(client).GetGuest() && len(receivers(r)) > 0:
 		return code(wire.Code_DISPLACED)
 	}
 	return code(wire.Code_NOT_ATTACHED)
@@ -778,7 +784,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 		r.Outbox = append(r.Outbox, &wire.Push{Seq: r.PushNext, Payload: p})
 		r.PushNext++
 	}
-	if (r.Shared || !replies || node != nil) && len(c.Pushes) > 0 {
+	if (r.Shared || !replies || node != nil || (*twinRow)(r).window(client).Guest) && len(c.Pushes) > 0 {
 		r.Outbox = r.Outbox[max(0, len(r.Outbox)-wire.OutboxMax):]
 	}
 	w.ring(r, c)
@@ -796,7 +802,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 		return undo(wire.Code_REPLY_CACHE_FULL)
 	}
 	if why := w.checkRoom(r, c, oldUsed, deletes); why != wire.Code_OK {
-		if r.Outbox = r.Outbox[len(r.Outbox)-len(c.Pushes):]; len(r.Attachments) > 0 || w.checkRoom(r, c, oldUsed, deletes) != wire.Code_OK {
+		if r.Outbox = r.Outbox[len(r.Outbox)-len(c.Pushes):]; len(receivers(r)) > 0 || w.checkRoom(r, c, oldUsed, deletes) != wire.Code_OK {
 			return undo(why)
 		}
 	}
@@ -892,9 +898,14 @@ func (w *twin) received(r *wire.SessionRow, client []byte, ack, pushAck uint64) 
 	dropReceived(r)
 }
 
+// receivers returns the attachments of the clients that get pushes.
+func receivers(r *wire.SessionRow) []*wire.Attachment {
+	return slices.DeleteFunc(slices.Clone(r.Attachments), func(a *wire.Attachment) bool { return (*twinRow)(r).window(a.Client).Guest })
+}
+
 func dropReceived(r *wire.SessionRow) {
-	floor := r.PushNext
-	for _, a := range r.Attachments {
+	floor := r.PushNext * uint64(asInt(len(receivers(r)) > 0))
+	for _, a := range receivers(r) {
 		floor = min(floor, (*twinRow)(r).window(a.Client).PushAck)
 	}
 	r.Outbox = slices.DeleteFunc(r.Outbox, func(p *wire.Push) bool { return p.Seq <= floor })
@@ -1137,14 +1148,14 @@ func (w *twin) pivot(c *wire.CommitPivot) *wire.Result {
 				warm = append(warm, win)
 			}
 		}
-		if !r.Shared && len(warm) > 1 {
-			sort.SliceStable(warm, func(i, j int) bool { return cmp.Less(warm[j].Attached, warm[i].Attached) })
-			warm = warm[:1]
+		if rivals := slices.DeleteFunc(slices.Clone(warm), (*wire.ClientWindow).GetGuest); !r.Shared && len(rivals) > 1 {
+			sort.SliceStable(rivals, func(i, j int) bool { return cmp.Less(rivals[j].Attached, rivals[i].Attached) })
+			warm = slices.DeleteFunc(warm, func(win *wire.ClientWindow) bool { return slices.Contains(rivals[1:], win) })
 		}
 		w.give(r, m.Target, &wire.OwnerChange{Reason: state.ReasonLabel(m.Reason), By: m.By, Migration: m.Id})
 		w.leave(r, 0)
 		for i, win := range warm {
-			w.join(r, win.Client, uint64(i+1))
+			w.join(r, win.Client, uint64(i+1), win.Guest)
 		}
 		m.Phase, m.TargetEpoch, m.Digest = wire.Phase_PHASE_PIVOTED, r.Epoch, c.Digest
 		r.Migration = 0

@@ -154,8 +154,8 @@ func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p w
 
 // planOutbox plans which pushes leave the outbox: those up to floor, and those that must make room.
 //
-// A full outbox drops its oldest pushes, and clients that missed them are notified of a gap. The exception is a client's
-// Write to a session that is not shared: it fails instead, because only that client is behind.
+// A full outbox drops its oldest pushes, and clients that missed them are notified of a gap. The exception is the
+// Write of an exclusive client: it fails instead, because only that client is behind.
 func (p *writePlan) planOutbox(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) wire.Code {
 	if len(c.GetPushes())+s.Pushes.Outbox.Count == 0 {
 		return wire.Code_OK
@@ -167,7 +167,7 @@ func (p *writePlan) planOutbox(tx *state.Tx, s *state.Session, c *wire.Write, fl
 	isFull := func(outbox state.Size) bool {
 		return added.Count > 0 && outbox.Plus(added).Exceeds(wire.OutboxMax, wire.OutboxBytesMax)
 	}
-	mayDrop := s.Shared || c.GetClient() == nil
+	mayDrop := c.GetClient() == nil || !s.IsExclusive(s.Window(string(c.GetClient().GetInstance())))
 	p.outbox = tx.TrimmedOutbox(s, func(seq uint64, outbox state.Size) bool { return seq <= floor || mayDrop && isFull(outbox) })
 	if isFull(p.outbox) {
 		return wire.Code_OUTBOX_FULL
@@ -183,7 +183,7 @@ func (p *writePlan) checkRoom(tx *state.Tx, s *state.Session, c *wire.Write) wir
 	if code != wire.Code_OK && p.makeExact(tx, s) {
 		code = p.checkBudgetAndQuota(tx, s, c, p.grown)
 	}
-	if code != wire.Code_OK && !s.HasAttachedClient() && p.checkBudgetAndQuota(tx, s, c, p.grown-s.Pushes.Charge(p.outbox)) == wire.Code_OK {
+	if code != wire.Code_OK && !s.HasAttachedReceiver() && p.checkBudgetAndQuota(tx, s, c, p.grown-s.Pushes.Charge(p.outbox)) == wire.Code_OK {
 		p.outbox, code = state.Size{}, wire.Code_OK
 	}
 	return code

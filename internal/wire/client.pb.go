@@ -855,6 +855,7 @@ type OpenReq struct {
 	Credentials []byte `protobuf:"bytes,60,opt,name=credentials,proto3" json:"credentials,omitempty"`
 	// nearby requests Bye.other_session if the id is in another cell than the node. Only a first attempt may set it.
 	Nearby        bool `protobuf:"varint,520,opt,name=nearby,proto3" json:"nearby,omitempty"`
+	Guest         bool `protobuf:"varint,526,opt,name=guest,proto3" json:"guest,omitempty"` // as in AttachReq
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -961,6 +962,13 @@ func (x *OpenReq) GetNearby() bool {
 	return false
 }
 
+func (x *OpenReq) GetGuest() bool {
+	if x != nil {
+		return x.Guest
+	}
+	return false
+}
+
 // AttachReq attaches a client instance using the session's secret. During a move, an
 // AttachReq with the migration's token opens a warm stream to the target.
 type AttachReq struct {
@@ -983,6 +991,9 @@ type AttachReq struct {
 	// is not recorded in the log, does not displace a client, and does not keep the
 	// session from expiring.
 	Listen bool `protobuf:"varint,130,opt,name=listen,proto3" json:"listen,omitempty"`
+	// guest makes the stream carry only requests, and no pushes; the client reads those as a listener. A guest
+	// displaces no client and is not displaced, and the outbox does not wait for it. Pages are guests.
+	Guest bool `protobuf:"varint,136,opt,name=guest,proto3" json:"guest,omitempty"`
 	// standby delays the attachment until the session's owner is lost and this node has
 	// become the owner. Until then the stream is idle.
 	Standby bool `protobuf:"varint,15,opt,name=standby,proto3" json:"standby,omitempty"`
@@ -1112,6 +1123,13 @@ func (x *AttachReq) GetRelayTo() string {
 func (x *AttachReq) GetListen() bool {
 	if x != nil {
 		return x.Listen
+	}
+	return false
+}
+
+func (x *AttachReq) GetGuest() bool {
+	if x != nil {
+		return x.Guest
 	}
 	return false
 }
@@ -1663,9 +1681,11 @@ type Attached struct {
 	Successor *NodeInfo `protobuf:"bytes,15,opt,name=successor,proto3" json:"successor,omitempty"`
 	SpreadUs  uint64    `protobuf:"varint,16,opt,name=spread_us,json=spreadUs,proto3" json:"spread_us,omitempty"`
 	// pass proves to other nodes that this client instance was admitted. It is opaque.
-	Pass          []byte     `protobuf:"bytes,22,opt,name=pass,proto3" json:"pass,omitempty"`
-	Permission    Permission `protobuf:"varint,23,opt,name=permission,proto3,enum=baton.wire.v1.Permission" json:"permission,omitempty"` // of this attachment
-	Recovery      uint32     `protobuf:"varint,24,opt,name=recovery,proto3" json:"recovery,omitempty"`                                   // changes when the session goes back to an older state; never 0
+	Pass       []byte     `protobuf:"bytes,22,opt,name=pass,proto3" json:"pass,omitempty"`
+	Permission Permission `protobuf:"varint,23,opt,name=permission,proto3,enum=baton.wire.v1.Permission" json:"permission,omitempty"` // of this attachment
+	Recovery   uint32     `protobuf:"varint,24,opt,name=recovery,proto3" json:"recovery,omitempty"`                                   // changes when the session goes back to an older state; never 0
+	// last_push is the position before push_next, as the HTTP API writes it: the seq, a hyphen and the session's life.
+	LastPush      string `protobuf:"bytes,30,opt,name=last_push,json=lastPush,proto3" json:"last_push,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1821,6 +1841,13 @@ func (x *Attached) GetRecovery() uint32 {
 	return 0
 }
 
+func (x *Attached) GetLastPush() string {
+	if x != nil {
+		return x.LastPush
+	}
+	return ""
+}
+
 type Redirect struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Owner         *NodeInfo              `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
@@ -1884,6 +1911,7 @@ type Response struct {
 	// response was made. The client accepts the response only if less time has passed, on
 	// its own clock, since it sent this attempt. 0: not served under a lease.
 	LeaseLeftUs   uint64 `protobuf:"varint,9,opt,name=lease_left_us,json=leaseLeftUs,proto3" json:"lease_left_us,omitempty"`
+	LastPush      uint64 `protobuf:"varint,15,opt,name=last_push,json=lastPush,proto3" json:"last_push,omitempty"` // for a guest's query: seq of the last push that its state includes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1972,6 +2000,13 @@ func (x *Response) GetChange() uint64 {
 func (x *Response) GetLeaseLeftUs() uint64 {
 	if x != nil {
 		return x.LeaseLeftUs
+	}
+	return 0
+}
+
+func (x *Response) GetLastPush() uint64 {
+	if x != nil {
+		return x.LastPush
 	}
 	return 0
 }
@@ -2921,7 +2956,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\fR\tclusterId\x12+\n" +
 	"\x04self\x18\x03 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x04self\x12-\n" +
-	"\x05nodes\x18\x04 \x03(\v2\x17.baton.wire.v1.NodeInfoR\x05nodes\"\xa6\x02\n" +
+	"\x05nodes\x18\x04 \x03(\v2\x17.baton.wire.v1.NodeInfoR\x05nodes\"\xbd\x02\n" +
 	"\aOpenReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -2934,7 +2969,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x06shared\x18\b \x01(\bR\x06shared\x12\x14\n" +
 	"\x05again\x18\t \x01(\bR\x05again\x12 \n" +
 	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x17\n" +
-	"\x06nearby\x18\x88\x04 \x01(\bR\x06nearby\"\xf5\x03\n" +
+	"\x06nearby\x18\x88\x04 \x01(\bR\x06nearby\x12\x15\n" +
+	"\x05guest\x18\x8e\x04 \x01(\bR\x05guest\"\x8c\x04\n" +
 	"\tAttachReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -2950,7 +2986,8 @@ const file_wire_client_proto_rawDesc = "" +
 	" \x01(\x04R\apushAck\x12\x14\n" +
 	"\x05relay\x18\v \x01(\bR\x05relay\x12\x19\n" +
 	"\brelay_to\x18\f \x01(\tR\arelayTo\x12\x17\n" +
-	"\x06listen\x18\x82\x01 \x01(\bR\x06listen\x12\x18\n" +
+	"\x06listen\x18\x82\x01 \x01(\bR\x06listen\x12\x15\n" +
+	"\x05guest\x18\x88\x01 \x01(\bR\x05guest\x12\x18\n" +
 	"\astandby\x18\x0f \x01(\bR\astandby\x12 \n" +
 	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x12\n" +
 	"\x04pass\x18> \x01(\fR\x04pass\x12*\n" +
@@ -2996,7 +3033,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\bCloseReq\"\v\n" +
 	"\tDetachReq\"\x1f\n" +
 	"\aConfirm\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\xb4\x04\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\xd1\x04\n" +
 	"\bAttached\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
@@ -3021,10 +3058,11 @@ const file_wire_client_proto_rawDesc = "" +
 	"\n" +
 	"permission\x18\x17 \x01(\x0e2\x19.baton.wire.v1.PermissionR\n" +
 	"permission\x12\x1a\n" +
-	"\brecovery\x18\x18 \x01(\rR\brecovery\"O\n" +
+	"\brecovery\x18\x18 \x01(\rR\brecovery\x12\x1b\n" +
+	"\tlast_push\x18\x1e \x01(\tR\blastPush\"O\n" +
 	"\bRedirect\x12-\n" +
 	"\x05owner\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x05owner\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\xff\x01\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x9c\x02\n" +
 	"\bResponse\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x14\n" +
@@ -3034,7 +3072,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\apayload\x18\x06 \x01(\fR\apayload\x12\x18\n" +
 	"\asettled\x18\a \x01(\bR\asettled\x12\x16\n" +
 	"\x06change\x18\b \x01(\x04R\x06change\x12\"\n" +
-	"\rlease_left_us\x18\t \x01(\x04R\vleaseLeftUs\"M\n" +
+	"\rlease_left_us\x18\t \x01(\x04R\vleaseLeftUs\x12\x1b\n" +
+	"\tlast_push\x18\x0f \x01(\x04R\blastPush\"M\n" +
 	"\tPushFrame\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +

@@ -3094,6 +3094,7 @@ type Attach struct {
 	Identity      string `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`
 	IssuedUs      int64  `protobuf:"varint,141,opt,name=issued_us,json=issuedUs,proto3" json:"issued_us,omitempty"`                // of the client's credentials, as in Grant; see Revoke
 	SecretVersion uint64 `protobuf:"varint,142,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"` // version of the secret that the client presented; BAD_SECRET if replaced since
+	Guest         bool   `protobuf:"varint,148,opt,name=guest,proto3" json:"guest,omitempty"`                                      // as in AttachReq. The instance's first Attach decides it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3193,6 +3194,13 @@ func (x *Attach) GetSecretVersion() uint64 {
 	return 0
 }
 
+func (x *Attach) GetGuest() bool {
+	if x != nil {
+		return x.Guest
+	}
+	return false
+}
+
 // Detach ends the attachment with the given number, if it still exists.
 type Detach struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3200,6 +3208,7 @@ type Detach struct {
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Owner         *Owner                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
 	Number        uint64                 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	Forget        bool                   `protobuf:"varint,10,opt,name=forget,proto3" json:"forget,omitempty"` // the instance will not return, so its window is dropped
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3255,6 +3264,13 @@ func (x *Detach) GetNumber() uint64 {
 		return x.Number
 	}
 	return 0
+}
+
+func (x *Detach) GetForget() bool {
+	if x != nil {
+		return x.Forget
+	}
+	return false
 }
 
 // Claim changes nothing; it returns the row if (epoch, owner) still hold.
@@ -9824,6 +9840,7 @@ type ClientWindow struct {
 	PushAck       uint64                 `protobuf:"varint,5,opt,name=push_ack,json=pushAck,proto3" json:"push_ack,omitempty"`
 	Attached      uint64                 `protobuf:"varint,6,opt,name=attached,proto3" json:"attached,omitempty"` // position of its last Attach
 	Identity      string                 `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`
+	Guest         bool                   `protobuf:"varint,146,opt,name=guest,proto3" json:"guest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9900,6 +9917,13 @@ func (x *ClientWindow) GetIdentity() string {
 		return x.Identity
 	}
 	return ""
+}
+
+func (x *ClientWindow) GetGuest() bool {
+	if x != nil {
+		return x.Guest
+	}
+	return false
 }
 
 type Push struct {
@@ -14152,7 +14176,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\x12\x19\n" +
 	"\aaddress\x18\x8d\x01 \x01(\fR\aaddress\x12\x1c\n" +
 	"\tissued_us\x18\x8e\x01 \x01(\x03R\bissuedUs\x12\x15\n" +
-	"\x05again\x18\xbc\x05 \x01(\bR\x05again\"\xa7\x02\n" +
+	"\x05again\x18\xbc\x05 \x01(\bR\x05again\"\xbe\x02\n" +
 	"\x06Attach\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -14163,12 +14187,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"\areturns\x18\a \x01(\bR\areturns\x12\x1b\n" +
 	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\x12\x1c\n" +
 	"\tissued_us\x18\x8d\x01 \x01(\x03R\bissuedUs\x12&\n" +
-	"\x0esecret_version\x18\x8e\x01 \x01(\x04R\rsecretVersion\"|\n" +
+	"\x0esecret_version\x18\x8e\x01 \x01(\x04R\rsecretVersion\x12\x15\n" +
+	"\x05guest\x18\x94\x01 \x01(\bR\x05guest\"\x94\x01\n" +
 	"\x06Detach\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
 	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x16\n" +
-	"\x06number\x18\x04 \x01(\x04R\x06number\"c\n" +
+	"\x06number\x18\x04 \x01(\x04R\x06number\x12\x16\n" +
+	"\x06forget\x18\n" +
+	" \x01(\bR\x06forget\"c\n" +
 	"\x05Claim\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -14777,7 +14804,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06client\x18\x02 \x01(\fR\x06client\"Q\n" +
 	"\vCachedReply\x12*\n" +
 	"\x05reply\x18\x01 \x01(\v2\x14.baton.wire.v1.ReplyR\x05reply\x12\x16\n" +
-	"\x06digest\x18\x02 \x01(\x04R\x06digest\"\xd6\x01\n" +
+	"\x06digest\x18\x02 \x01(\x04R\x06digest\"\xed\x01\n" +
 	"\fClientWindow\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\fR\x06client\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\x04R\x04last\x12\x10\n" +
@@ -14785,7 +14812,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\areplies\x18\x04 \x03(\v2\x1a.baton.wire.v1.CachedReplyR\areplies\x12\x19\n" +
 	"\bpush_ack\x18\x05 \x01(\x04R\apushAck\x12\x1a\n" +
 	"\battached\x18\x06 \x01(\x04R\battached\x12\x1b\n" +
-	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\"2\n" +
+	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\x12\x15\n" +
+	"\x05guest\x18\x92\x01 \x01(\bR\x05guest\"2\n" +
 	"\x04Push\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x18\n" +
 	"\apayload\x18\x02 \x01(\fR\apayload\"\x98\x02\n" +

@@ -45,7 +45,7 @@ func (s *session) requestAck(q *queue) {
 	}
 }
 
-// idleReplyBytesMax is how many bytes of replies a member of a shared session may leave
+// idleReplyBytesMax is how many bytes of replies a guest or a member of a shared session may leave
 // unacknowledged. A failover detaches all members at once, and none of them may then lose
 // its window.
 const idleReplyBytesMax = wire.DetachedReplyBytesMax / wire.ClientWindowsMax
@@ -53,7 +53,7 @@ const idleReplyBytesMax = wire.DetachedReplyBytesMax / wire.ClientWindowsMax
 // requestAckOfLargeReplies is requestAck for a member above idleReplyBytesMax. s.mu is held.
 func (s *session) requestAckOfLargeReplies(q *queue) {
 	win := s.act.windows[q.att.name]
-	if !s.act.isShared() || win == nil {
+	if !s.act.isShared() && !q.att.guest || win == nil {
 		return
 	}
 	bytes := 0
@@ -175,7 +175,7 @@ func (s *session) proposeJointAck() {
 		}
 		upTo := s.lastPushReceivedByAll()
 		for name, q := range s.members() {
-			if win := s.act.windows[name]; win != nil && s.act.numbers[name] != 0 && win.pushAck < upTo {
+			if win := s.act.windows[name]; win != nil && !q.att.guest && s.act.numbers[name] != 0 && win.pushAck < upTo {
 				cmds = append(cmds, s.newAck(q, 0))
 			}
 		}
@@ -188,7 +188,7 @@ func (s *session) proposeJointAck() {
 func (s *session) lastPushReceivedByAll() uint64 {
 	low := s.act.outbox.next - 1
 	for name := range s.act.numbers {
-		if q := s.queues[name]; q != nil {
+		if q := s.queues[name]; q != nil && !q.att.guest {
 			low = min(low, q.received)
 		}
 	}

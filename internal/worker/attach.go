@@ -260,7 +260,7 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 			att.setNumber(loc.GetEpoch(), s.w.numbers.Add(1))
 			return []*wire.Command{{Kind: &wire.Command_Attach{Attach: &wire.Attach{
 				Session: s.id, Epoch: loc.GetEpoch(), Owner: loc.GetOwner(), Number: att.number,
-				Client: att.client, Fresh: f.GetFresh(), Returns: !f.GetFresh(),
+				Client: att.client, Fresh: f.GetFresh(), Returns: !f.GetFresh(), Guest: att.guest,
 				Identity: att.grant.GetIdentity(), IssuedUs: att.grant.GetIssuedUs(), SecretVersion: att.grant.GetSecretVersion(),
 			}}}}
 		},
@@ -364,7 +364,7 @@ func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 		Last: win.last, PushNext: s.act.outbox.next, PushFirst: pastPushes{s}.firstSeqFor(att), TtlUs: s.act.ttlUS, Pivoted: pivoted,
 		FrameLimit: wire.FrameBytesMax, ClusterId: s.w.cfg.ClusterID(), Gap: gap,
 		StreamToken: att.streamToken, Successor: successor, SpreadUs: spreadUS, Pass: pass, Permission: att.permission,
-		Recovery: s.act.life.Recovery,
+		Recovery: s.act.life.Recovery, LastPush: wire.PushCursor{Life: s.act.life, Seq: s.act.outbox.next - 1}.String(),
 	}}})
 }
 
@@ -408,6 +408,7 @@ func (s *session) disconnectClient(att *attachment, why *wire.Error) {
 // result (S7). requested is set if the client sent a Detach and waits for a
 // Bye.
 func detachOp(att *attachment, requested bool) op {
+	forget := requested && att.guest // guests come and go, and no later client displaces their windows
 	bye := func(code wire.Code, msg string) {
 		if requested {
 			att.link.Bye(code, msg)
@@ -430,7 +431,7 @@ func detachOp(att *attachment, requested bool) op {
 				return nil
 			}
 			return []*wire.Command{{Kind: &wire.Command_Detach{Detach: &wire.Detach{
-				Session: s.id, Epoch: s.act.epoch, Owner: s.act.owner, Number: att.number,
+				Session: s.id, Epoch: s.act.epoch, Owner: s.act.owner, Number: att.number, Forget: forget,
 			}}}}
 		},
 		done: func(s *session, res []*wire.Result, err error) {
@@ -453,7 +454,9 @@ func detachOp(att *attachment, requested bool) op {
 				s.stale = true
 			}
 			s.act.change, s.act.last = res[0].GetAfter(), res[0].GetPosition()
-			delete(s.act.numbers, att.name)
+			if delete(s.act.numbers, att.name); forget {
+				delete(s.act.windows, att.name)
+			}
 			s.act.presence.invalidate()
 			if len(s.act.numbers) == 0 {
 				s.deactivateIfIdle()

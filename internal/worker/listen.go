@@ -38,7 +38,9 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 			return
 		}
 		lost := f.GetEpoch() != 0 && f.GetEpoch() < s.act.epoch && s.w.live.IsLostInEpoch(s.id, s.act.epoch)
-		if att.sent == 0 && f.GetFresh() { // a new listener gets the outbox, but not the history
+		if last := s.act.outbox.next - 1; att.sent > last { // it asks for the next push
+			att.sent, att.pushAcked = last, last
+		} else if att.sent == 0 && f.GetFresh() { // a new listener gets the outbox, but not the history
 			att.sent = s.act.outbox.firstSeq() - 1
 			att.pushAcked = att.sent
 		}

@@ -91,6 +91,9 @@ func (s *session) newRead(q *queue, r *request) *read {
 	rd.bind(s.w, c, handler.Fence{Session: s.id, Epoch: s.act.epoch, Client: att.name[:len(att.client)], Seq: r.seq, Identity: att.grant.GetIdentity()})
 	rd.resp.Seq, rd.resp.Attempt, rd.resp.Epoch = r.seq, r.attempt, s.act.epoch
 	rd.resp.Change, rd.resp.Settled = s.act.change, true
+	if att.guest {
+		rd.resp.LastPush = s.act.outbox.next - 1
+	}
 	if !s.w.app.Method(r.method).Quick {
 		if att.queries == nil {
 			att.queries = make(map[uint64]*request)

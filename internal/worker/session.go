@@ -86,6 +86,8 @@ type attachment struct {
 	// listens is set for a listener, which only reads and has no record in the
 	// log; see listen.go.
 	listens bool
+	// guest is set if the stream carries no pushes; see wire.AttachReq.
+	guest bool
 	// grant is the result of the client's authorization, and permission is
 	// derived from it for this session. Both are constant once the client is
 	// served.
@@ -187,6 +189,7 @@ func newAttachment(link Link, client []byte, sent uint64) *attachment {
 // members nor with other users.
 func newAttachmentFromRequest(link Link, f *wire.AttachReq) *attachment {
 	att := newAttachment(link, f.GetInstance(), f.GetPushAck())
+	att.guest = f.GetGuest()
 	if att.grant, att.listens = f.GetGrant(), f.GetListen(); att.listens {
 		att.name += "/" + att.grant.GetIdentity()
 	}
@@ -536,7 +539,7 @@ func (s *session) sendAllPushes() {
 // until it has acknowledged the pushes in flight. By then the outbox may have
 // dropped pushes, and the client notices the gap. s.mu is held.
 func (s *session) sendPushes(att *attachment) {
-	if !(pastPushes{s}).send(att) {
+	if att.guest || !(pastPushes{s}).send(att) {
 		return
 	}
 	for _, p := range s.act.outbox.inMemoryAfter(att.sent) {

@@ -26,7 +26,7 @@ const (
 type PushLog struct {
 	Last   uint64 // seq of the last push, or 0
 	Outbox Size
-	Held   bool // a client has attached to the session
+	Held   bool // a client other than a guest has attached to the session
 
 	all      Size   // of the whole log
 	oldestUS uint64 // when its first push expires

@@ -45,6 +45,9 @@ type Window struct {
 	PushAck  uint64 // the client has received the pushes up to this seq
 	Attached uint64 // position of the client's last Attach
 	Replies  Size
+	// Guest is set for a client that only sends requests, such as a page. It displaces no client and is not
+	// displaced, and the outbox does not wait for it.
+	Guest bool
 }
 
 func (w *Window) code(c *table.Coder) {
@@ -55,6 +58,7 @@ func (w *Window) code(c *table.Coder) {
 	c.Uint(&w.PushAck)
 	c.Uint(&w.Attached)
 	w.Replies.code(c)
+	c.Bool(&w.Guest)
 }
 
 // Charge returns the bytes that the window counts against the byte budget, without its replies.
@@ -70,6 +74,14 @@ func (s *Session) Window(client string) *Window {
 		return &s.Windows[i]
 	}
 	return nil
+}
+
+// IsExclusive reports whether the client of a window displaces others, and is displaced by them.
+func (s *Session) IsExclusive(w *Window) bool { return !s.Shared && !w.Guest }
+
+// HasAttachedReceiver reports whether a client is attached that receives the pushes of the outbox.
+func (s *Session) HasAttachedReceiver() bool {
+	return slices.ContainsFunc(s.Attachments, func(a Attachment) bool { return !s.Window(a.Client).Guest })
 }
 
 // AddWindow adds the window of a client that has none.

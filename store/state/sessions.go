@@ -121,12 +121,15 @@ func (s *Session) code(c *table.Coder) {
 
 // isValid checks the invariants on which the rules rely.
 func (s *Session) isValid() bool {
+	exclusive := int64(0)
 	for i, a := range s.Attachments {
-		if s.Window(a.Client) == nil || a.Number > s.AttachHigh || i > 0 && (!s.Shared || a.Number <= s.Attachments[i-1].Number) {
+		w := s.Window(a.Client)
+		if w == nil || a.Number > s.AttachHigh || i > 0 && a.Number <= s.Attachments[i-1].Number {
 			return false
 		}
+		exclusive += one(s.IsExclusive(w))
 	}
-	return CheckSessionID(s.ID) == wire.Code_OK && s.IsInUse() == (s.ExpiresUS == 0) && s.Pushes.isValid() && s.hasValidCollections() &&
+	return exclusive <= 1 && CheckSessionID(s.ID) == wire.Code_OK && s.IsInUse() == (s.ExpiresUS == 0) && s.Pushes.isValid() && s.hasValidCollections() &&
 		slices.IsSortedFunc(s.Windows, func(a, b Window) int { return strings.Compare(a.Client, b.Client) })
 }
 
