@@ -218,6 +218,10 @@ test-redis: build ## Express, Django, PHP, scs, ioredis and go-redis against thr
 	test/redis/setup.sh
 	cd test/redis && PATH=$$PWD/.redis/bin:$$PATH $(GO) test -count=1 -v -timeout 15m .
 
+.PHONY: test-paths
+test-paths: sdk ## each promise with each client and kind of handler, through the owner, another node and another cell; needs Node.js
+	BATON_PATHS=1 $(GO) test -count=1 -timeout 20m ./test/paths
+
 .PHONY: test-damage
 test-damage: ## each kind of file of a voter is damaged in each way while all nodes crash: in the simulation, then on real processes
 	$(GOTEST) -count=1 -run 'TestDamagedVoter$$' ./test/sim

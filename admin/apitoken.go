@@ -16,6 +16,13 @@ const (
 	RoleDashboard = "dashboard" // views the dashboard on a node's HTTP port
 )
 
+// TokenLimits bounds what a back end may use. A field that is 0 sets no limit.
+type TokenLimits struct {
+	Sessions uint64 `json:"sessions,omitempty"` // that were opened with the token and still exist, in each cell
+	Bytes    uint64 `json:"bytes,omitempty"`    // in these sessions
+	Rate     uint64 `json:"rate,omitempty"`     // of work at each node, in bytes a second, counted like server.Config.UserRate
+}
+
 // APITokenRequest is the request of CreateAPIToken.
 type APITokenRequest struct {
 	Name   string // unique: 1 to 64 letters, digits and any of "_.-"
@@ -24,6 +31,7 @@ type APITokenRequest struct {
 	// Permission is listen, call, close or internal, the default. Only a back end has one.
 	Permission string
 	Life       time.Duration // 0: the token never expires
+	Limits     TokenLimits   // of a back end
 	// Text is the token itself. Leave it empty for a random token: the cluster stores a fast
 	// hash, which does not protect a text that can be guessed.
 	Text string
@@ -32,11 +40,12 @@ type APITokenRequest struct {
 
 // APITokenInfo is an API token without its text.
 type APITokenInfo struct {
-	Name       string `json:"name"`
-	Role       string `json:"role"`
-	Prefix     string `json:"prefix"`
-	Permission string `json:"permission"` // empty except for a back end
-	By         string `json:"by"`
+	Name       string      `json:"name"`
+	Role       string      `json:"role"`
+	Prefix     string      `json:"prefix"`
+	Permission string      `json:"permission"` // empty except for a back end
+	By         string      `json:"by"`
+	Limits     TokenLimits `json:"limits,omitzero"`
 	// At is when the token was created.
 	At time.Time `json:"at"`
 	// ExpiresInUS is in log time. It is 0 if the token never expires.
@@ -49,13 +58,14 @@ type APITokenInfo struct {
 // APITokenReq is the request of MethodCreateAPIToken; see APITokenRequest. The token's text is
 // never sent, only its SHA-256.
 type APITokenReq struct {
-	Name       string `json:"name"`
-	Hash       []byte `json:"hash"`
-	Role       string `json:"role"`
-	Prefix     string `json:"prefix"`
-	Permission string `json:"permission"`
-	LifeUS     uint64 `json:"life_us"`
-	By         string `json:"by"`
+	Name       string      `json:"name"`
+	Hash       []byte      `json:"hash"`
+	Role       string      `json:"role"`
+	Prefix     string      `json:"prefix"`
+	Permission string      `json:"permission"`
+	LifeUS     uint64      `json:"life_us"`
+	Limits     TokenLimits `json:"limits,omitzero"`
+	By         string      `json:"by"`
 }
 
 // APITokenRef is the request of MethodRevokeAPIToken.
@@ -82,7 +92,7 @@ func (a *Client) CreateAPIToken(ctx context.Context, req APITokenRequest) (text 
 	text = cmp.Or(req.Text, "baton_"+rand.Text())
 	resp, err := call(ctx, a, MethodCreateAPIToken, APITokenReq{
 		Name: req.Name, Hash: wire.HashAPIToken(text), Role: req.Role, Prefix: req.Prefix, Permission: req.Permission,
-		LifeUS: uint64(req.Life.Microseconds()), By: req.By,
+		LifeUS: uint64(req.Life.Microseconds()), Limits: req.Limits, By: req.By,
 	})
 	if err != nil {
 		return "", info, err

@@ -16,15 +16,25 @@ type ClientFilter struct {
 // ClientsListMax bounds one list of clients, which must fit a frame between nodes.
 const ClientsListMax = 20_000
 
-// ClientInfo describes an attached client or a listener.
+// ViaAttachment is the ClientInfo.Via of a member or a listener.
+const ViaAttachment = "attachment"
+
+// ClientInfo describes a caller.
 type ClientInfo struct {
-	Session  string `json:"session"`
-	Client   string `json:"client"`   // the client instance, in hexadecimal
-	Identity string `json:"identity"` // empty: the client is anonymous
-	// Permission is listen for a listener, and otherwise call, close or internal.
+	Session  string `json:"session"`         // empty for an app or a viewer of the dashboard
+	Client   string `json:"client"`          // the client instance of an attachment, in hexadecimal
+	Identity string `json:"identity"`        // empty: the caller is anonymous, or has a token
+	Token    string `json:"token,omitempty"` // the name of its API token
+	// Via is ViaAttachment, http, app or dashboard.
+	Via string `json:"via"`
+	// Address is that of a caller without a token; of IPv6, only the prefix.
+	Address string `json:"address,omitempty"`
+	// Permission is listen for a listener, and otherwise call, close or internal. It is empty if Session is.
 	Permission string    `json:"permission"`
-	Node       string    `json:"node"`             // the session's owner
+	Node       string    `json:"node"`             // the owner of an attachment's session, or the node that the caller uses
 	Expires    time.Time `json:"expires,omitzero"` // when the client must present credentials again
+	// IdleUS is the time since the caller's last request. It is 0 while the caller has a stream or a connection.
+	IdleUS int64 `json:"idle_us,omitempty"`
 }
 
 // ClientList is a list of clients, ordered by session, identity and client.

@@ -32,7 +32,7 @@ func newClientsListCmd(con *console) *cobra.Command {
 	var f admin.ClientFilter
 	cmd := bindAdminCall(con, &cobra.Command{
 		Use:     "list",
-		Short:   "List attached clients and listeners",
+		Short:   "List clients, listeners, apps, and the HTTP callers of the last minute",
 		Example: "  baton clients list --session room-1\n  baton clients list --identity ada --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.ClientList, error) {
@@ -41,9 +41,13 @@ func newClientsListCmd(con *console) *cobra.Command {
 		con.print(list, func(w io.Writer) {
 			var rows [][]string
 			for _, c := range list.Clients {
-				rows = append(rows, []string{c.Session, cmp.Or(c.Identity, "-"), c.Client, c.Permission, c.Node})
+				idle := ""
+				if c.IdleUS > 0 {
+					idle = (time.Duration(c.IdleUS) * time.Microsecond).Round(time.Second).String()
+				}
+				rows = append(rows, []string{c.Session, cmp.Or(c.Identity, "-"), c.Client, c.Permission, c.Node, c.Via, cmp.Or(c.Token, c.Address), idle})
 			}
-			printTable(w, "SESSION IDENTITY CLIENT PERMISSION NODE", rows)
+			printTable(w, "SESSION IDENTITY CLIENT PERMISSION NODE VIA FROM IDLE", rows)
 		})
 		if list.Total > len(list.Clients) {
 			con.logf("these are %d of %d clients: raise --limit, or select by --session or --identity", len(list.Clients), list.Total)

@@ -41,7 +41,7 @@ type startFlags struct {
 	webCert, webKey, webPage, webURL             string
 	trace                                        traceFlags
 	backup                                       backupFlags
-	webOrigins                                   []string
+	webOrigins, trustedProxies                   []string
 	redis                                        redisFlags
 	auth, authIssuer, authAudience               string
 	authSessions                                 []string
@@ -120,7 +120,7 @@ func (s *startFlags) addAccessFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.authAudience, "auth-audience", "", "required aud claim of a JSON Web Token; set it if other applications use the same issuer")
 	f.StringSliceVar(&s.authSessions, "auth-sessions", nil, "ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside generated ids\nand those in the token's claim baton_sessions")
 	f.BoolVar(&s.authExpire, "auth-expire", false, "make clients present a new JSON Web Token when theirs expires")
-	f.Var(&s.userRate, "user-rate", "the work that one user may cause at this node in a second, as bytes of calls, or none (0: 2MiB)")
+	f.Var(&s.userRate, "user-rate", "the work that one user, or the anonymous pages of one address, may cause at this node in a second, as bytes of calls, or none (0: 2MiB)")
 }
 
 func (s *startFlags) addApplicationFlags(f *pflag.FlagSet, hasOwn bool) {
@@ -138,6 +138,7 @@ func (s *startFlags) addWebFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.webCert, "web-cert", "", "public certificate for browsers, loaded again when it changes (default: one for development, see baton web hashes)")
 	f.StringVar(&s.webKey, "web-key", "", "private key of --web-cert")
 	f.StringSliceVar(&s.webOrigins, "web-origin", nil, "pages that may connect beside those from this node's host, for example https://app.example.com,\nhttps://*.example.com or *")
+	f.StringSliceVar(&s.trustedProxies, "trusted-proxies", nil, "addresses or networks of your proxies, such as 10.0.0.0/8, whose header X-Forwarded-For tells pages apart")
 	f.StringVar(&s.webPage, "web-page", "", "directory whose files the web port serves to everyone")
 	f.StringVar(&s.webURL, "advertise-web-url", "", "URL at which apps reach this node through a proxy, such as https://node-1.example.com")
 }
@@ -179,8 +180,8 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 	if (s.webCert == "") != (s.webKey == "") {
 		errs = append(errs, errors.New("--web-cert and --web-key must be given together"))
 	}
-	if !s.web && (s.webCert != "" || s.webPage != "" || s.webURL != "" || len(s.webOrigins) > 0) {
-		errs = append(errs, errors.New("--web-cert, --web-key, --web-page, --web-origin and --advertise-web-url need --web"))
+	if !s.web && (s.webCert != "" || s.webPage != "" || s.webURL != "" || len(s.webOrigins) > 0 || len(s.trustedProxies) > 0) {
+		errs = append(errs, errors.New("--web-cert, --web-key, --web-page, --web-origin, --trusted-proxies and --advertise-web-url need --web"))
 	}
 	if err := s.trace.validate(); err != nil {
 		errs = append(errs, err)
@@ -255,7 +256,7 @@ func (s *startFlags) webConfig(page fs.FS) *server.Web {
 	if s.webPage != "" {
 		page = os.DirFS(s.webPage)
 	}
-	return &server.Web{CertFile: s.webCert, KeyFile: s.webKey, Origins: s.webOrigins, Page: page, AdvertiseURL: s.webURL}
+	return &server.Web{CertFile: s.webCert, KeyFile: s.webKey, Origins: s.webOrigins, Page: page, AdvertiseURL: s.webURL, TrustedProxies: s.trustedProxies}
 }
 
 // The special values of --auth. Any other value is a key file or a JWKS URL.

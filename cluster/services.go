@@ -31,6 +31,7 @@ func (c *Cluster) registerPeerCalls(s *peer.Services) {
 	methodRenew.Register(s, c.serveRenew)
 	methodPromise.Register(s, c.servePromise)
 	methodMarker.Register(s, c.serveMarker)
+	methodPeek.Register(s, c.servePeek)
 	methodVotes.Register(s, c.serveVotes)
 	methodJoin.Register(s, c.serveJoin)
 }

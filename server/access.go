@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -28,6 +29,7 @@ import (
 type Access struct {
 	node    string // this node's name
 	worker  *worker.Worker
+	gate    *admission.Gate
 	view    func(func(*store.Reader))
 	cells   *cells.Client
 	catchUp func(context.Context) error
@@ -48,10 +50,12 @@ type clientsRequest struct {
 
 type clientsResponse struct {
 	admin.ClientList
+	Tokens   int   // the part of Total that has API tokens
 	NewestUS int64 // the latest time at which credentials of these clients were issued
 }
 
-// Clients lists the attached clients and listeners that f selects.
+// Clients lists the callers that f selects: attached clients, listeners, event streams and apps, and those that have
+// sent an HTTP request within the last minute.
 func (a *Access) Clients(ctx context.Context, f admin.ClientFilter) (admin.ClientList, error) {
 	all, err := a.gatherClients(ctx, clientsRequest{ClientFilter: f})
 	return all.ClientList, err
@@ -85,7 +89,7 @@ func (a *Access) Disconnect(ctx context.Context, req admin.DisconnectRequest) (a
 	if err != nil {
 		return admin.Disconnected{}, err
 	}
-	out := admin.Disconnected{Clients: before.Total, Revoked: f.Client == ""}
+	out := admin.Disconnected{Clients: before.Total - before.Tokens, Revoked: f.Client == ""}
 	if out.Revoked {
 		// Also cover the credentials in use: their issuer's clock may be ahead of
 		// this node's.
@@ -283,7 +287,7 @@ func (a *Access) gatherClients(ctx context.Context, req clientsRequest) (all cli
 	all.Clients, all.Unreachable = []admin.ClientInfo{}, unreachable
 	for _, r := range responses {
 		all.Clients, all.Unreachable = append(all.Clients, r.Clients...), append(all.Unreachable, r.Unreachable...)
-		all.Total += r.Total
+		all.Total, all.Tokens = all.Total+r.Total, all.Tokens+r.Tokens
 		all.NewestUS = max(all.NewestUS, r.NewestUS)
 	}
 	all.Clients = firstClients(all.Clients, req.Limit)
@@ -291,15 +295,20 @@ func (a *Access) gatherClients(ctx context.Context, req clientsRequest) (all cli
 	return all, nil
 }
 
-// serve answers a clientsRequest for this node's worker.
+// serve answers a clientsRequest for this node.
 func (a *Access) serve(ctx context.Context, req clientsRequest) (resp clientsResponse, _ error) {
 	instance, _ := hex.DecodeString(req.Client) // the sender has checked it
 	if req.Enforce {
 		if a.catchUp(ctx) != nil {
 			resp.Unreachable = []string{a.node}
 		}
-		a.worker.Enforce(req.Session, req.Identity, instance)
+		if a.worker.Enforce(req.Session, req.Identity, instance); req.Client == "" {
+			a.gate.Forget(req.Session, req.Identity)
+		}
 		return resp, nil
+	}
+	if req.Client == "" {
+		a.addUnattached(&resp, req.ClientFilter)
 	}
 	for _, c := range a.worker.Clients(req.Session, req.Identity) {
 		if req.Client != "" && string(c.Instance) != string(instance) {
@@ -308,17 +317,35 @@ func (a *Access) serve(ctx context.Context, req clientsRequest) (resp clientsRes
 		resp.NewestUS = max(resp.NewestUS, c.Grant.GetIssuedUs())
 		resp.Clients = append(resp.Clients, admin.ClientInfo{
 			Session: c.Session, Client: hex.EncodeToString(c.Instance), Identity: c.Grant.GetIdentity(), Permission: c.Permission.Label(),
-			Node: a.node, Expires: timeOf(c.Grant.GetExpiresUs()),
+			Via: admin.ViaAttachment, Address: admission.FormatAddress(c.Grant.GetAddress()), Node: a.node, Expires: timeOf(c.Grant.GetExpiresUs()),
 		})
 	}
 	resp.Total, resp.Clients = len(resp.Clients), firstClients(resp.Clients, req.Limit)
 	return resp, nil
 }
 
+// addUnattached adds this node's callers that no owner knows.
+func (a *Access) addUnattached(resp *clientsResponse, f admin.ClientFilter) {
+	var list []admission.Listed
+	list, resp.NewestUS = a.gate.List(f.Session, f.Identity)
+	for _, c := range list {
+		info := admin.ClientInfo{
+			Session: c.Session, Identity: c.Grant.GetIdentity(), Token: c.Token.GetName(), Via: string(c.Port), Node: a.node,
+			Address: admission.FormatAddress(c.Grant.GetAddress()), Expires: timeOf(c.Grant.GetExpiresUs()), IdleUS: c.Idle.Microseconds(),
+		}
+		if c.Port == admission.HTTP {
+			info.Permission = c.Permission.Label()
+		}
+		if resp.Clients = append(resp.Clients, info); c.Token != nil {
+			resp.Tokens++
+		}
+	}
+}
+
 // firstClients sorts list and cuts it to a ClientFilter's limit.
 func firstClients(list []admin.ClientInfo, limit int) []admin.ClientInfo {
 	slices.SortFunc(list, func(a, b admin.ClientInfo) int {
-		return cmp.Or(cmp.Compare(a.Session, b.Session), cmp.Compare(a.Identity, b.Identity), cmp.Compare(a.Client, b.Client))
+		return cmp.Or(cmp.Compare(a.Session, b.Session), cmp.Compare(a.Identity, b.Identity), cmp.Compare(a.Token, b.Token), cmp.Compare(a.Client, b.Client))
 	})
 	if limit <= 0 {
 		limit = 1000
@@ -348,19 +375,19 @@ func (l accessLog) ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*w
 	return []*wire.Result{res}, err
 }
 
-// cellsServing returns a filter for the cells that may serve clients of a session: its cell if that responds,
-// and otherwise all. An empty id stands for all sessions.
+// cellsServing returns a filter for the cells that may serve callers of a session: its own and those that are up, or all
+// if its own does not respond. An empty id stands for all sessions.
 func (a *Access) cellsServing(ctx context.Context, session string) func(cell uint32) bool {
 	if session != "" && a.cells.Enabled() {
 		if res, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: session}}}); err == nil {
-			return func(cell uint32) bool { return cell == res.GetCell() }
+			return func(cell uint32) bool { return cell == res.GetCell() || a.cells.IsUp(cell) }
 		}
 	}
 	return func(uint32) bool { return true }
 }
 
-func newAccess(node string, c *cluster.Cluster, client *cells.Client, w *worker.Worker, nodes *roster.Roster, catchUp func(context.Context) error, wall func() time.Time, log *slog.Logger) *Access {
-	a := &Access{node: node, worker: w, view: c.FSM().View, cells: client, catchUp: catchUp, wall: wall, log: log}
+func newAccess(node string, c *cluster.Cluster, client *cells.Client, w *worker.Worker, gate *admission.Gate, nodes *roster.Roster, catchUp func(context.Context) error, wall func() time.Time, log *slog.Logger) *Access {
+	a := &Access{node: node, worker: w, gate: gate, view: c.FSM().View, cells: client, catchUp: catchUp, wall: wall, log: log}
 	a.broadcast = func(ctx context.Context, req clientsRequest) (map[string]clientsResponse, []string) {
 		return roster.CallWorkers(ctx, nodes, nodes.UnfencedWorkersOf(a.cellsServing(ctx, req.Session)), callClients, req)
 	}

@@ -363,7 +363,7 @@ func TestListenersCountTowardsQuotas(t *testing.T) {
 	must(t, err)
 	ann := c.clientWith("ann", c.user...)
 	for range 3 {
-		tab, err := ann.Open(ctx, baton.OpenOptions{Node: "n1"})
+		tab, err := ann.Open(ctx, baton.OpenOptions{Node: "n1", Disposable: true})
 		must(t, err)
 		must(t, tab.Detach(ctx))
 	}

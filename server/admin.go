@@ -25,8 +25,9 @@ func (n *Node) Connections() []admin.ConnectionInfo { return n.operator.Connecti
 
 // openOperator prepares the admin API on the management port.
 func (n *Node) openOperator(context.Context) error {
-	n.access = newAccess(n.cfg.Name, n.cluster, n.cells, n.worker, n.roster, n.catchUpBriefly, n.wall, n.cfg.Log)
+	n.access = newAccess(n.cfg.Name, n.cluster, n.cells, n.worker, n.gate, n.roster, n.catchUpBriefly, n.wall, n.cfg.Log)
 	callClients.Register(n.services, n.access.serve)
+	callInUse.Register(n.services, n.serveInUse)
 	callRevocations.Register(n.services, n.access.serveRevocations)
 	client := peer.NewHTTPClient(n.cfg.Network, n.cfg.Clock, n.identity.PeerClient(rpcnet.ALPNAdmin))
 	n.onClose.add(client.Close)
@@ -42,7 +43,7 @@ func (n *Node) openOperator(context.Context) error {
 			WebHashes:   n.WebHashes, Leave: n.leaveAndClose, Kill: n.cfg.OnKill,
 		},
 	})
-	n.dashboard = newDashboard(n.operator, n.cluster.FSM().View, n.cfg.Log)
+	n.dashboard = newDashboard(n.operator, n.cluster.FSM().View, n.gate, n.cfg.Log)
 	api := peer.NewHTTPServer(n.operator, n.cfg.Log)
 	n.afterClose.add(api.Close)
 	n.mgmt.Handle(rpcnet.ALPNAdmin, api.Serve)

@@ -20,7 +20,7 @@ func (n *Node) openApps() (handler.Application, task.Apps) {
 	if n.cfg.Web.CertFile != "" {
 		scheme = "https://"
 	}
-	n.apps = app.NewPool(app.Config{Self: n.cfg.Name, View: view, Log: n.cfg.Log, Nodes: func() (nodes []app.Node) {
+	n.apps = app.NewPool(app.Config{Self: n.cfg.Name, View: view, Gate: n.gate, Log: n.cfg.Log, Nodes: func() (nodes []app.Node) {
 		view(func(st *store.Reader) { nodes = listWebPorts(st, scheme) })
 		return nodes
 	}})

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/node/keyring"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
@@ -33,7 +33,7 @@ const (
 type AuthRequest struct {
 	// Credentials are the bytes from baton.ClientConfig.Credentials, up to 8 KiB.
 	Credentials []byte
-	// Remote is the client's address, and Transport its protocol: baton/1 (QUIC),
+	// Remote is the client's address, also behind one of [Web].TrustedProxies, and Transport its protocol: baton/1 (QUIC),
 	// webtransport, websocket or http.
 	Remote, Transport string
 	// Session is the session's id.
@@ -130,10 +130,9 @@ type authorizer struct {
 	identity  *pki.Identity
 	keys      *keyring.Keyring
 	view      func(func(*store.Reader))
-	clock     env.Clock
+	gate      *admission.Gate
 	wall      func() time.Time
 	log       *slog.Logger
-	opens     openCounter
 }
 
 // admit authorizes the client whose stream begins with first. If ok is false, it has ended the stream.
@@ -198,14 +197,11 @@ func (a *authorizer) admitAttach(ctx context.Context, r AuthRequest, f *wire.Att
 // admitNew authorizes a client that has no pass (the signed grant of an earlier
 // attachment), and enforces the rate quotas of its address and its identity.
 func (a *authorizer) admitNew(ctx context.Context, r AuthRequest) (who worker.Admission, err error) {
-	var ofIdentity, ofAddress *wire.Quota
-	a.view(func(st *store.Reader) { ofIdentity, ofAddress = st.Quotas() })
-	if a.opens.exceeds(a.clock.Now(), "address "+string(quotaAddress(r.Remote)), ofAddress.GetOpens()) {
-		return who, wire.Errorf(wire.Code_QUOTA_EXCEEDED, "too many sessions were opened or resumed from this address within a second: retry later")
+	if err := a.gate.CountOpen(wire.CallerKey{Kind: wire.CallerAddress, Name: string(admission.Address(r.Remote))}); err != nil {
+		return who, err
 	}
-	who, err = a.checkCredentials(ctx, r)
-	if name := who.Grant.GetIdentity(); err == nil && name != "" && a.opens.exceeds(a.clock.Now(), "identity "+name, ofIdentity.GetOpens()) {
-		err = wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user opened or resumed too many sessions within a second: retry later")
+	if who, err = a.checkCredentials(ctx, r); err == nil && who.Grant.GetIdentity() != "" {
+		err = a.gate.CountOpen(who.Grant.Key())
 	}
 	return who, err
 }
@@ -225,7 +221,7 @@ func (a *authorizer) renew(ctx context.Context, r AuthRequest, last *wire.Grant)
 			return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "the credentials are of another user than before: resume the session as a new client")
 		}
 	}
-	g.Requested, g.Address = wire.Permission(r.Permission), quotaAddress(r.Remote)
+	g.Requested, g.Address = wire.Permission(r.Permission), admission.Address(r.Remote)
 	g.FirstEpoch, g.SecretVersion = last.GetFirstEpoch(), last.GetSecretVersion()
 	return g, nil
 }
@@ -259,7 +255,7 @@ func (a *authorizer) checkCredentials(ctx context.Context, r AuthRequest) (who w
 		who.Grant, err = a.callAuthorize(ctx, r)
 	}
 	if err == nil {
-		who.Grant.Address = quotaAddress(r.Remote)
+		who.Grant.Address = admission.Address(r.Remote)
 	}
 	return who, err
 }

@@ -93,9 +93,10 @@ type Config struct {
 	// temporary failure: the client then retries. ctx ends after a few seconds,
 	// or when the client disconnects.
 	Authorize func(ctx context.Context, r AuthRequest) (Identity, error)
-	// UserRate limits the work that each user with an identity causes at this node, in bytes a
-	// second. A call counts as its payload and 2 KiB; docs/security.md has the other amounts.
-	// Requests beyond the rate are delayed. Users with [baton.PermitInternal] are exempt.
+	// UserRate limits the work that each user causes at this node, in bytes a second. The anonymous pages of
+	// one address count as one user. A call counts as its payload and 2 KiB; docs/security.md has the other
+	// amounts. Requests beyond the rate are delayed. Users with [baton.PermitInternal] are exempt, and so are
+	// Go clients without an identity.
 	// 0: [UserRateDefault]; negative: no limit.
 	UserRate int64
 	// Web, if set, lets browsers connect to sessions.

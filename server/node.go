@@ -19,6 +19,7 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/node/departure"
 	"github.com/baton-cluster/baton/internal/node/incarnation"
 	"github.com/baton-cluster/baton/internal/node/keyring"
@@ -88,7 +89,7 @@ type Node struct {
 	dashboard  http.Handler
 	userPort   net.PacketConn
 	web        webPort
-	rates      *userRates
+	gate       *admission.Gate
 	foreign    foreignNodes
 	server     *rpcnet.Server
 	backups    *autobackup.Scheduler // nil without Config.Backups
@@ -182,6 +183,7 @@ func (n *Node) start(ctx context.Context) error {
 		n.openCluster,     // Raft, and with it the replicated state
 		n.openCellClient,  // it reads the roster in that state
 		n.openKeyring,     // the keys in that state
+		n.openGate,        // before the ports and the pool of apps
 		n.openJournal,     // before the parts that report to it
 		n.openWorker,      // it serves no session before it has registered
 		n.openDirector,    // it calls the worker
@@ -395,11 +397,11 @@ func (n *Node) openWorker(context.Context) error {
 		ID: n.id, Self: n.nodeInfo, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
 		Cells: n.cells, App: handlers, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, Alive: n.liveness.alive,
-		CatchUp: n.catchUpBriefly, WaitApplied: n.cluster.WaitApplied, LogTime: n.cluster.LogTimeUS,
+		CatchUp: n.catchUpBriefly, Leader: n.cluster, Unused: n.findUnused, WaitApplied: n.cluster.WaitApplied, LogTime: n.cluster.LogTimeUS,
 		SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
 	})
 	n.backend = backend.New(n.ctx, backend.Config{
-		ID: n.id, Worker: n.worker.Backend(), Router: n.worker.Router(), Peers: calls, Clock: n.cfg.Clock, Rand: rand.Reader, Log: n.cfg.Log,
+		ID: n.id, Worker: n.worker.Backend(), Router: n.worker.Router(), Peers: calls, Clock: n.cfg.Clock, Rand: rand.Reader, Meter: n.meter, Log: n.cfg.Log,
 	})
 	n.afterClose.add(n.backend.Wait)
 	n.onClose.add(n.worker.Close)
@@ -509,9 +511,8 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 	token, reset := ring.AddressToken(), n.identity.ResetKey(n.id)
 	n.keys.SetTicketKeys(user)
 	auth := &authorizer{
-		authorize: n.cfg.Authorize, identity: n.identity, keys: n.keys, view: n.cluster.FSM().View, clock: n.cfg.Clock, wall: n.wall, log: n.cfg.Log,
+		authorize: n.cfg.Authorize, identity: n.identity, keys: n.keys, view: n.cluster.FSM().View, gate: n.gate, wall: n.wall, log: n.cfg.Log,
 	}
-	n.rates = &userRates{perSecond: n.cfg.UserRate, clock: n.cfg.Clock, view: auth.view, log: n.cfg.Log, users: map[string]*userRate{}}
 	if err := n.openWeb(auth); err != nil {
 		return err
 	}
@@ -521,7 +522,7 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 		Hello: n.hello, ClusterID: n.record.ClusterID, Identify: pki.Identify,
 		Serve: func(st *rpcnet.Stream, first *wire.ClientFrame) {
 			if who, ok := auth.admit(st, first); ok {
-				n.rates.serve(st, first, who.Grant, func(link worker.Link) { n.worker.Serve(link, first, who) })
+				n.serveClient(st, first, who)
 			}
 		},
 	})

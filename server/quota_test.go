@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"fmt"
 	"testing"
 	"time"
 
@@ -68,25 +67,6 @@ func TestQuotas(t *testing.T) {
 	limit(admin.LimitsChange{Identity: &admin.Quota{}, Address: &admin.Quota{Sessions: 3}})
 	_, err = open("eve", "e1")
 	exceeded("a fourth session from the address", err)
-}
-
-// TestOpensInASecond: those of one key do not count for another, nor in the next second.
-func TestOpensInASecond(t *testing.T) {
-	t.Parallel()
-	var o openCounter
-	var got []bool
-	for _, c := range []struct {
-		at  time.Duration
-		key string
-	}{{100, "a"}, {200, "a"}, {900, "a"}, {950, "b"}, {1000, "a"}, {1900, "a"}, {1950, "a"}} {
-		got = append(got, o.exceeds(c.at*time.Millisecond, c.key, 2))
-	}
-	if want := "[false false true false false false true]"; fmt.Sprint(got) != want {
-		t.Errorf("%v, want %s", got, want)
-	}
-	if o.exceeds(0, "a", 0) {
-		t.Error("without a quota there is an excess")
-	}
 }
 
 // TestAlarmHasAnIdentity: that of the client that opened the session.

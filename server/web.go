@@ -17,6 +17,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
 	"github.com/baton-cluster/baton/internal/gateway/web"
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/app"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -42,6 +43,10 @@ type Web struct {
 	// https://node-1.example.com or https://example.com/node-1. It has at most 256 bytes, and must
 	// lead to this node alone. By default apps connect to the advertised user address.
 	AdvertiseURL string
+	// TrustedProxies lists the addresses of your proxies, or their networks such as 10.0.0.0/8. A request from one of
+	// them counts for the client that its header X-Forwarded-For names. Otherwise all anonymous pages behind a proxy
+	// share one set of limits.
+	TrustedProxies []string
 }
 
 // isWebURL reports whether text is valid as Web.AdvertiseURL.
@@ -90,9 +95,14 @@ func (n *Node) openWeb(auth *authorizer) (err error) {
 	if w == nil {
 		return nil
 	}
+	proxies, err := admission.ParseProxies(w.TrustedProxies)
+	if err != nil {
+		return err
+	}
 	n.web.api = n.openHTTPAPI(auth)
 	n.web.gateway, err = web.New(web.Config{
 		CertFile: w.CertFile, KeyFile: w.KeyFile, Origins: w.Origins, Page: w.Page, Host: cmp.Or(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost),
+		Proxies:  proxies,
 		Handlers: map[string]http.Handler{httpapi.Prefix: n.web.api, app.Path: n.apps}, Secret: n.webSecret, Now: n.wall, Log: n.cfg.Log,
 	})
 	if err != nil {

@@ -112,7 +112,12 @@ func TestOneUserDoesNotFillARoom(t *testing.T) {
 func TestIdleSessionGivesWay(t *testing.T) {
 	h := newHarness(t)
 	h.ok(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{IdentityQuota: &wire.Quota{Sessions: 5}}}})
-	open := func(id string) *wire.Command { return as("ann", 0, h.openCmd(id, "w1")) }
+	open := func(id string) *wire.Command {
+		return with(as("ann", 0, h.openCmd(id, "w1")), func(c *wire.Command) {
+			o := c.GetOpen()
+			o.Disposable, o.Checked, o.Unused = true, true, []string{"room", "attached", "older", "newer", "unattached"}
+		})
+	}
 	h.ok(with(open("room"), func(c *wire.Command) { c.GetOpen().Shared = true }))
 	for _, id := range []string{"attached", "older", "newer"} {
 		h.ok(open(id))

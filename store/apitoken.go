@@ -1,6 +1,8 @@
 package store
 
 import (
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
 )
@@ -15,14 +17,18 @@ func applyCreateAPIToken(tx *state.Tx, c *wire.CreateAPIToken, res *wire.Result)
 	switch old := tx.APITokenByHash(t.GetHash()); {
 	case t.Check() != nil:
 		res.Code = wire.Code_BAD_REQUEST
-	case old != nil && old.Name == t.Name && old.Role == t.Role && old.Prefix == t.Prefix && old.Permission == t.Permission:
+	case old != nil && old.Name == t.Name && old.Role == t.Role && old.Prefix == t.Prefix && old.Permission == t.Permission &&
+		old.Rate == t.Rate && proto.Equal(old.Quota, t.Quota):
 		res.Duplicate = true
 	case old != nil || tx.APITokenByName(t.GetName()) != nil:
 		res.Code = wire.Code_NAME_IN_USE
 	case len(tx.APITokens()) >= wire.APITokensMax:
 		res.Code = wire.Code_TOO_MANY
 	default:
-		t = &wire.APIToken{Name: t.Name, Hash: t.Hash, Role: t.Role, Prefix: t.Prefix, Permission: t.Permission, WallUs: tx.WallUS(), By: truncateNote(t.By)}
+		t = &wire.APIToken{Name: t.Name, Hash: t.Hash, Role: t.Role, Prefix: t.Prefix, Permission: t.Permission, WallUs: tx.WallUS(), By: truncateNote(t.By), Rate: t.Rate}
+		if q := c.GetToken().GetQuota(); q != nil {
+			t.Quota = &wire.Quota{Sessions: q.Sessions, Bytes: q.Bytes}
+		}
 		if c.GetLifeUs() != 0 {
 			t.ExpiresUs = state.SaturatingAdd(tx.TimeUS(), c.GetLifeUs())
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
+	"iter"
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -33,13 +34,20 @@ func applyOpen(tx *state.Tx, c *wire.OpenSession, res *wire.Result) {
 func openSession(tx *state.Tx, c *wire.OpenSession, res *wire.Result) wire.Code {
 	s := &state.Session{
 		ID: c.GetSession(), SecretHash: c.GetSecretHash(), Nonce: c.GetNonce(), OpenDeadlineUS: c.GetDeadlineUs(),
-		Identity: c.GetIdentity(), Address: c.GetAddress(), TTLUS: c.GetTtlUs(), Shared: c.GetShared(),
+		Identity: c.GetIdentity(), Address: c.GetAddress(), Token: c.GetToken(), TTLUS: c.GetTtlUs(), Shared: c.GetShared(), Disposable: c.GetDisposable(),
 	}
 	if code := checkOpen(tx, c, s.Bytes()); code != wire.Code_OK {
 		return code
 	}
-	replaced, ok := sessionsToReplace(tx, s)
-	if !ok {
+	idle := replaceableSessions(tx, c)
+	replaced, ok := sessionsToReplace(tx, s, idle)
+	switch {
+	case ok && len(replaced) > 0 && !c.GetChecked():
+		for other := range idle {
+			res.Idle = append(res.Idle, other.ID)
+		}
+		return wire.Code_RETRY
+	case !ok:
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	for _, id := range replaced {
@@ -69,7 +77,7 @@ func checkOpen(tx *state.Tx, c *wire.OpenSession, size int) wire.Code {
 	switch {
 	case !validLabel(c.GetNonce()), !validLabel(c.GetSecretHash()), len(c.GetIdentity()) > wire.IdentityBytesMax, len(c.GetAddress()) > wire.AddressBytesMax:
 		return wire.Code_BAD_REQUEST
-	case !wire.IsValidTTL(c.GetTtlUs()):
+	case !wire.IsValidTTL(c.GetTtlUs()), len(c.GetToken()) > wire.AppCodeBytesMax, len(c.GetUnused()) > idleMax:
 		return wire.Code_BAD_REQUEST
 	case cells.CheckHome(id) != wire.Code_OK:
 		return wire.Code_OTHER_CELL
@@ -89,31 +97,55 @@ func checkOpen(tx *state.Tx, c *wire.OpenSession, size int) wire.Code {
 	return code
 }
 
-// replacedMax bounds the idle sessions that expire early to make room for one new session (S6).
-const replacedMax = 16
+// replacedMax bounds the idle sessions that expire early to make room for one new session, and idleMax those that an
+// Open looks at (S6).
+const (
+	replacedMax = 16
+	idleMax     = 64
+)
 
-// sessionsToReplace checks the quotas of a new session, and returns the idle sessions that must expire to make room for it.
+// replaceableSessions returns the sessions that an Open may end, the longest idle first: the idle, disposable sessions of
+// its identity that its token covers and, once that has been checked, that no caller uses.
+func replaceableSessions(tx *state.Tx, c *wire.OpenSession) iter.Seq[*state.Session] {
+	return func(yield func(*state.Session) bool) {
+		token, seen := tx.APITokenByName(c.GetToken()), 0
+		for s := range tx.IdleSessionsOf(c.GetIdentity()) {
+			covered := c.GetToken() == "" || token != nil && token.Covers(s.ID)
+			unused := !c.GetChecked() || slices.Contains(c.GetUnused(), s.ID)
+			if seen++; seen > idleMax || covered && unused && !yield(s) {
+				return
+			}
+		}
+	}
+}
+
+// sessionsToReplace checks the quotas of a new session, and returns the sessions of replaceable that must expire to make
+// room for it.
 //
 // A user who closes a browser tab leaves a session behind and loses its secret. When an identity reaches its quota, its
 // longest idle session therefore expires early.
-func sessionsToReplace(tx *state.Tx, s *state.Session) (replaced []string, ok bool) {
+func sessionsToReplace(tx *state.Tx, s *state.Session, replaceable iter.Seq[*state.Session]) (replaced []string, ok bool) {
+	ofToken := tx.TokenAllowance(s.Token)
 	ofIdentity, ofAddress := tx.Allowances(s.Identity, s.Address)
 	exceeded := func(a state.Allowance) bool { return a.WouldBeExceeded(1, s.Bytes(), s.Shared) }
 	release := func(a *state.Allowance, idle *state.Session) {
 		a.Sessions, a.PrivateBytes = a.Sessions-1, a.PrivateBytes-int64(idle.Bytes())
 	}
 	if exceeded(ofIdentity) {
-		for idle := range tx.IdleSessionsOf(s.Identity) {
+		for idle := range replaceable {
 			replaced = append(replaced, idle.ID)
 			if release(&ofIdentity, idle); bytes.Equal(idle.Address, s.Address) {
 				release(&ofAddress, idle)
+			}
+			if idle.Token == s.Token {
+				release(&ofToken, idle)
 			}
 			if !exceeded(ofIdentity) || len(replaced) == replacedMax {
 				break
 			}
 		}
 	}
-	return replaced, !exceeded(ofIdentity) && !exceeded(ofAddress)
+	return replaced, !exceeded(ofIdentity) && !exceeded(ofAddress) && !exceeded(ofToken)
 }
 
 // A client that gets no response to an Open sends it to another node. If that copy is refused, the first must not open

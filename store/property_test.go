@@ -203,6 +203,7 @@ func (g *generator) command() *wire.Command {
 			TtlUs: rapid.SampledFrom([]uint64{ttl, ttl, ttl, wire.TTLNeverUS}).Draw(g.t, "ttl"), Shared: rapid.Bool().Draw(g.t, "shared"), Owner: g.owner(worker),
 			DeadlineUs: g.time + rapid.SampledFrom([]uint64{10 * second, 200 * second}).Draw(g.t, "deadline"), By: "by", Again: g.rarely("again"),
 			Identity: g.pick("identity", "", "", "ada", "bob"), Address: []byte(g.pick("address", "", "1", "2")), IssuedUs: int64(g.number("issued", 3)),
+			Token: g.pick("token", "", "", "a"), Disposable: !g.rarely("kept"), Checked: rapid.Bool().Draw(g.t, "checked"), Unused: []string{"a", g.pick("unused", "b", "c")},
 		}}}
 	case "register":
 		g.nonces++
@@ -289,7 +290,11 @@ func (g *generator) command() *wire.Command {
 		if g.number("revoke", 2) == 0 {
 			return revokeAPITokenCmd(hash)
 		}
-		return createAPITokenCmd(g.pick("name", "a", "b", ""), hash, g.pick("prefix", "", "s"), g.number("life", 2)*second)
+		cmd := createAPITokenCmd(g.pick("name", "a", "b", ""), hash, g.pick("prefix", "", "a"), g.number("life", 2)*second)
+		if quota := rapid.SampledFrom([]*wire.Quota{nil, {Sessions: 1}, {Bytes: 4200}}).Draw(g.t, "quota"); quota != nil {
+			return ofBackend(cmd, quota)
+		}
+		return cmd
 	case "lift":
 		return &wire.Command{Kind: &wire.Command_LiftRevocation{LiftRevocation: &wire.LiftRevocation{Session: g.pick("of", id, ""), Identity: g.pick("identity", "", "ada"), IssuedUs: int64(g.number("issued", 2))}}}
 	case "secret":

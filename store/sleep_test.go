@@ -96,7 +96,9 @@ func TestBudgetsOfSleepingSessionsAndItems(t *testing.T) {
 func TestQuotaExpiresNoSessionWithItemsOrWithoutTTL(t *testing.T) {
 	h := newHarness(t)
 	open := func(id string, ttlUS uint64) *wire.Command {
-		return with(h.openCmd(id, "w1"), func(c *wire.Command) { c.GetOpen().Identity, c.GetOpen().TtlUs = "ada", ttlUS })
+		return with(h.openCmd(id, "w1"), func(c *wire.Command) {
+			c.GetOpen().Identity, c.GetOpen().TtlUs, c.GetOpen().Disposable = "ada", ttlUS, true
+		})
 	}
 	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Sessions: 2}}))
 	h.ok(open("never", wire.TTLNeverUS))

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -52,8 +53,8 @@ func (w *twin) replaceSecret(c *wire.ReplaceSecret) *wire.Result {
 }
 
 // replaceIdle expires idle sessions of the opener until the new session fits its quota, and reports
-// whether it fits all quotas then. If not, nothing expires.
-func (w *twin) replaceIdle(c *wire.OpenSession) bool {
+// whether it fits all quotas then. If not, nothing expires. Nor does it if their use must be checked first.
+func (w *twin) replaceIdle(c *wire.OpenSession) (fits bool, toCheck []string) {
 	since := func(r *wire.SessionRow) uint64 {
 		if len(r.Clients) == 0 {
 			return r.ExpiresUs - r.TtlUs + 10*second
@@ -62,7 +63,10 @@ func (w *twin) replaceIdle(c *wire.OpenSession) bool {
 	}
 	var idle, gone []*wire.SessionRow
 	for _, r := range w.sessions {
-		if r.Identity == c.Identity && !r.Shared && r.ExpiresUs != 0 && r.TtlUs != wire.TTLNeverUS && twinItemBytes(r) == 0 && since(r) <= w.cluster.TimeUs {
+		if token := w.tokenNamed(c.Token); c.Token != "" && (token == nil || !strings.HasPrefix(r.Id, token.Prefix)) || c.Checked && !slices.Contains(c.Unused, r.Id) {
+			continue
+		}
+		if r.Disposable && r.Identity == c.Identity && !r.Shared && r.ExpiresUs != 0 && r.TtlUs != wire.TTLNeverUS && twinItemBytes(r) == 0 && since(r) <= w.cluster.TimeUs {
 			idle = append(idle, r)
 		}
 	}
@@ -71,16 +75,20 @@ func (w *twin) replaceIdle(c *wire.OpenSession) bool {
 	})
 	size := 2048 + len(c.Session) + len(c.Identity) + len(c.Address)
 	for _, r := range idle {
-		if w.overQuota(c.Identity, nil, 1, size, c.Shared) {
+		if w.overQuota(c.Identity, nil, "", 1, size, c.Shared) {
 			delete(w.sessions, r.Id)
 			gone = append(gone, r)
 		}
 	}
-	fits := !w.overQuota(c.Identity, c.Address, 1, size, c.Shared)
+	if fits = !w.overQuota(c.Identity, c.Address, c.Token, 1, size, c.Shared); fits && len(gone) > 0 && !c.Checked {
+		for _, r := range idle {
+			toCheck = append(toCheck, r.Id)
+		}
+	}
 	for _, r := range gone {
-		if w.sessions[r.Id] = r; fits {
+		if w.sessions[r.Id] = r; fits && toCheck == nil {
 			w.retire(r, wire.Code_SESSION_EXPIRED, "session expired")
 		}
 	}
-	return fits
+	return fits, toCheck
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -14,7 +16,7 @@ func (w *twin) createAPIToken(c *wire.CreateAPIToken) *wire.Result {
 	}
 	for _, old := range w.cluster.ApiTokens {
 		name, hash := old.Name == t.Name, string(old.Hash) == string(t.Hash)
-		if name && hash && old.Role == t.Role && old.Prefix == t.Prefix && old.Permission == t.Permission {
+		if name && hash && old.Role == t.Role && old.Prefix == t.Prefix && old.Permission == t.Permission && proto.Equal(old.Quota, t.Quota) {
 			return &wire.Result{Duplicate: true}
 		}
 		if name || hash {
@@ -27,6 +29,15 @@ func (w *twin) createAPIToken(c *wire.CreateAPIToken) *wire.Result {
 	w.cluster.ApiTokens = append(w.cluster.ApiTokens, t)
 	slices.SortFunc(w.cluster.ApiTokens, func(a, b *wire.APIToken) int { return cmp.Compare(a.Name, b.Name) })
 	return code(wire.Code_OK)
+}
+
+func (w *twin) tokenNamed(name string) *wire.APIToken {
+	for _, t := range w.cluster.ApiTokens {
+		if t.Name == name {
+			return t
+		}
+	}
+	return nil
 }
 
 // dropAPITokens removes the tokens that match, and reports whether there were any.

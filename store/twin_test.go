@@ -314,21 +314,22 @@ func (w *twin) setLimits(c *wire.SetLimits) *wire.Result {
 }
 
 // overQuota adds up what the holders of a session have, with that much more.
-func (w *twin) overQuota(identity string, address []byte, sessions, bytes int, shared bool) bool {
-	over := func(q *wire.Quota, same func(*wire.SessionRow) bool) bool {
+func (w *twin) overQuota(identity string, address []byte, token string, sessions, bytes int, shared bool) bool {
+	over := func(q *wire.Quota, together bool, same func(*wire.SessionRow) bool) bool {
 		n, held := sessions, bytes
 		for _, r := range w.sessions {
 			if same(r) {
 				n++
 			}
-			if same(r) && r.Shared == shared {
+			if same(r) && (together || r.Shared == shared) {
 				held += int(r.Bytes)
 			}
 		}
 		return q.GetSessions() > 0 && sessions > 0 && n > int(q.GetSessions()) || q.GetBytes() > 0 && held > int(q.GetBytes())
 	}
-	return identity != "" && over(w.cluster.IdentityQuota, func(r *wire.SessionRow) bool { return r.Identity == identity }) ||
-		len(address) > 0 && over(w.cluster.AddressQuota, func(r *wire.SessionRow) bool { return string(r.Address) == string(address) })
+	return identity != "" && over(w.cluster.IdentityQuota, false, func(r *wire.SessionRow) bool { return r.Identity == identity }) ||
+		token != "" && over(w.tokenNamed(token).GetQuota(), true, func(r *wire.SessionRow) bool { return r.Token == token }) ||
+		len(address) > 0 && over(w.cluster.AddressQuota, false, func(r *wire.SessionRow) bool { return string(r.Address) == string(address) })
 }
 
 func (w *twin) noteAct(c *wire.NoteAct) *wire.Result {
@@ -508,11 +509,15 @@ func (w *twin) open(c *wire.OpenSession) *wire.Result {
 		return code(wire.Code_REVOKED)
 	case w.lacksRoom(2048 + uint64(len(c.Session)+len(c.Identity)+len(c.Address))):
 		return refuse(wire.Code_BUDGET_EXCEEDED)
-	case !w.replaceIdle(c):
+	}
+	switch fits, toCheck := w.replaceIdle(c); {
+	case toCheck != nil:
+		return &wire.Result{Code: wire.Code_RETRY, Idle: toCheck}
+	case !fits:
 		return refuse(wire.Code_QUOTA_EXCEEDED)
 	}
 	r := &wire.SessionRow{
-		Id: c.Session, SecretHash: c.SecretHash, TtlUs: c.TtlUs, Shared: c.Shared, OpenNonce: c.Nonce,
+		Id: c.Session, SecretHash: c.SecretHash, TtlUs: c.TtlUs, Shared: c.Shared, OpenNonce: c.Nonce, Disposable: c.Disposable, Token: c.Token,
 		OpenDeadlineUs: c.DeadlineUs, ExpiresUs: w.cluster.TimeUs + c.TtlUs, PushNext: 1, Change: w.cluster.Position, Identity: c.Identity, Address: c.Address,
 	}
 	w.sessions[r.Id] = r
@@ -835,7 +840,7 @@ func (w *twin) checkRoom(r *wire.SessionRow, c *wire.Write, old twinCluster, del
 	if over && (!deletes && !node.GetRefused() || node.GetRecord() != nil) {
 		return wire.Code_BUDGET_EXCEEDED
 	}
-	if w.cluster.BytesUsed > old.BytesUsed && !deletes && !node.GetRefused() && w.overQuota(r.Identity, r.Address, 0, 0, r.Shared) {
+	if w.cluster.BytesUsed > old.BytesUsed && !deletes && !node.GetRefused() && w.overQuota(r.Identity, r.Address, r.Token, 0, 0, r.Shared) {
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	return wire.Code_OK

@@ -38,6 +38,9 @@ func (a apiTokens) create(ctx context.Context, req admin.APITokenReq) (out admin
 	if t.Role == wire.TokenRole_TOKEN_ROLE_BACKEND || req.Permission != "" {
 		t.Permission = wire.Permission(cmp.Or(wire.Permission_value["PERMISSION_"+strings.ToUpper(cmp.Or(req.Permission, "internal"))], -1))
 	}
+	if t.Rate = req.Limits.Rate; req.Limits.Sessions > 0 || req.Limits.Bytes > 0 {
+		t.Quota = &wire.Quota{Sessions: req.Limits.Sessions, Bytes: req.Limits.Bytes}
+	}
 	if err := t.Check(); err != nil {
 		return out, err
 	}
@@ -102,6 +105,7 @@ func (a apiTokens) catchUp(ctx context.Context, _ struct{}) (struct{}, error) {
 
 func describeAPIToken(t *wire.APIToken, nowUS uint64) admin.APITokenInfo {
 	info := admin.APITokenInfo{Name: t.GetName(), Role: t.GetRole().Label(), Prefix: t.GetPrefix(), By: t.GetBy(), At: time.UnixMicro(t.GetWallUs()).UTC()}
+	info.Limits = admin.TokenLimits{Sessions: t.GetQuota().GetSessions(), Bytes: t.GetQuota().GetBytes(), Rate: t.GetRate()}
 	if t.GetRole() == wire.TokenRole_TOKEN_ROLE_BACKEND {
 		info.Permission = t.GetPermission().Label()
 	}

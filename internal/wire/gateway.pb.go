@@ -29,6 +29,7 @@ type SessionViewReq struct {
 	Identity      string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"` // selects the revocations, unless the request is a poll
 	Current       bool                   `protobuf:"varint,3,opt,name=current,proto3" json:"current,omitempty"`  // the view must include all entries that were committed before the request
 	Poll          *SessionPoll           `protobuf:"bytes,4,opt,name=poll,proto3" json:"poll,omitempty"`
+	Passive       bool                   `protobuf:"varint,15,opt,name=passive,proto3" json:"passive,omitempty"` // current must cost no log entry, and may take longer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -84,6 +85,13 @@ func (x *SessionViewReq) GetPoll() *SessionPoll {
 		return x.Poll
 	}
 	return nil
+}
+
+func (x *SessionViewReq) GetPassive() bool {
+	if x != nil {
+		return x.Passive
+	}
+	return false
 }
 
 // SessionPoll makes a request wait until the session differs from the sender's last view.
@@ -515,12 +523,13 @@ var File_wire_gateway_proto protoreflect.FileDescriptor
 
 const file_wire_gateway_proto_rawDesc = "" +
 	"\n" +
-	"\x12wire/gateway.proto\x12\rbaton.wire.v1\x1a\x0fwire/code.proto\x1a\x0ewire/log.proto\x1a\x0fwire/peer.proto\"\x90\x01\n" +
+	"\x12wire/gateway.proto\x12\rbaton.wire.v1\x1a\x0fwire/code.proto\x1a\x0ewire/log.proto\x1a\x0fwire/peer.proto\"\xaa\x01\n" +
 	"\x0eSessionViewReq\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x18\n" +
 	"\acurrent\x18\x03 \x01(\bR\acurrent\x12.\n" +
-	"\x04poll\x18\x04 \x01(\v2\x1a.baton.wire.v1.SessionPollR\x04poll\"\xa2\x01\n" +
+	"\x04poll\x18\x04 \x01(\v2\x1a.baton.wire.v1.SessionPollR\x04poll\x12\x18\n" +
+	"\apassive\x18\x0f \x01(\bR\apassive\"\xa2\x01\n" +
 	"\vSessionPoll\x12\x1f\n" +
 	"\vfirst_epoch\x18\x01 \x01(\x04R\n" +
 	"firstEpoch\x12\x1a\n" +

@@ -26,20 +26,21 @@ const (
 // NewKeyedCall returns the hashes of a call that has an idempotency key. The hashes that separate
 // credentials are cryptographic. The digest is not: it only detects a caller's own mistakes.
 func NewKeyedCall(session string, c *NodeCall) *KeyedCall {
-	kind := byte(0)
-	if c.GetCaller().GetBackend() {
-		kind = 1
+	who := c.GetCaller().Key()
+	share := who.Share()
+	if who.Kind == CallerAddress {
+		who.Name = "" // a retry may come from another address
 	}
 	buf := make([]byte, 0, sha256.Size+SessionIDBytesMax+1+IdempotencyKeyBytesMax)
-	share := sha256.Sum256(append(append(buf, kind), c.GetCaller().GetCredential()...))
-	scope := append(append(append(buf, share[:]...), session...), 0) // no session id contains a zero byte
+	owner := who.hash()
+	scope := append(append(append(buf, owner[:]...), session...), 0) // no session id contains a zero byte
 	key := sha256.Sum256(append(scope, c.GetKey()...))
 	d := xxhash.New()
 	writeString(d, c.GetMethod())
 	writeBytes(d, c.GetPayload())
 	k := &KeyedCall{
 		KeyHigh: binary.BigEndian.Uint64(key[:]), KeyLow: binary.BigEndian.Uint64(key[8:]),
-		Share: binary.BigEndian.Uint64(share[:])&^1 | uint64(kind), Digest: d.Sum64(),
+		Share: share, Digest: d.Sum64(),
 	}
 	if hash := c.GetCaller().GetSecretHash(); len(hash) > 0 {
 		k.Secret = xxhash.Sum64(hash) | 1<<63
@@ -51,7 +52,7 @@ func NewKeyedCall(session string, c *NodeCall) *KeyedCall {
 // share, so that calls cannot keep a session from being closed.
 func NewKeyedClose(session string, caller *ExternalCaller, key string) *KeyedCall {
 	k := NewKeyedCall(session, &NodeCall{Caller: caller, Key: "\x00" + key}) // no key contains a zero byte
-	return &KeyedCall{KeyHigh: k.KeyHigh, KeyLow: k.KeyLow, Share: ^k.Share | 1}
+	return &KeyedCall{KeyHigh: k.KeyHigh, KeyLow: k.KeyLow, Share: ^k.Share | shareOfBackend}
 }
 
 // NonceOfKey returns the nonce of an open that has an idempotency key.
@@ -68,13 +69,36 @@ func (k *KeyedCall) ShareBytes() int {
 	return ClientShareBytes
 }
 
-var anonymousShare = NewKeyedCall("", &NodeCall{}).GetShare()
+// The lowest bits of a share tell the kind of its caller. Neither is set for a user.
+const (
+	shareOfBackend = 1
+	shareOfAddress = 2
+)
+
+func (k CallerKey) hash() [sha256.Size]byte {
+	return sha256.Sum256(append(append(make([]byte, 0, 1+IdentityBytesMax), byte(k.Kind)), k.Name...))
+}
+
+// Share returns the number under which the caller's idempotency records are counted.
+func (k CallerKey) Share() uint64 {
+	hash := k.hash()
+	share := binary.BigEndian.Uint64(hash[:]) &^ (shareOfBackend | shareOfAddress)
+	switch k.Kind {
+	case CallerToken:
+		return share | shareOfBackend
+	case CallerAddress:
+		return share | shareOfAddress
+	}
+	return share
+}
 
 // IsShareOfBackend reports whether a KeyedCall's share belongs to an API token.
-func IsShareOfBackend(share uint64) bool { return share&1 == 1 }
+func IsShareOfBackend(share uint64) bool { return share&shareOfBackend != 0 }
 
-// IsShareOfUser reports whether a KeyedCall's share belongs to a user with an identity.
-func IsShareOfUser(share uint64) bool { return share&1 == 0 && share != anonymousShare }
+// IsShareOfAddress reports whether a KeyedCall's share belongs to the anonymous clients of an address.
+func IsShareOfAddress(share uint64) bool {
+	return !IsShareOfBackend(share) && share&shareOfAddress != 0
+}
 
 // HasSameKey reports whether two calls have the same credential and key. other may be nil.
 func (k *KeyedCall) HasSameKey(other *KeyedCall) bool {

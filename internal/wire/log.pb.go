@@ -2010,8 +2010,10 @@ type Result struct {
 	// Open, if the session exists afterwards: the version of the cell's record. 0 in a cluster of one cell.
 	RecordVersion uint64 `protobuf:"varint,600,opt,name=record_version,json=recordVersion,proto3" json:"record_version,omitempty"`
 	// Write, Cancel and Ack that took effect: as in SessionRow, after the command.
-	StateBytes    uint64 `protobuf:"varint,14,opt,name=state_bytes,json=stateBytes,proto3" json:"state_bytes,omitempty"`
-	OutboxPushes  uint32 `protobuf:"varint,15,opt,name=outbox_pushes,json=outboxPushes,proto3" json:"outbox_pushes,omitempty"`
+	StateBytes   uint64 `protobuf:"varint,14,opt,name=state_bytes,json=stateBytes,proto3" json:"state_bytes,omitempty"`
+	OutboxPushes uint32 `protobuf:"varint,15,opt,name=outbox_pushes,json=outboxPushes,proto3" json:"outbox_pushes,omitempty"`
+	// Open refused with RETRY: the disposable sessions that could make room for it.
+	Idle          []string `protobuf:"bytes,711,rep,name=idle,proto3" json:"idle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2179,6 +2181,13 @@ func (x *Result) GetOutboxPushes() uint32 {
 		return x.OutboxPushes
 	}
 	return 0
+}
+
+func (x *Result) GetIdle() []string {
+	if x != nil {
+		return x.Idle
+	}
+	return nil
 }
 
 // Location is the result of Locate: the session's owner according to the log.
@@ -2956,7 +2965,15 @@ type OpenSession struct {
 	IssuedUs int64  `protobuf:"varint,142,opt,name=issued_us,json=issuedUs,proto3" json:"issued_us,omitempty"` // of the client's credentials, as in Grant
 	// again is set if another node may have a copy of this Open. A refusal that could pass is then remembered, and
 	// all copies get it.
-	Again         bool `protobuf:"varint,700,opt,name=again,proto3" json:"again,omitempty"`
+	Again bool `protobuf:"varint,700,opt,name=again,proto3" json:"again,omitempty"`
+	// disposable lets a later Open of the same identity end the session, to stay within the identity's quota.
+	Disposable bool `protobuf:"varint,711,opt,name=disposable,proto3" json:"disposable,omitempty"`
+	// token names the API token of the back end that opens the session, whose quota and prefix apply.
+	Token string `protobuf:"bytes,712,opt,name=token,proto3" json:"token,omitempty"`
+	// The log does not know of listeners and queries. So an Open that needs room is first refused with RETRY and
+	// Result.idle. Its next copy sets checked, and lists in unused those of the idle sessions that it may end.
+	Checked       bool     `protobuf:"varint,713,opt,name=checked,proto3" json:"checked,omitempty"`
+	Unused        []string `protobuf:"bytes,714,rep,name=unused,proto3" json:"unused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3068,6 +3085,34 @@ func (x *OpenSession) GetAgain() bool {
 		return x.Again
 	}
 	return false
+}
+
+func (x *OpenSession) GetDisposable() bool {
+	if x != nil {
+		return x.Disposable
+	}
+	return false
+}
+
+func (x *OpenSession) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *OpenSession) GetChecked() bool {
+	if x != nil {
+		return x.Checked
+	}
+	return false
+}
+
+func (x *OpenSession) GetUnused() []string {
+	if x != nil {
+		return x.Unused
+	}
+	return nil
 }
 
 // Attach attaches a client instance under the given attachment number of the session's
@@ -8207,7 +8252,7 @@ func (x *SetLimits) GetItemBytesMax() uint64 {
 	return 0
 }
 
-// Quota limits one identity or one client address. A zero field sets no limit.
+// Quota limits one identity, one client address or one API token. A zero field sets no limit.
 type Quota struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Sessions      uint64                 `protobuf:"varint,1,opt,name=sessions,proto3" json:"sessions,omitempty"`
@@ -8480,6 +8525,8 @@ type APIToken struct {
 	ExpiresUs     uint64                 `protobuf:"varint,6,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`                // log time; 0: never
 	WallUs        int64                  `protobuf:"varint,7,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"`                         // when it was created; only displayed, like by
 	By            string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`
+	Quota         *Quota                 `protobuf:"bytes,19,opt,name=quota,proto3" json:"quota,omitempty"` // of the sessions that a back end opens with it. opens is 0
+	Rate          uint64                 `protobuf:"varint,20,opt,name=rate,proto3" json:"rate,omitempty"`  // the work that a back end may cause at a node, in bytes a second; 0: no limit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8563,6 +8610,20 @@ func (x *APIToken) GetBy() string {
 		return x.By
 	}
 	return ""
+}
+
+func (x *APIToken) GetQuota() *Quota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
+func (x *APIToken) GetRate() uint64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
 }
 
 // CreateAPIToken adds a token. It is a duplicate if a token has the same name, hash and access.
@@ -10106,6 +10167,8 @@ type SessionRow struct {
 	History        []*OwnerChange         `protobuf:"bytes,17,rep,name=history,proto3" json:"history,omitempty"`                                       // oldest first, bounded
 	Migration      uint64                 `protobuf:"varint,18,opt,name=migration,proto3" json:"migration,omitempty"`                                  // the active migration, 0: none
 	Bytes          uint64                 `protobuf:"varint,19,opt,name=bytes,proto3" json:"bytes,omitempty"`                                          // charged against the byte budget
+	Disposable     bool                   `protobuf:"varint,811,opt,name=disposable,proto3" json:"disposable,omitempty"`                               // as in OpenSession
+	Token          string                 `protobuf:"bytes,812,opt,name=token,proto3" json:"token,omitempty"`                                          // likewise
 	Timers         []*Timer               `protobuf:"bytes,130,rep,name=timers,proto3" json:"timers,omitempty"`                                        // sorted by id
 	Members        []*Member              `protobuf:"bytes,131,rep,name=members,proto3" json:"members,omitempty"`                                      // sorted by id
 	Closing        bool                   `protobuf:"varint,132,opt,name=closing,proto3" json:"closing,omitempty"`                                     // a handler has closed the session: its owner runs no other handler, and proposes Close
@@ -10285,6 +10348,20 @@ func (x *SessionRow) GetBytes() uint64 {
 		return x.Bytes
 	}
 	return 0
+}
+
+func (x *SessionRow) GetDisposable() bool {
+	if x != nil {
+		return x.Disposable
+	}
+	return false
+}
+
+func (x *SessionRow) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
 }
 
 func (x *SessionRow) GetTimers() []*Timer {
@@ -14067,7 +14144,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vreport_apps\x18\xdd\x04 \x01(\v2\x19.baton.wire.v1.ReportAppsH\x00R\n" +
 	"reportApps\x12C\n" +
 	"\rclose_unowned\x18\xde\x04 \x01(\v2\x1b.baton.wire.v1.CloseUnownedH\x00R\fcloseUnownedB\x06\n" +
-	"\x04kind\"\xcd\x05\n" +
+	"\x04kind\"\xe2\x05\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x16\n" +
@@ -14090,7 +14167,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0erecord_version\x18\xd8\x04 \x01(\x04R\rrecordVersion\x12\x1f\n" +
 	"\vstate_bytes\x18\x0e \x01(\x04R\n" +
 	"stateBytes\x12#\n" +
-	"\routbox_pushes\x18\x0f \x01(\rR\foutboxPushes\"\xf0\x02\n" +
+	"\routbox_pushes\x18\x0f \x01(\rR\foutboxPushes\x12\x13\n" +
+	"\x04idle\x18\xc7\x05 \x03(\tR\x04idle\"\xf0\x02\n" +
 	"\bLocation\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -14161,7 +14239,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x02by\x18\x05 \x01(\tR\x02by\"@\n" +
 	"\fRemoveWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
-	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\xd7\x02\n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\xc3\x03\n" +
 	"\vOpenSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x1f\n" +
@@ -14176,7 +14254,13 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\x12\x19\n" +
 	"\aaddress\x18\x8d\x01 \x01(\fR\aaddress\x12\x1c\n" +
 	"\tissued_us\x18\x8e\x01 \x01(\x03R\bissuedUs\x12\x15\n" +
-	"\x05again\x18\xbc\x05 \x01(\bR\x05again\"\xbe\x02\n" +
+	"\x05again\x18\xbc\x05 \x01(\bR\x05again\x12\x1f\n" +
+	"\n" +
+	"disposable\x18\xc7\x05 \x01(\bR\n" +
+	"disposable\x12\x15\n" +
+	"\x05token\x18\xc8\x05 \x01(\tR\x05token\x12\x19\n" +
+	"\achecked\x18\xc9\x05 \x01(\bR\achecked\x12\x17\n" +
+	"\x06unused\x18\xca\x05 \x03(\tR\x06unused\"\xbe\x02\n" +
 	"\x06Attach\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -14663,7 +14747,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\alife_us\x18\x04 \x01(\x04R\x06lifeUs\x12\x0e\n" +
 	"\x02by\x18\x05 \x01(\tR\x02by\x12 \n" +
 	"\vfirst_epoch\x18\xd8\x04 \x01(\x04R\n" +
-	"firstEpoch\"\xfb\x01\n" +
+	"firstEpoch\"\xbb\x02\n" +
 	"\bAPIToken\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\fR\x04hash\x12,\n" +
@@ -14675,7 +14759,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"expires_us\x18\x06 \x01(\x04R\texpiresUs\x12\x17\n" +
 	"\awall_us\x18\a \x01(\x03R\x06wallUs\x12\x0e\n" +
-	"\x02by\x18\b \x01(\tR\x02by\"X\n" +
+	"\x02by\x18\b \x01(\tR\x02by\x12*\n" +
+	"\x05quota\x18\x13 \x01(\v2\x14.baton.wire.v1.QuotaR\x05quota\x12\x12\n" +
+	"\x04rate\x18\x14 \x01(\x04R\x04rate\"X\n" +
 	"\x0eCreateAPIToken\x12-\n" +
 	"\x05token\x18\x01 \x01(\v2\x17.baton.wire.v1.APITokenR\x05token\x12\x17\n" +
 	"\alife_us\x18\x02 \x01(\x04R\x06lifeUs\"$\n" +
@@ -14828,7 +14914,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
 	"\bpause_us\x18\t \x01(\x04R\apauseUs\x12#\n" +
 	"\rprocess_ended\x18\n" +
-	" \x01(\bR\fprocessEnded\"\x95\n" +
+	" \x01(\bR\fprocessEnded\"\xcd\n" +
 	"\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
@@ -14855,7 +14941,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06change\x18\x10 \x01(\x04R\x06change\x124\n" +
 	"\ahistory\x18\x11 \x03(\v2\x1a.baton.wire.v1.OwnerChangeR\ahistory\x12\x1c\n" +
 	"\tmigration\x18\x12 \x01(\x04R\tmigration\x12\x14\n" +
-	"\x05bytes\x18\x13 \x01(\x04R\x05bytes\x12-\n" +
+	"\x05bytes\x18\x13 \x01(\x04R\x05bytes\x12\x1f\n" +
+	"\n" +
+	"disposable\x18\xab\x06 \x01(\bR\n" +
+	"disposable\x12\x15\n" +
+	"\x05token\x18\xac\x06 \x01(\tR\x05token\x12-\n" +
 	"\x06timers\x18\x82\x01 \x03(\v2\x14.baton.wire.v1.TimerR\x06timers\x120\n" +
 	"\amembers\x18\x83\x01 \x03(\v2\x15.baton.wire.v1.MemberR\amembers\x12\x19\n" +
 	"\aclosing\x18\x84\x01 \x01(\bR\aclosing\x12\x1b\n" +
@@ -15653,109 +15743,110 @@ var file_wire_log_proto_depIdxs = []int32{
 	98,  // 168: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
 	9,   // 169: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
 	173, // 170: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	101, // 171: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	17,  // 172: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	171, // 173: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	17,  // 174: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	115, // 175: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	112, // 176: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	97,  // 177: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	97,  // 178: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	110, // 179: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	111, // 180: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	114, // 181: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	18,  // 182: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 183: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	22,  // 184: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	37,  // 185: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	118, // 186: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	17,  // 187: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	17,  // 188: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	117, // 189: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	30,  // 190: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	119, // 191: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	120, // 192: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	121, // 193: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	49,  // 194: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	46,  // 195: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	31,  // 196: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	17,  // 197: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	17,  // 198: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 199: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 200: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	66,  // 201: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 202: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 203: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	78,  // 204: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 205: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	172, // 206: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	125, // 207: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	79,  // 208: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	17,  // 209: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	172, // 210: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	130, // 211: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	128, // 212: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	98,  // 213: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	94,  // 214: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	92,  // 215: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	91,  // 216: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	131, // 217: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 218: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	135, // 219: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	133, // 220: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	134, // 221: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	134, // 222: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	136, // 223: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	133, // 224: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	142, // 225: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	116, // 226: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	138, // 227: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	115, // 228: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	101, // 229: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	97,  // 230: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	97,  // 231: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	98,  // 232: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	127, // 233: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	137, // 234: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	162, // 235: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	141, // 236: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	143, // 237: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	144, // 238: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	172, // 239: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	45,  // 240: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	45,  // 241: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	127, // 242: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	17,  // 243: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	128, // 244: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	128, // 245: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	134, // 246: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	134, // 247: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 248: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	137, // 249: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	139, // 250: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	134, // 251: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	134, // 252: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	134, // 253: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	150, // 254: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	145, // 255: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	146, // 256: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	128, // 257: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	127, // 258: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	147, // 259: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	134, // 260: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	134, // 261: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	134, // 262: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	45,  // 263: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	144, // 264: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	137, // 265: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	142, // 266: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	168, // 267: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	137, // 268: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	269, // [269:269] is the sub-list for method output_type
-	269, // [269:269] is the sub-list for method input_type
-	269, // [269:269] is the sub-list for extension type_name
-	269, // [269:269] is the sub-list for extension extendee
-	0,   // [0:269] is the sub-list for field type_name
+	97,  // 171: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	101, // 172: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	17,  // 173: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	171, // 174: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	17,  // 175: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	115, // 176: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	112, // 177: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	97,  // 178: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	97,  // 179: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	110, // 180: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	111, // 181: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	114, // 182: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	18,  // 183: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 184: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	22,  // 185: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	37,  // 186: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	118, // 187: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	17,  // 188: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	17,  // 189: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	117, // 190: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	30,  // 191: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	119, // 192: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	120, // 193: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	121, // 194: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	49,  // 195: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	46,  // 196: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	31,  // 197: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	17,  // 198: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	17,  // 199: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 200: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 201: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	66,  // 202: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 203: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 204: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	78,  // 205: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 206: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	172, // 207: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	125, // 208: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	79,  // 209: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	17,  // 210: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	172, // 211: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	130, // 212: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	128, // 213: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	98,  // 214: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	94,  // 215: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	92,  // 216: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	91,  // 217: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	131, // 218: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 219: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	135, // 220: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	133, // 221: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	134, // 222: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	134, // 223: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	136, // 224: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	133, // 225: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	142, // 226: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	116, // 227: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	138, // 228: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	115, // 229: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	101, // 230: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	97,  // 231: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	97,  // 232: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	98,  // 233: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	127, // 234: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	137, // 235: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	162, // 236: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	141, // 237: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	143, // 238: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	144, // 239: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	172, // 240: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	45,  // 241: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	45,  // 242: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	127, // 243: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	17,  // 244: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	128, // 245: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	128, // 246: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	134, // 247: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	134, // 248: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 249: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	137, // 250: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	139, // 251: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	134, // 252: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	134, // 253: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	134, // 254: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	150, // 255: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	145, // 256: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	146, // 257: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	128, // 258: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	127, // 259: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	147, // 260: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	134, // 261: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	134, // 262: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	134, // 263: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	45,  // 264: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	144, // 265: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	137, // 266: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	142, // 267: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	168, // 268: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	137, // 269: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	270, // [270:270] is the sub-list for method output_type
+	270, // [270:270] is the sub-list for method input_type
+	270, // [270:270] is the sub-list for extension type_name
+	270, // [270:270] is the sub-list for extension extendee
+	0,   // [0:270] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }

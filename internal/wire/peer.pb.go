@@ -3680,6 +3680,55 @@ func (x *MarkerReq) GetTerm() uint64 {
 	return 0
 }
 
+// PeekReq requests the position of the leader's state, and the location of a session in it, without a log entry. The
+// response is a MarkerResp.
+type PeekReq struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"` // may be empty
+	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`      // as in MarkerReq
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PeekReq) Reset() {
+	*x = PeekReq{}
+	mi := &file_wire_peer_proto_msgTypes[57]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PeekReq) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PeekReq) ProtoMessage() {}
+
+func (x *PeekReq) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[57]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *PeekReq) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *PeekReq) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
 type MarkerResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Result        *Result                `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"` // absent: the marker must go through the log
@@ -3689,7 +3738,7 @@ type MarkerResp struct {
 
 func (x *MarkerResp) Reset() {
 	*x = MarkerResp{}
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3701,7 +3750,7 @@ func (x *MarkerResp) String() string {
 func (*MarkerResp) ProtoMessage() {}
 
 func (x *MarkerResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3728,7 +3777,7 @@ type TermReq struct {
 
 func (x *TermReq) Reset() {
 	*x = TermReq{}
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3740,7 +3789,7 @@ func (x *TermReq) String() string {
 func (*TermReq) ProtoMessage() {}
 
 func (x *TermReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3761,7 +3810,7 @@ type TermResp struct {
 
 func (x *TermResp) Reset() {
 	*x = TermResp{}
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3773,7 +3822,7 @@ func (x *TermResp) String() string {
 func (*TermResp) ProtoMessage() {}
 
 func (x *TermResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3810,7 +3859,7 @@ type KeyQueryReq struct {
 
 func (x *KeyQueryReq) Reset() {
 	*x = KeyQueryReq{}
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3822,7 +3871,7 @@ func (x *KeyQueryReq) String() string {
 func (*KeyQueryReq) ProtoMessage() {}
 
 func (x *KeyQueryReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3857,7 +3906,7 @@ type KeyQuery struct {
 
 func (x *KeyQuery) Reset() {
 	*x = KeyQuery{}
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3869,7 +3918,7 @@ func (x *KeyQuery) String() string {
 func (*KeyQuery) ProtoMessage() {}
 
 func (x *KeyQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3905,7 +3954,7 @@ type AgentAnswer struct {
 
 func (x *AgentAnswer) Reset() {
 	*x = AgentAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3917,7 +3966,7 @@ func (x *AgentAnswer) String() string {
 func (*AgentAnswer) ProtoMessage() {}
 
 func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3951,7 +4000,7 @@ type KeyQueryResp struct {
 
 func (x *KeyQueryResp) Reset() {
 	*x = KeyQueryResp{}
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3963,7 +4012,7 @@ func (x *KeyQueryResp) String() string {
 func (*KeyQueryResp) ProtoMessage() {}
 
 func (x *KeyQueryResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3991,7 +4040,7 @@ type LevelReq struct {
 
 func (x *LevelReq) Reset() {
 	*x = LevelReq{}
-	mi := &file_wire_peer_proto_msgTypes[64]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4003,7 +4052,7 @@ func (x *LevelReq) String() string {
 func (*LevelReq) ProtoMessage() {}
 
 func (x *LevelReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[64]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4031,7 +4080,7 @@ type LevelResp struct {
 
 func (x *LevelResp) Reset() {
 	*x = LevelResp{}
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4043,7 +4092,7 @@ func (x *LevelResp) String() string {
 func (*LevelResp) ProtoMessage() {}
 
 func (x *LevelResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4091,7 +4140,7 @@ type CallReq struct {
 
 func (x *CallReq) Reset() {
 	*x = CallReq{}
-	mi := &file_wire_peer_proto_msgTypes[66]
+	mi := &file_wire_peer_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4103,7 +4152,7 @@ func (x *CallReq) String() string {
 func (*CallReq) ProtoMessage() {}
 
 func (x *CallReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[66]
+	mi := &file_wire_peer_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4190,7 +4239,7 @@ type NodeCall struct {
 
 func (x *NodeCall) Reset() {
 	*x = NodeCall{}
-	mi := &file_wire_peer_proto_msgTypes[67]
+	mi := &file_wire_peer_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4202,7 +4251,7 @@ func (x *NodeCall) String() string {
 func (*NodeCall) ProtoMessage() {}
 
 func (x *NodeCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[67]
+	mi := &file_wire_peer_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4302,7 +4351,7 @@ type ExternalCaller struct {
 
 func (x *ExternalCaller) Reset() {
 	*x = ExternalCaller{}
-	mi := &file_wire_peer_proto_msgTypes[68]
+	mi := &file_wire_peer_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4314,7 +4363,7 @@ func (x *ExternalCaller) String() string {
 func (*ExternalCaller) ProtoMessage() {}
 
 func (x *ExternalCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[68]
+	mi := &file_wire_peer_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4387,7 +4436,7 @@ type CallResp struct {
 
 func (x *CallResp) Reset() {
 	*x = CallResp{}
-	mi := &file_wire_peer_proto_msgTypes[69]
+	mi := &file_wire_peer_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4399,7 +4448,7 @@ func (x *CallResp) String() string {
 func (*CallResp) ProtoMessage() {}
 
 func (x *CallResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[69]
+	mi := &file_wire_peer_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4776,6 +4825,9 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\rauthority_key\x18\x05 \x01(\fR\fauthorityKey\"R\n" +
 	"\tMarkerReq\x121\n" +
 	"\x06marker\x18\x01 \x01(\v2\x19.baton.wire.v1.ReadMarkerR\x06marker\x12\x12\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\"7\n" +
+	"\aPeekReq\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\";\n" +
 	"\n" +
 	"MarkerResp\x12-\n" +
@@ -4848,7 +4900,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\rVERDICT_DEFER\x10\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 70)
+var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
 var file_wire_peer_proto_goTypes = []any{
 	(Verdict)(0),            // 0: baton.wire.v1.Verdict
 	(*PeerHello)(nil),       // 1: baton.wire.v1.PeerHello
@@ -4908,80 +4960,81 @@ var file_wire_peer_proto_goTypes = []any{
 	(*EnrolReq)(nil),        // 55: baton.wire.v1.EnrolReq
 	(*EnrolResp)(nil),       // 56: baton.wire.v1.EnrolResp
 	(*MarkerReq)(nil),       // 57: baton.wire.v1.MarkerReq
-	(*MarkerResp)(nil),      // 58: baton.wire.v1.MarkerResp
-	(*TermReq)(nil),         // 59: baton.wire.v1.TermReq
-	(*TermResp)(nil),        // 60: baton.wire.v1.TermResp
-	(*KeyQueryReq)(nil),     // 61: baton.wire.v1.KeyQueryReq
-	(*KeyQuery)(nil),        // 62: baton.wire.v1.KeyQuery
-	(*AgentAnswer)(nil),     // 63: baton.wire.v1.AgentAnswer
-	(*KeyQueryResp)(nil),    // 64: baton.wire.v1.KeyQueryResp
-	(*LevelReq)(nil),        // 65: baton.wire.v1.LevelReq
-	(*LevelResp)(nil),       // 66: baton.wire.v1.LevelResp
-	(*CallReq)(nil),         // 67: baton.wire.v1.CallReq
-	(*NodeCall)(nil),        // 68: baton.wire.v1.NodeCall
-	(*ExternalCaller)(nil),  // 69: baton.wire.v1.ExternalCaller
-	(*CallResp)(nil),        // 70: baton.wire.v1.CallResp
-	(Code)(0),               // 71: baton.wire.v1.Code
-	(*Command)(nil),         // 72: baton.wire.v1.Command
-	(*Result)(nil),          // 73: baton.wire.v1.Result
-	(*Migration)(nil),       // 74: baton.wire.v1.Migration
-	(*Endpoint)(nil),        // 75: baton.wire.v1.Endpoint
-	(*MoveIdle)(nil),        // 76: baton.wire.v1.MoveIdle
-	(*AttemptRef)(nil),      // 77: baton.wire.v1.AttemptRef
-	(*Location)(nil),        // 78: baton.wire.v1.Location
-	(*Owner)(nil),           // 79: baton.wire.v1.Owner
-	(Reason)(0),             // 80: baton.wire.v1.Reason
-	(*ReadMarker)(nil),      // 81: baton.wire.v1.ReadMarker
-	(*KeyOp)(nil),           // 82: baton.wire.v1.KeyOp
-	(*KeyAnswer)(nil),       // 83: baton.wire.v1.KeyAnswer
-	(*Grant)(nil),           // 84: baton.wire.v1.Grant
-	(*Reply)(nil),           // 85: baton.wire.v1.Reply
+	(*PeekReq)(nil),         // 58: baton.wire.v1.PeekReq
+	(*MarkerResp)(nil),      // 59: baton.wire.v1.MarkerResp
+	(*TermReq)(nil),         // 60: baton.wire.v1.TermReq
+	(*TermResp)(nil),        // 61: baton.wire.v1.TermResp
+	(*KeyQueryReq)(nil),     // 62: baton.wire.v1.KeyQueryReq
+	(*KeyQuery)(nil),        // 63: baton.wire.v1.KeyQuery
+	(*AgentAnswer)(nil),     // 64: baton.wire.v1.AgentAnswer
+	(*KeyQueryResp)(nil),    // 65: baton.wire.v1.KeyQueryResp
+	(*LevelReq)(nil),        // 66: baton.wire.v1.LevelReq
+	(*LevelResp)(nil),       // 67: baton.wire.v1.LevelResp
+	(*CallReq)(nil),         // 68: baton.wire.v1.CallReq
+	(*NodeCall)(nil),        // 69: baton.wire.v1.NodeCall
+	(*ExternalCaller)(nil),  // 70: baton.wire.v1.ExternalCaller
+	(*CallResp)(nil),        // 71: baton.wire.v1.CallResp
+	(Code)(0),               // 72: baton.wire.v1.Code
+	(*Command)(nil),         // 73: baton.wire.v1.Command
+	(*Result)(nil),          // 74: baton.wire.v1.Result
+	(*Migration)(nil),       // 75: baton.wire.v1.Migration
+	(*Endpoint)(nil),        // 76: baton.wire.v1.Endpoint
+	(*MoveIdle)(nil),        // 77: baton.wire.v1.MoveIdle
+	(*AttemptRef)(nil),      // 78: baton.wire.v1.AttemptRef
+	(*Location)(nil),        // 79: baton.wire.v1.Location
+	(*Owner)(nil),           // 80: baton.wire.v1.Owner
+	(Reason)(0),             // 81: baton.wire.v1.Reason
+	(*ReadMarker)(nil),      // 82: baton.wire.v1.ReadMarker
+	(*KeyOp)(nil),           // 83: baton.wire.v1.KeyOp
+	(*KeyAnswer)(nil),       // 84: baton.wire.v1.KeyAnswer
+	(*Grant)(nil),           // 85: baton.wire.v1.Grant
+	(*Reply)(nil),           // 86: baton.wire.v1.Reply
 }
 var file_wire_peer_proto_depIdxs = []int32{
-	71, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
+	72, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
 	3,  // 1: baton.wire.v1.PeerFrame.call:type_name -> baton.wire.v1.PeerCall
 	4,  // 2: baton.wire.v1.PeerFrame.answer:type_name -> baton.wire.v1.PeerAnswer
 	5,  // 3: baton.wire.v1.PeerFrame.cancel:type_name -> baton.wire.v1.PeerCancel
-	71, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
-	72, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
-	73, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
-	72, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
-	74, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
-	74, // 9: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
-	75, // 10: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
-	74, // 11: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
-	74, // 12: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
+	72, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
+	73, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
+	74, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
+	73, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
+	75, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
+	75, // 9: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
+	76, // 10: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
+	75, // 11: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
+	75, // 12: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
 	37, // 13: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
-	74, // 14: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
-	71, // 15: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
-	76, // 16: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
-	77, // 17: baton.wire.v1.LocateReq.attempt:type_name -> baton.wire.v1.AttemptRef
-	78, // 18: baton.wire.v1.LocateResp.location:type_name -> baton.wire.v1.Location
+	75, // 14: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
+	72, // 15: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
+	77, // 16: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
+	78, // 17: baton.wire.v1.LocateReq.attempt:type_name -> baton.wire.v1.AttemptRef
+	79, // 18: baton.wire.v1.LocateResp.location:type_name -> baton.wire.v1.Location
 	38, // 19: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
 	39, // 20: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
 	37, // 21: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
 	40, // 22: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
-	71, // 23: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
-	79, // 24: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
-	79, // 25: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
-	80, // 26: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
+	72, // 23: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
+	80, // 24: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
+	80, // 25: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
+	81, // 26: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
 	0,  // 27: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
 	43, // 28: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
 	44, // 29: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
-	71, // 30: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
-	71, // 31: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
-	81, // 32: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
-	73, // 33: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
-	62, // 34: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
-	82, // 35: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
-	83, // 36: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
-	83, // 37: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
-	68, // 38: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
-	68, // 39: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
-	69, // 40: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
-	84, // 41: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
-	85, // 42: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
-	85, // 43: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	72, // 30: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
+	72, // 31: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
+	82, // 32: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
+	74, // 33: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
+	63, // 34: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
+	83, // 35: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
+	84, // 36: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
+	84, // 37: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
+	69, // 38: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
+	69, // 39: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
+	70, // 40: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
+	85, // 41: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
+	86, // 42: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	86, // 43: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
 	44, // [44:44] is the sub-list for method output_type
 	44, // [44:44] is the sub-list for method input_type
 	44, // [44:44] is the sub-list for extension type_name
@@ -5009,7 +5062,7 @@ func file_wire_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_peer_proto_rawDesc), len(file_wire_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   70,
+			NumMessages:   71,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

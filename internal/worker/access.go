@@ -11,8 +11,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// access ends the streams of clients whose access was revoked or has expired (P7), and counts
-// listeners for the quotas. The log refuses the Attach of a revoked client; access covers the
+// access ends the streams of clients whose access was revoked or has expired (P7).
+// The log refuses the Attach of a revoked client; access covers the
 // clients that are attached already, and listeners, which the log does not know.
 //
 // Invariant: a client is added before its grant is checked against the local state machine. So
@@ -22,7 +22,6 @@ type access struct {
 
 	mu         sync.Mutex // lock order: session.mu before access.mu
 	byIdentity map[string]map[*attachment]*session
-	listeners  [2]map[string]int // listener counts: [0] by identity, [1] by address
 }
 
 var (
@@ -42,21 +41,18 @@ func (a *access) addClient(s *session, att *attachment) {
 		})
 	}
 	identity := att.grant.GetIdentity()
-	if identity == "" && !att.listens {
+	if identity == "" {
 		return
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.byIdentity == nil {
-		a.byIdentity, a.listeners = map[string]map[*attachment]*session{}, [2]map[string]int{{}, {}}
+		a.byIdentity = map[string]map[*attachment]*session{}
 	}
-	a.adjustListenerCounts(att, 1)
-	if identity != "" {
-		if a.byIdentity[identity] == nil {
-			a.byIdentity[identity] = map[*attachment]*session{}
-		}
-		a.byIdentity[identity][att] = s
+	if a.byIdentity[identity] == nil {
+		a.byIdentity[identity] = map[*attachment]*session{}
 	}
+	a.byIdentity[identity][att] = s
 }
 
 // removeClient unregisters a client and stops the timer for its grant's expiry.
@@ -66,26 +62,13 @@ func (a *access) removeClient(att *attachment) {
 		att.expiry.Stop()
 	}
 	identity := att.grant.GetIdentity()
-	if identity == "" && !att.listens {
+	if identity == "" {
 		return
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.adjustListenerCounts(att, -1)
 	if delete(a.byIdentity[identity], att); len(a.byIdentity[identity]) == 0 {
 		delete(a.byIdentity, identity)
-	}
-}
-
-// adjustListenerCounts adds n to the listener counts of att's identity and address. a.mu is held.
-func (a *access) adjustListenerCounts(att *attachment, n int) {
-	if !att.listens {
-		return
-	}
-	for i, key := range [2]string{att.grant.GetIdentity(), string(att.grant.GetAddress())} {
-		if a.listeners[i][key] += n; a.listeners[i][key] == 0 {
-			delete(a.listeners[i], key)
-		}
 	}
 }
 
@@ -113,32 +96,13 @@ func (a *access) checkGrant(ctx context.Context, session string, g *wire.Grant) 
 	var denial *wire.Error
 	check := func(st *store.Reader) { denial = denialError(st, session, g) }
 	if a.w.cfg.View(check); denial != nil && a.w.cfg.CatchUp != nil {
-		if err := a.w.router.CatchUp(ctx); err != nil {
+		if err := a.w.router.CatchUpPassively(ctx); err != nil {
 			return err
 		}
 		a.w.cfg.View(check)
 	}
 	if denial != nil {
 		return denial
-	}
-	return nil
-}
-
-// checkListener returns an error if a listener that was just added lacks access
-// or exceeds a quota.
-func (a *access) checkListener(session string, g *wire.Grant) *wire.Error {
-	if !a.isGrantValid(session, g) {
-		return errCheckAgain
-	}
-	a.mu.Lock()
-	ofIdentity, ofAddress := a.listeners[0][g.GetIdentity()]-1, a.listeners[1][string(g.GetAddress())]-1
-	a.mu.Unlock()
-	var ok bool
-	a.w.cfg.View(func(st *store.Reader) {
-		ok = st.QuotaAllowsListener(g.GetIdentity(), g.GetAddress(), ofIdentity, ofAddress)
-	})
-	if !ok {
-		return wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user, or this address, has as many sessions and listeners as it may: leave some first")
 	}
 	return nil
 }

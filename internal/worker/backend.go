@@ -23,7 +23,7 @@ func (b Backend) Incarnation() uint64 { return b.w.Incarnation() }
 
 // Open opens a session without attaching a client. After RETRY or UNAVAILABLE it may be called
 // again with the same request. client is the admission of the HTTP client that requests the session,
-// or nil for the application and for back ends.
+// or nil for the application.
 func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string, client *Admission) error {
 	w := b.w
 	if err := w.checkOpen(f); err != nil {
@@ -34,12 +34,15 @@ func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string, cli
 	}
 	open := &wire.OpenSession{
 		Session: f.GetSession(), Nonce: f.GetNonce(), SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttlOrDefault(f),
-		Shared: f.GetShared(), By: "node", Identity: identity, Again: f.GetAgain(),
+		Shared: f.GetShared(), Disposable: f.GetDisposable(), By: "node", Identity: identity, Again: f.GetAgain(),
 		IssuedUs: w.cfg.Wall().UnixMicro(),
 	}
 	byToken := client != nil && client.Nonce != nil
-	if client != nil {
+	if client != nil && client.Token != nil {
+		open.Token = client.Token.GetName()
+	} else if client != nil {
 		open.By, open.Address, open.IssuedUs = "client", client.Grant.GetAddress(), client.Grant.GetIssuedUs()
+		open.Checked = !mayCloseOwn(client.Grant)
 	}
 	if byToken {
 		open.Nonce, open.DeadlineUs = client.Nonce, client.DeadlineUS

@@ -31,10 +31,10 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 			old.att.link.Bye(wire.Code_RETRY, "the client has attached again")
 		}
 		s.addClient(att)
-		if err := s.w.access.checkListener(s.id, att.grant); err != nil {
+		if !s.w.access.isGrantValid(s.id, att.grant) {
 			s.removeClient(att.name)
 			s.deactivateIfIdle()
-			refuse(err.Code, err.Message)
+			refuse(errCheckAgain.Code, errCheckAgain.Message)
 			return
 		}
 		lost := f.GetEpoch() != 0 && f.GetEpoch() < s.act.epoch && s.w.live.IsLostInEpoch(s.id, s.act.epoch)

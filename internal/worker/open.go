@@ -11,6 +11,8 @@ import (
 type Admission struct {
 	// Grant is the client's grant. nil stands for a client without an identity.
 	Grant *wire.Grant
+	// Token is the API token of a back end, which has no grant.
+	Token *wire.APIToken
 	// Renew, if set, authorizes a standby client again before it is attached.
 	Renew func() (*wire.Grant, error)
 	// Nonce, if set, comes from the client's open token and replaces the client's
@@ -44,7 +46,7 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 	}
 	res, err := w.router.Open(w.ctx, &wire.OpenSession{
 		Session: f.GetSession(), Nonce: nonce, DeadlineUs: who.DeadlineUS, SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttlOrDefault(f),
-		Shared: f.GetShared(), By: "client", Again: f.GetAgain(),
+		Shared: f.GetShared(), Disposable: f.GetDisposable(), Checked: !mayCloseOwn(grant), By: "client", Again: f.GetAgain(),
 		Identity: grant.GetIdentity(), Address: grant.GetAddress(), IssuedUs: grant.GetIssuedUs(),
 	})
 	if err != nil {
@@ -75,6 +77,11 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 	}
 	endWithError(link, openError(code))
 	return
+}
+
+// mayCloseOwn reports whether a client may close its own sessions. If not, none of them makes room for its Open.
+func mayCloseOwn(g *wire.Grant) bool {
+	return g.GetAllowed() == wire.Permission_PERMISSION_UNSPECIFIED || g.GetAllowed() >= wire.Permission_PERMISSION_CLOSE
 }
 
 // ttlOrDefault returns the TTL of a new session in microseconds.

@@ -125,6 +125,9 @@ type Config struct {
 	Spread func() Spread
 	// CatchUp, if set, returns when View shows all that was committed when it was called.
 	CatchUp func(context.Context) error
+	// Leader and Unused, if set, are those of locate.Config.
+	Leader locate.Leader
+	Unused func(ctx context.Context, sessions []string) ([]string, error)
 	// WaitApplied returns when View shows the entry with the given index.
 	WaitApplied func(ctx context.Context, index uint64) error
 	// LogTime, if set, returns the cluster's log time in microseconds, as well as this
@@ -223,7 +226,7 @@ func New(cfg Config) *Worker {
 	w.successors.w, w.access.w, w.markers.w, w.wakeups.w = w, w, w, w
 	w.target = Target{w: w, incoming: make(map[incomingKey]*incoming)}
 	w.router = locate.New(w.ctx, locate.Config{
-		Self: w.selfAsOwner, Serving: w.isServing, View: cfg.View, Changed: w.changed.nextWake, CatchUp: cfg.CatchUp, Propose: w.proposeAndWait,
+		Self: w.selfAsOwner, Serving: w.isServing, View: cfg.View, Changed: w.changed.nextWake, CatchUp: cfg.CatchUp, Leader: cfg.Leader, Unused: cfg.Unused, Propose: w.proposeAndWait,
 		AwaitApplied: w.awaitReplica, Assign: cfg.Peers.Assign, Alive: cfg.Alive, Cells: cfg.Cells, Clock: cfg.Clock, Rand: cfg.Rand, Spawn: w.spawn,
 	})
 	w.live = live.New(w.ctx, live.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})

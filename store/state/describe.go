@@ -99,7 +99,7 @@ func describeHeader(r table.Readable, s *Session) *wire.SessionRow {
 	p := &wire.SessionRow{
 		Id: s.ID, SecretHash: s.SecretHash, SecretVersion: s.SecretVersion, OpenNonce: s.Nonce, OpenDeadlineUs: s.OpenDeadlineUS,
 		Identity: s.Identity, Address: s.Address, TtlUs: s.TTLUS, Shared: s.Shared, FirstEpoch: s.FirstEpoch, Recovery: s.Recovery,
-		SlotGeneration: s.Opened.Generation, SlotRecord: s.Opened.Record, StateVersion: s.StateVersion,
+		Token: s.Token, Disposable: s.Disposable, SlotGeneration: s.Opened.Generation, SlotRecord: s.Opened.Record, StateVersion: s.StateVersion,
 		Owner: s.Owner.Proto(), Epoch: s.Epoch, Migration: s.Migration, Change: s.Change, ExpiresUs: s.ExpiresUS, Closing: s.Closing,
 		AttachHigh: s.AttachHigh, Suspects: s.Suspects, SuspectsNumber: s.SuspectsNumber, Bytes: uint64(s.Bytes()), StateBytes: uint64(s.stateBytes),
 		PushNext: s.Pushes.Last + 1, OutboxPushes: uint32(s.Pushes.Outbox.Count), History: historyOf(r, s), Collections: s.Collections(), Partial: true,

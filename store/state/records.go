@@ -58,7 +58,7 @@ var Records = table.Declare(&table.Table[Record]{
 	Charge:  (*Record).charge,
 	Expiry:  &table.Expiry[Record]{Clock: table.EntryTime, At: func(v *Record) *uint64 { return &v.UntilUS }, GraceUS: 1},
 	Indexes: []*table.Index[Record]{recordsBySecret},
-	Sums:    []*table.Sum[Record]{recordsOfShare, recordsOfUser, allRecords},
+	Sums:    []*table.Sum[Record]{recordsOfShare, recordsOfCaller, allRecords},
 })
 
 var (
@@ -72,11 +72,8 @@ var (
 	recordsOfShare = &table.Sum[Record]{ID: 44, Term: func(k table.Key, v *Record) (table.Key, table.Counts) {
 		return k.Uint(v.FirstEpoch).Uint(v.Share), table.Counts{int64(v.charge())}
 	}}
-	// recordsOfUser has the bytes of a named user's records in all sessions, including ended sessions.
-	recordsOfUser = &table.Sum[Record]{ID: 45, Term: func(k table.Key, v *Record) (table.Key, table.Counts) {
-		if !wire.IsShareOfUser(v.Share) {
-			return nil, table.Counts{}
-		}
+	// recordsOfCaller has the bytes of one caller's records in all sessions, including ended sessions.
+	recordsOfCaller = &table.Sum[Record]{ID: 45, Term: func(k table.Key, v *Record) (table.Key, table.Counts) {
 		return k.Uint(v.Share), table.Counts{int64(v.charge())}
 	}}
 	allRecords = &table.Sum[Record]{ID: 46, Term: func(k table.Key, v *Record) (table.Key, table.Counts) { return k, table.Counts{1, int64(v.charge())} }}
@@ -122,9 +119,20 @@ func (r *Reader) ShareBytes(firstEpoch, share uint64) int {
 
 // isShareFull reports whether new keys of k's credential are refused.
 func (r *Reader) isShareFull(firstEpoch uint64, k *wire.KeyedCall) bool {
-	quota := r.cluster.GetIdentityQuota().GetBytes()
+	quota := r.quotaOfShare(k.GetShare()).GetBytes()
 	return r.ShareBytes(firstEpoch, k.GetShare()) >= k.ShareBytes() ||
-		quota > 0 && uint64(recordsOfUser.Get(r, table.NewKey().Uint(k.GetShare()))[0]) >= max(quota, wire.ClientShareBytes)
+		quota > 0 && uint64(recordsOfCaller.Get(r, table.NewKey().Uint(k.GetShare()))[0]) >= max(quota, wire.ClientShareBytes)
+}
+
+// quotaOfShare returns the quota of the caller that has a share, or nil.
+func (r *Reader) quotaOfShare(share uint64) *wire.Quota {
+	switch {
+	case wire.IsShareOfBackend(share):
+		return r.apiTokens.quotas[share]
+	case wire.IsShareOfAddress(share):
+		return r.cluster.GetAddressQuota()
+	}
+	return r.cluster.GetIdentityQuota()
 }
 
 // ranInEarlierSession reports whether a ticket's call has a record in any session with the ticket's secret.

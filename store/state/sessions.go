@@ -22,7 +22,7 @@ var Sessions = table.Declare(&table.Table[Session]{
 	},
 	Valid: (*Session).isValid, Charge: (*Session).Bytes, Spaces: (*Session).Spaces, Hot: (*Session).HasAttachedClient,
 	Indexes: []*table.Index[Session]{sessionsByOwner, sessionsInUse, sessionsByDue, sessionsByExpiry, idleSessions, sessionsWithFailures, sessionsByOldestPush},
-	Sums:    []*table.Sum[Session]{sessionsOfOwner, sessionsInSlot, usageOfIdentity, usageOfAddress, historyOfSessions, coldInSessions},
+	Sums:    []*table.Sum[Session]{sessionsOfOwner, sessionsInSlot, usageOfIdentity, usageOfAddress, usageOfToken, historyOfSessions, coldInSessions},
 })
 
 // SessionKey appends the slot and the id of a session. The keys of tables that travel begin with it.
@@ -44,8 +44,10 @@ type Session struct {
 	OpenDeadlineUS uint64
 	Identity       string // of the client that opened the session
 	Address        []byte // of the same client
+	Token          string // the name of the API token with which a back end opened the session
 	TTLUS          uint64
 	Shared         bool
+	Disposable     bool        // the quota of its identity may end it
 	FirstEpoch     uint64      // in which the session was opened
 	Recovery       uint32      // see wire.Life
 	Opened         SlotVersion // of its slot at its Open
@@ -94,6 +96,7 @@ func (s *Session) code(c *table.Coder) {
 	c.Bytes(&s.Address)
 	c.Bytes(&s.Suspects)
 	c.String(&s.Identity)
+	c.String(&s.Token)
 	c.String(&s.Owner.Worker)
 	for _, p := range [...]*uint64{
 		&s.Owner.Incarnation, &s.Epoch, &s.FirstEpoch, &s.SecretVersion, &s.OpenDeadlineUS, &s.TTLUS, &s.Opened.Generation,
@@ -107,6 +110,7 @@ func (s *Session) code(c *table.Coder) {
 	table.Number(c, &s.Recovery)
 	table.Number(c, &s.StateVersion)
 	c.Bool(&s.Shared)
+	c.Bool(&s.Disposable)
 	c.Bool(&s.Closing)
 	c.Bool(&s.roused)
 	table.List(c, &s.Windows, (*Window).code)

@@ -92,7 +92,7 @@ func (p *Snapshot) WriteRecords(write func(record []byte) error) (err error) {
 // NewOutline returns an empty state that keeps nothing for each session. After Load it has the hash, the counts and the
 // small tables of a snapshot, and must not be changed.
 func NewOutline() *Machine {
-	ids := slices.Concat(Sessions.IDs(), Closed.IDs(), Records.IDs(), []byte{usageOfIdentity.ID, usageOfAddress.ID})
+	ids := slices.Concat(Sessions.IDs(), Closed.IDs(), Records.IDs(), []byte{usageOfIdentity.ID, usageOfAddress.ID, usageOfToken.ID})
 	return open(table.Open(table.NewSieve(ids...)), keyspace.New())
 }
 

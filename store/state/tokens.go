@@ -52,6 +52,7 @@ var apiTokens = table.Declare(&table.Table[wire.APIToken]{
 type apiTokenIndex struct {
 	list        []*wire.APIToken // sorted by name
 	byHash      map[string]*wire.APIToken
+	quotas      map[uint64]*wire.Quota // by wire.CallerKey.Share
 	appPrefixes []string
 }
 
@@ -60,8 +61,11 @@ func readAPITokens(r *Reader) apiTokenIndex {
 }
 
 func newAPITokenIndex(list []*wire.APIToken) apiTokenIndex {
-	x := apiTokenIndex{list: list, byHash: make(map[string]*wire.APIToken, len(list))}
+	x := apiTokenIndex{list: list, byHash: make(map[string]*wire.APIToken, len(list)), quotas: map[uint64]*wire.Quota{}}
 	for _, t := range list {
+		if t.GetQuota() != nil {
+			x.quotas[t.Key().Share()] = t.GetQuota()
+		}
 		if x.byHash[string(t.GetHash())] = t; t.GetRole() == wire.TokenRole_TOKEN_ROLE_APP {
 			x.appPrefixes = append(x.appPrefixes, t.GetPrefix())
 		}

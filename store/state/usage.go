@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// Usage holds the totals of the sessions of one identity or one address.
+// Usage holds the totals of the sessions of one identity, address or API token.
 type Usage struct {
 	Sessions int64
 	// Private and shared sessions count separately. The quota applies to each, because the other members of a shared
@@ -32,6 +32,13 @@ var (
 		}
 		return k.Uint(xxhash.Sum64(s.Address)), s.usage()
 	}}
+	// A back end opens shared and private sessions alike, so they count together.
+	usageOfToken = &table.Sum[Session]{ID: 36, Term: func(k table.Key, s *Session) (table.Key, table.Counts) {
+		if s.Token == "" {
+			return nil, table.Counts{}
+		}
+		return k.Uint(xxhash.Sum64String(s.Token)), table.Counts{1, int64(s.Bytes()), int64(s.Bytes())}
+	}}
 )
 
 func (s *Session) usage() table.Counts {
@@ -39,25 +46,36 @@ func (s *Session) usage() table.Counts {
 	return table.Counts{1, bytes * one(!s.Shared), bytes * one(s.Shared), one(s.HasAttachedClient())}
 }
 
-// Allowance is the quota of one identity or one address, with its usage. Quota is nil if there is no limit.
+// Allowance is the quota of one identity, address or API token, with its usage. Quota is nil if there is no limit.
 type Allowance struct {
 	Quota *wire.Quota
 	Usage
 }
 
+func (r *Reader) allowance(q *wire.Quota, sum *table.Sum[Session], hash uint64) Allowance {
+	n := sum.Get(r, table.NewKey().Uint(hash))
+	return Allowance{q, Usage{n[0], n[1], n[2], n[3]}}
+}
+
 // Allowances returns the allowance of an identity, and that of an address. An empty identity or address has no limit.
 func (r *Reader) Allowances(identity string, address []byte) (ofIdentity, ofAddress Allowance) {
-	read := func(q *wire.Quota, sum *table.Sum[Session], hash uint64) Allowance {
-		n := sum.Get(r, table.NewKey().Uint(hash))
-		return Allowance{q, Usage{n[0], n[1], n[2], n[3]}}
-	}
 	if q := r.cluster.GetIdentityQuota(); q != nil && identity != "" {
-		ofIdentity = read(q, usageOfIdentity, xxhash.Sum64String(identity))
+		ofIdentity = r.allowance(q, usageOfIdentity, xxhash.Sum64String(identity))
 	}
 	if q := r.cluster.GetAddressQuota(); q != nil && len(address) > 0 {
-		ofAddress = read(q, usageOfAddress, xxhash.Sum64(address))
+		ofAddress = r.allowance(q, usageOfAddress, xxhash.Sum64(address))
 	}
 	return ofIdentity, ofAddress
+}
+
+// TokenAllowance returns the allowance of the API token with a name. There is no limit if no token has that name.
+func (r *Reader) TokenAllowance(name string) Allowance {
+	if name != "" {
+		if q := r.APITokenByName(name).GetQuota(); q != nil {
+			return r.allowance(q, usageOfToken, xxhash.Sum64String(name))
+		}
+	}
+	return Allowance{}
 }
 
 // WouldBeExceeded reports whether more sessions, and more bytes in a shared or private session, would exceed the quota.
@@ -70,13 +88,14 @@ func (a Allowance) WouldBeExceeded(sessions, bytes int, shared bool) bool {
 		a.Quota.GetBytes() > 0 && bytes > 0 && uint64(used)+uint64(bytes) > a.Quota.GetBytes()
 }
 
-// WouldExceedQuota reports whether more bytes in a session would exceed the quota of its identity or address.
+// WouldExceedQuota reports whether more bytes in a session would exceed the quota of its identity, address or token.
 func (r *Reader) WouldExceedQuota(s *Session, bytes int) bool {
 	if bytes <= 0 {
 		return false
 	}
 	ofIdentity, ofAddress := r.Allowances(s.Identity, s.Address)
-	return ofIdentity.WouldBeExceeded(0, bytes, s.Shared) || ofAddress.WouldBeExceeded(0, bytes, s.Shared)
+	return ofIdentity.WouldBeExceeded(0, bytes, s.Shared) || ofAddress.WouldBeExceeded(0, bytes, s.Shared) ||
+		r.TokenAllowance(s.Token).WouldBeExceeded(0, bytes, s.Shared)
 }
 
 // QuotaAllowsListener reports whether the session quotas allow one more listener for an identity and an address. Their
@@ -98,11 +117,11 @@ func (r *Reader) Quotas() (identity, address *wire.Quota) {
 // FirstAttachUS is how long a new session waits for its first client before it counts as idle.
 const FirstAttachUS = 10_000_000
 
-// idleSessions orders the private sessions that are not in use by identity, and then by the log time since which they
+// idleSessions orders the disposable sessions that are not in use by identity, and then by the log time since which they
 // are idle. That time is in the future while clients may reconnect after a failover. It leaves out the sessions
-// that a quota must not expire: those with items, and those without a TTL.
+// that a quota must not expire even so: shared ones, those with items, and those without a TTL.
 var idleSessions = &table.Index[Session]{ID: 35, Key: func(k table.Key, s *Session) table.Key {
-	if !s.Expires() || s.ItemBytes() > 0 || s.Shared || s.Identity == "" {
+	if !s.Disposable || !s.Expires() || s.ItemBytes() > 0 || s.Shared || s.Identity == "" {
 		return nil
 	}
 	since := TimeLeft(s.ExpiresUS, s.TTLUS)
@@ -112,7 +131,7 @@ var idleSessions = &table.Index[Session]{ID: 35, Key: func(k table.Key, s *Sessi
 	return k.Uint(xxhash.Sum64String(s.Identity)).Uint(since).Tail(s.ID)
 }}
 
-// IdleSessionsOf returns the idle sessions of an identity, the longest idle first.
+// IdleSessionsOf returns the idle, disposable sessions of an identity, the longest idle first.
 func (r *Reader) IdleSessionsOf(identity string) iter.Seq[*Session] {
 	return func(yield func(*Session) bool) {
 		for key := range idleSessions.Scan(r, table.Range{Prefix: table.NewKey().Uint(xxhash.Sum64String(identity))}) {

@@ -78,7 +78,7 @@ var access = []Mutant{
 	},
 	{
 		Name: "rate-of-each-stream", Fault: "each stream of a user has a rate of its own", Package: "server", Tests: "TestUserRate",
-		Edits: []Edit{{"server/userrate.go", "		r.users[name] = u\n", ""}},
+		Edits: []Edit{{"internal/node/admission/gate.go", "		g.accounts[key] = c.account\n", ""}},
 	},
 	{
 		Name: "former-pass-follows", Fault: "a pass for an earlier session of the same id follows a move", Package: "internal/worker", Tests: "TestMoveRefusesAFormerPass",

@@ -38,7 +38,9 @@ type Mutant struct {
 	Storm string
 	// Cells: a cluster that grows and shrinks by cells shows the fault.
 	Cells bool
-	Edits []Edit
+	// Scenario of test/paths shows the fault on every path of the Clients, which are separated by spaces.
+	Scenario, Clients string
+	Edits             []Edit
 }
 
 // Overlay writes the changed files and the overlay file under dir, and returns

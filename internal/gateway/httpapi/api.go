@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/backend"
@@ -39,19 +40,6 @@ type Client struct {
 	Counted bool
 }
 
-// Users applies the node's rules for clients that have no API token.
-type Users interface {
-	// Authorize checks the credentials of a client.
-	Authorize(context.Context, Client) (worker.Admission, error)
-	// AwaitRate charges a request with a payload of the given bytes to its user, and blocks until
-	// the user's rate allows it.
-	AwaitRate(ctx context.Context, g *wire.Grant, writes bool, bytes int) error
-	// ChargeReply charges a reply of the given bytes to its user.
-	ChargeReply(g *wire.Grant, bytes int)
-	// QuotaAddress returns the key under which the address host:port counts for quotas.
-	QuotaAddress(remote string) []byte
-}
-
 // Signer signs and verifies grants with the cluster's key. *pki.Identity implements it.
 type Signer interface {
 	SignPass(session string, instance []byte, grant *wire.Grant) []byte
@@ -62,8 +50,10 @@ type Signer interface {
 type Config struct {
 	Sessions *backend.Caller
 	Views    *Views
-	Users    Users
-	Signer   Signer
+	Gate     *admission.Gate
+	// Authorize checks the credentials of a client that has no API token.
+	Authorize func(context.Context, Client) (worker.Admission, error)
+	Signer    Signer
 	// AllowOrigin reports whether the page that sends a request may use the node.
 	AllowOrigin func(*http.Request) bool
 	Wall        func() time.Time
@@ -74,7 +64,7 @@ type API struct {
 	cfg     Config
 	limits  limits
 	auth    authenticator
-	pending budget // of requests other than streams
+	pending admission.Budget // of requests other than streams
 	streams *streams
 	polls   polls
 	cells   foreignCells
@@ -87,7 +77,7 @@ type API struct {
 func New(cfg Config) *API {
 	a := &API{cfg: cfg, limits: defaultLimits}
 	a.auth.cfg = &a.cfg
-	a.pending.limits = a.limits.pending
+	a.pending.Limits = a.limits.pending
 	a.streams = newStreams(a.limits.streams)
 	a.strangers = a.limits.newStrangerLimiter()
 	a.polls = polls{views: cfg.Views, budget: &a.streams.budget, byKey: map[pollKey]*poll{}}
@@ -109,7 +99,7 @@ func (a *API) EndStreams() { a.streams.stop() }
 // ServeHTTP implements http.Handler.
 func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x := exchange{api: a, w: w, r: r}
-	defer x.releaseBudget()
+	defer x.leave()
 	err := x.serve()
 	if err != nil {
 		x.writeError(err)

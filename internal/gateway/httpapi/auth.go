@@ -12,8 +12,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// caller is the authenticated sender of a request.
-type caller struct {
+// access is what the sender of a request has proved.
+type access struct {
 	// token is the API token of a back end, or nil for a page.
 	token *wire.APIToken
 	// grant is the authorization of a page, or nil for a back end.
@@ -22,7 +22,6 @@ type caller struct {
 	issuer     *wire.APIToken
 	secretHash []byte // of the secret in a page's ticket
 	permission wire.Permission
-	account    account
 }
 
 var (
@@ -33,7 +32,7 @@ var (
 )
 
 // external returns the caller as the owner of a session sees it.
-func (c *caller) external() *wire.ExternalCaller {
+func (c *access) external() *wire.ExternalCaller {
 	if t := c.token; t != nil {
 		return &wire.ExternalCaller{Credential: t.GetName(), Backend: true, Internal: c.permission == wire.Permission_PERMISSION_INTERNAL, TokenHash: t.GetHash()}
 	}
@@ -42,7 +41,7 @@ func (c *caller) external() *wire.ExternalCaller {
 
 // checkAccess returns an error if the caller has lost its access to a session, or if there is no
 // such session.
-func (c *caller) checkAccess(st state, session string) error {
+func (c *access) checkAccess(st state, session string) error {
 	for _, t := range [...]*wire.APIToken{c.token, c.issuer} {
 		if t != nil && st.APITokenByHash(t.GetHash()) == nil {
 			return errTokenRevoked
@@ -73,7 +72,7 @@ var errSessionReplaced = wire.Errorf(wire.Code_SESSION_CLOSED, "the session has 
 type authenticator struct{ cfg *Config }
 
 // authenticate returns the caller of a request, if it may use the request's route and session.
-func (a authenticator) authenticate(ctx context.Context, q *request, r *http.Request) (c caller, err error) {
+func (a authenticator) authenticate(ctx context.Context, q *request, r *http.Request) (c access, err error) {
 	switch {
 	case q.bearer != "":
 		c, err = a.checkBearer(ctx, q, r)
@@ -90,41 +89,45 @@ func (a authenticator) authenticate(ctx context.Context, q *request, r *http.Req
 	case q.open && (c.token == nil || c.permission < mayCall):
 		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "the parameter open needs an API token with the permission call")
 	}
-	return c.withAccount(q.session), nil
-}
-
-// withAccount returns c with the account under which its requests count.
-func (c caller) withAccount(session string) caller {
-	c.account = account{token: c.token.GetName(), identity: c.grant.GetIdentity()}
-	if c.account == (account{}) {
-		c.account = account{session: session, address: string(c.grant.GetAddress())}
-	}
-	return c
+	return c, nil
 }
 
 // subject names the session whose state a check reads, and the identity whose revocations it reads. It is
 // zero for a check of API tokens.
 type subject struct{ session, identity string }
 
+// freshness is what a check requires of the state.
+type freshness uint8
+
+const (
+	mayLag freshness = iota
+	// current and passive require all entries that were committed before the check. passive costs no log entry, but may
+	// take longer.
+	current
+	passive
+)
+
 // confirm runs check on a state that may lag. If check fails, it catches up with the log and runs check
-// again, so that a node that lags refuses no valid credentials.
+// again, so that a node that lags refuses no valid credentials. A refusal costs no log entry.
 func (a authenticator) confirm(ctx context.Context, of subject, check func(state) error) error {
-	if a.runCheck(ctx, of, false, check) == nil {
+	if a.runCheck(ctx, of, mayLag, check) == nil {
 		return nil
 	}
-	return a.checkCurrent(ctx, of, check)
+	return a.runCheck(ctx, of, passive, check)
 }
 
 // checkCurrent runs check on a state that has all entries that were committed before the call.
 func (a authenticator) checkCurrent(ctx context.Context, of subject, check func(state) error) error {
-	if err := a.cfg.Views.local.CatchUp(ctx); err != nil {
-		return err
-	}
-	return a.runCheck(ctx, of, true, check)
+	return a.runCheck(ctx, of, current, check)
 }
 
 // runCheck runs check on the local state, or on a foreignState if another cell answers for the session.
-func (a authenticator) runCheck(ctx context.Context, of subject, current bool, check func(state) error) (err error) {
+func (a authenticator) runCheck(ctx context.Context, of subject, need freshness, check func(state) error) (err error) {
+	if need != mayLag {
+		if err := a.cfg.Views.local.catchUp(ctx, need == passive); err != nil {
+			return err
+		}
+	}
 	views, here := a.cfg.Views, false
 	views.local.View(func(st *store.Reader) {
 		if here = of.session == "" || answersFor(st, of.session); here {
@@ -135,10 +138,10 @@ func (a authenticator) runCheck(ctx context.Context, of subject, current bool, c
 		return err
 	}
 	read := views.read
-	if current {
+	if need != mayLag {
 		read = views.readWithRetries
 	}
-	view, err := read(ctx, &wire.SessionViewReq{Session: of.session, Identity: of.identity, Current: current})
+	view, err := read(ctx, &wire.SessionViewReq{Session: of.session, Identity: of.identity, Current: need != mayLag, Passive: need == passive})
 	if err == nil {
 		views.local.View(func(st *store.Reader) { err = check(foreignState{st, view}) })
 	}
@@ -151,7 +154,7 @@ func answersFor(st *store.Reader, session string) bool {
 	return here
 }
 
-func (a authenticator) checkBearer(ctx context.Context, q *request, r *http.Request) (c caller, err error) {
+func (a authenticator) checkBearer(ctx context.Context, q *request, r *http.Request) (c access, err error) {
 	hash := wire.HashAPIToken(q.bearer)
 	find := func(st state) error {
 		if c.token = st.APITokenByHash(hash); c.token == nil {
@@ -159,11 +162,11 @@ func (a authenticator) checkBearer(ctx context.Context, q *request, r *http.Requ
 		}
 		return nil
 	}
-	if a.runCheck(ctx, subject{}, false, find) != nil {
+	if a.runCheck(ctx, subject{}, mayLag, find) != nil {
 		if t, ok := parseTicket(q.bearer); ok {
 			return a.checkTicket(ctx, q, r, t)
 		}
-		err = a.checkCurrent(ctx, subject{}, find)
+		err = a.runCheck(ctx, subject{}, passive, find)
 	}
 	switch {
 	case err != nil:
@@ -197,7 +200,7 @@ func secretMatches(secret []byte, loc *wire.Location) bool {
 	return subtle.ConstantTimeCompare(wire.HashSecret(secret), loc.GetSecretHash()) == 1
 }
 
-func (a authenticator) checkTicket(ctx context.Context, q *request, r *http.Request, t ticket) (c caller, err error) {
+func (a authenticator) checkTicket(ctx context.Context, q *request, r *http.Request, t ticket) (c access, err error) {
 	if t.ID != q.session {
 		return c, wire.Errorf(wire.Code_TOKEN_WRONG_SESSION, "the ticket is for another session")
 	}
@@ -208,7 +211,8 @@ func (a authenticator) checkTicket(ctx context.Context, q *request, r *http.Requ
 	}
 	g := admission.Grant
 	g.Requested, c.grant, c.secretHash = requested, g, wire.HashSecret(t.Secret)
-	err = a.confirm(ctx, subject{q.session, g.GetIdentity()}, func(st state) error {
+	of := subject{q.session, g.GetIdentity()}
+	check := func(st state) error {
 		loc := st.Location(q.session)
 		if loc.GetFound() && !secretMatches(t.Secret, loc) {
 			return errBadSecret
@@ -220,8 +224,35 @@ func (a authenticator) checkTicket(ctx context.Context, q *request, r *http.Requ
 		}
 		c.permission = worker.PermissionOf(g, s.Identity)
 		return c.checkAccess(st, q.session)
-	})
+	}
+	switch err = a.runCheck(ctx, of, mayLag, check); {
+	case err == nil:
+	case err != errBadSecret && !isGone(err):
+		err = a.runCheck(ctx, of, passive, check)
+	default: // the ticket may be newer than this node's state, as it is right after an open
+		if err = a.checkSecret(ctx, t); err == nil {
+			err = a.checkCurrent(ctx, of, check)
+		}
+	}
 	return c, err
+}
+
+// checkSecret returns an error unless a ticket has the current secret of its session. A refusal costs no log entry.
+func (a authenticator) checkSecret(ctx context.Context, t ticket) error {
+	var resp *wire.LocateResp
+	err := retryWhileDown(ctx, func() (err error) {
+		resp, err = a.cfg.Views.local.Locate(ctx, &wire.LocateReq{Session: t.ID, SecretHash: wire.HashSecret(t.Secret)})
+		return err
+	})
+	switch loc := resp.GetLocation(); {
+	case err != nil:
+		return err
+	case !loc.GetFound():
+		return wire.Errorf(loc.GetGone(), "there is no session %q", t.ID)
+	case !secretMatches(t.Secret, loc):
+		return errBadSecret
+	}
+	return nil
 }
 
 // authorizePage runs the node's authorization on the credentials in r.
@@ -230,5 +261,5 @@ func (a authenticator) authorizePage(ctx context.Context, r *http.Request, c Cli
 	if len(c.Credentials) > wire.CredentialsBytesMax {
 		return worker.Admission{}, wire.Errorf(wire.Code_BAD_REQUEST, "Baton-Credentials has at most %d bytes", wire.CredentialsBytesMax)
 	}
-	return a.cfg.Users.Authorize(ctx, c)
+	return a.cfg.Authorize(ctx, c)
 }

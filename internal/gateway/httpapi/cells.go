@@ -5,6 +5,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -13,7 +14,7 @@ import (
 type foreignCell struct {
 	id uint32
 	// pending has half of each limit of API.pending. It applies in addition.
-	pending budget
+	pending admission.Budget
 	// strangers replaces API.strangers while the cell is down.
 	strangers *rate.Limiter
 }
@@ -37,7 +38,7 @@ func (cs *foreignCells) find(session string) *foreignCell {
 	}
 	found, ok := cs.byID.Load(id)
 	if !ok {
-		c := &foreignCell{id: id, pending: budget{limits: cs.limits.pending.halved()}, strangers: cs.limits.newStrangerLimiter()}
+		c := &foreignCell{id: id, pending: admission.Budget{Limits: cs.limits.pending.Halved()}, strangers: cs.limits.newStrangerLimiter()}
 		found, _ = cs.byID.LoadOrStore(id, c)
 	}
 	return found.(*foreignCell)

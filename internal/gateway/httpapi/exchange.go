@@ -12,12 +12,14 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/observe/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
 
-// firstReadBytes is the initial buffer for a body of unknown length.
+// firstReadBytes is the initial buffer for a body. It doubles as the bytes arrive, so a body that is only announced
+// holds little memory.
 const firstReadBytes = 4 << 10
 
 // exchange is one request and its response.
@@ -29,13 +31,12 @@ type exchange struct {
 
 	ctx    context.Context // has the request's deadline
 	cancel context.CancelFunc
-	who    caller
+	who    access
+	caller *admission.Caller // nil until the credentials are accepted
 	body   []byte
 	// cell is the session's cell, and uptime ends when that is down. They are nil for this node's cell.
 	cell   *foreignCell
 	uptime context.Context
-	// reserved is the request's part of API.pending, and of the cell's budget.
-	reserved usage
 	// streaming is set once the header of an event stream has been sent.
 	streaming bool
 }
@@ -81,20 +82,45 @@ func (x *exchange) serveWithCredentials() (err error) {
 		x.paceStranger()
 		return err
 	}
+	x.admit()
+	work := admission.WorkListen
 	if x.route.label != labelPushes {
-		if err := x.reserve(usage{count: 1}); err != nil {
+		if err := x.reserve(admission.Usage{Count: 1}); err != nil {
+			return err
+		}
+		if work = admission.WorkQuery; x.route.needs > mayListen {
+			work = admission.WorkCall
+		}
+		// The wait comes first, so that a caller over its rate is slowed before its bodies are read and parsed.
+		announced := int(min(max(x.r.ContentLength, 0), bodyBytesMax))
+		if err := x.caller.Await(x.ctx, work+announced+len(x.r.URL.RawQuery)); err != nil {
 			return err
 		}
 		if err := x.readBody(bodyBytesMax, x.reserve); err != nil {
 			return err
 		}
+		work = len(x.body) - announced
 	}
-	if x.who.token == nil {
-		if err := x.api.cfg.Users.AwaitRate(x.ctx, x.who.grant, x.route.needs > mayListen, len(x.body)+len(x.r.URL.RawQuery)); err != nil {
+	if work > 0 {
+		if err := x.caller.Await(x.ctx, work); err != nil {
 			return err
 		}
 	}
 	return x.route.serve(x)
+}
+
+// admit makes the sender, whose credentials are accepted, a caller of the node.
+func (x *exchange) admit() {
+	x.caller = x.api.cfg.Gate.Admit(admission.Credentials{Port: admission.HTTP, Token: x.who.token, Grant: x.who.grant, Session: x.session, Permission: x.who.permission})
+	if x.route.label != labelOpen {
+		x.caller.Use()
+	}
+}
+
+func (x *exchange) leave() {
+	if x.caller != nil {
+		x.caller.Leave()
+	}
 }
 
 // serveWithoutCredentials handles CORS and the OpenAPI file, and parses all other requests. done is
@@ -145,32 +171,20 @@ func (x *exchange) paceStranger() {
 	}
 }
 
-func (x *exchange) reserve(u usage) error {
+// reserve takes u from API.pending, and from the budget of the session's cell.
+func (x *exchange) reserve(u admission.Usage) error {
 	if x.cell != nil {
-		if err := x.cell.pending.reserve(x.who.account, u); err != nil {
+		if err := x.caller.Reserve(&x.cell.pending, u); err != nil {
 			return err
 		}
 	}
-	err := x.api.pending.reserve(x.who.account, u)
-	if err == nil {
-		x.reserved = x.reserved.plus(u)
-	} else if x.cell != nil {
-		x.cell.pending.add(x.who.account, usage{-u.count, -u.bytes})
-	}
-	return err
+	return x.caller.Reserve(&x.api.pending, u)
 }
 
-// addUsage is reserve without limits. u may be negative.
-func (x *exchange) addUsage(u usage) {
-	x.reserved = x.reserved.plus(u)
-	if x.api.pending.add(x.who.account, u); x.cell != nil {
-		x.cell.pending.add(x.who.account, u)
-	}
-}
-
-func (x *exchange) releaseBudget() {
-	if u := x.reserved; u != (usage{}) {
-		x.addUsage(usage{-u.count, -u.bytes})
+// addUsage is reserve without limits.
+func (x *exchange) addUsage(u admission.Usage) {
+	if x.caller.Add(&x.api.pending, u); x.cell != nil {
+		x.caller.Add(&x.cell.pending, u)
 	}
 }
 
@@ -180,7 +194,7 @@ func bodyTooLargeError(bytesMax int) error {
 
 // readBody reads the body into x.body, and checks that it is JSON. It calls reserve before it
 // allocates memory.
-func (x *exchange) readBody(bytesMax int, reserve func(usage) error) error {
+func (x *exchange) readBody(bytesMax int, reserve func(admission.Usage) error) error {
 	length := x.r.ContentLength
 	switch {
 	case length == 0:
@@ -189,17 +203,18 @@ func (x *exchange) readBody(bytesMax int, reserve func(usage) error) error {
 		return bodyTooLargeError(bytesMax)
 	}
 	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(x.api.limits.bodyTime)) // HTTP/1 supports deadlines
-	size := int(length) + 1                                                                    // the spare byte lets Read report the end
 	if length < 0 {
-		size = firstReadBytes
+		length = int64(bytesMax)
 	}
+	most := int(length) + 1 // the spare byte lets Read report the end
+	size := min(firstReadBytes, most)
 	for {
 		if len(x.body) == cap(x.body) {
-			if err := reserve(usage{bytes: size - cap(x.body)}); err != nil {
+			if err := reserve(admission.Usage{Bytes: size - cap(x.body)}); err != nil {
 				return err
 			}
 			x.body = append(make([]byte, 0, size), x.body...)
-			size = min(2*size, bytesMax+1)
+			size = min(2*size, most)
 		}
 		n, err := x.r.Body.Read(x.body[len(x.body):cap(x.body)])
 		switch x.body = x.body[:len(x.body)+n]; {

@@ -9,8 +9,8 @@ func WithTightLimits(open func()) {
 	defer func() { defaultLimits = saved }()
 	l := &defaultLimits
 	l.bodyTime, l.writeTime, l.heartbeat = 500*time.Millisecond, 500*time.Millisecond, 50*time.Millisecond
-	l.pending.backend, l.streams.backend = usage{2, 64 << 10}, usage{count: 2}
-	l.pending.page.count, l.pending.pages.count, l.pending.all.count = 1, 2, 3
+	l.pending.Token.Count, l.pending.Token.Bytes, l.streams.Token.Count = 2, 64<<10, 2
+	l.pending.Page.Count, l.pending.Pages.Count, l.pending.All.Count = 1, 2, 3
 	l.strangersPerSecond = 1
 	open()
 }

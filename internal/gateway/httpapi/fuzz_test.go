@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -24,11 +25,10 @@ func FuzzRequest(f *testing.F) {
 		if err != nil {
 			return
 		}
-		api := New(Config{})
-		x := exchange{api: api, w: httptest.NewRecorder(), r: r}
+		x, reserved := exchange{api: New(Config{}), w: httptest.NewRecorder(), r: r}, 0
 		if err = x.parse(r); err == nil {
-			err = x.readBody(bodyBytesMax, x.reserve)
-			if x.route.serve == nil || wire.CheckSessionID(x.session) != nil || x.timeout <= 0 || x.timeout > timeoutMax || cap(x.body) != x.reserved.bytes {
+			err = x.readBody(bodyBytesMax, func(u admission.Usage) error { reserved += u.Bytes; return nil })
+			if x.route.serve == nil || wire.CheckSessionID(x.session) != nil || x.timeout <= 0 || x.timeout > timeoutMax || cap(x.body) != reserved || reserved > max(firstReadBytes, 2*len(x.body)) {
 				t.Fatalf("accepted: %+v", x)
 			}
 		}
@@ -40,9 +40,6 @@ func FuzzRequest(f *testing.F) {
 		}
 		parseTicket(x.bearer)
 		splitListenToken(x.params.Get("token"))
-		if x.releaseBudget(); len(api.pending.of) > 0 {
-			t.Fatalf("the budget keeps %v", api.pending.of)
-		}
 	})
 }
 

@@ -63,6 +63,36 @@ func TestLimits(t *testing.T) {
 		b.expect("429 too_many", "POST s/queries/echo", text(40<<10)) // with its reply
 		b.expect("200", "POST s/queries/echo", text(20<<10))
 	})
+	t.Run("announced bodies", func(t *testing.T) {
+		b := c.backend(t)
+		// The node sends 100 Continue when it has made room for the first bytes.
+		conn := b.with("Expect", "100-continue").dial("POST /v1/sessions/s/calls/add", "Content-Length: 1000000\r\n\r\n")
+		if line, err := bufio.NewReader(conn).ReadString('\n'); !strings.Contains(line, " 100 ") {
+			t.Fatalf("a body beyond the caller's share, of which nothing has arrived, gets %q, %v", line, err)
+		}
+		awaitMetric(t, "baton_http_requests_pending 0")
+	})
+	t.Run("limits of a token", func(t *testing.T) {
+		b := c.backend(t).as(c.createToken(t, admin.APITokenRequest{Name: "blog", Limits: admin.TokenLimits{Sessions: 1, Bytes: 10_000}}))
+		b.expect("200", "PUT blog:1/keys/k?open", "1")
+		b.expect("429 quota_exceeded", "PUT blog:2/keys/k?open", "1")
+		b.expect("429 quota_exceeded", "PUT blog:2", "")
+		b.expect("429 quota_exceeded", "PUT blog:1/keys/k", `"`+strings.Repeat("x", 10_000)+`"`)
+	})
+	t.Run("wrong tokens", func(t *testing.T) {
+		index := func() uint64 {
+			st, err := c.admin.Status(testContext(t))
+			must(t, err)
+			return st.AppliedIndex
+		}
+		until(t, "five wrong tokens cost no log entry", func() bool { // the node also writes for other reasons
+			before := index()
+			for range 5 {
+				c.backend(t).as("guess").expect("401 token_unknown", "GET s/keys/k", "")
+			}
+			return index() == before
+		})
+	})
 	t.Run("pending", func(t *testing.T) {
 		b := c.backend(t)
 		for range 2 {

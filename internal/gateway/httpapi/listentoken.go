@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -78,8 +79,8 @@ func splitListenToken(text string) (issuer string, pass []byte, ok bool) {
 	return string(raw[1:end]), raw[end:], true
 }
 
-// checkListenToken verifies the signature and the expiry. servePushes checks the caller's access.
-func (a authenticator) checkListenToken(ctx context.Context, session, text, remote string) (c caller, err error) {
+// checkListenToken verifies the signature, the expiry and the caller's access.
+func (a authenticator) checkListenToken(ctx context.Context, session, text, remote string) (c access, err error) {
 	issuer, pass, ok := splitListenToken(text)
 	if !ok {
 		return c, errBadListenToken
@@ -100,6 +101,6 @@ func (a authenticator) checkListenToken(ctx context.Context, session, text, remo
 	case c.grant.GetExpiresUs() <= a.cfg.Wall().UnixMicro():
 		return c, errListenExpired
 	}
-	c.grant.Address, c.permission = a.cfg.Users.QuotaAddress(remote), mayListen
-	return c, nil
+	c.grant.Address, c.permission = admission.Address(remote), mayListen
+	return c, a.confirm(ctx, subject{session, c.grant.GetIdentity()}, func(st state) error { return c.checkAccess(st, session) })
 }

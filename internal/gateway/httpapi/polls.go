@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -27,14 +28,14 @@ type poll struct {
 
 	// polls.mu guards these.
 	streams int
-	payer   account
-	charged usage
+	payer   wire.CallerKey
+	charged admission.Usage
 }
 
 // polls holds the polls that streams wait for, or whose views they still send.
 type polls struct {
 	views  *Views
-	budget *budget
+	budget *admission.Budget
 
 	mu    sync.Mutex
 	byKey map[pollKey]*poll
@@ -69,14 +70,14 @@ func (ps *polls) run(ctx context.Context, p *poll, last *wire.SessionPoll) {
 
 // take returns the result of a poll that is done. The first stream that has room in its budget is charged for
 // a large view, because slow readers keep it in memory.
-func (ps *polls) take(p *poll, who account) (*wire.SessionView, error) {
+func (ps *polls) take(p *poll, who wire.CallerKey) (*wire.SessionView, error) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if p.err != nil || p.charged.bytes > 0 {
+	if p.err != nil || p.charged.Bytes > 0 {
 		return p.view, p.err
 	}
-	if u := (usage{bytes: proto.Size(p.view)}); u.bytes > smallReplyBytes {
-		if err := ps.budget.reserve(who, u); err != nil {
+	if u := (admission.Usage{Bytes: proto.Size(p.view)}); u.Bytes > smallReplyBytes {
+		if err := ps.budget.Reserve(who, u); err != nil {
 			return nil, err
 		}
 		p.payer, p.charged = who, u
@@ -91,7 +92,7 @@ func (ps *polls) leave(p *poll) {
 	if p.streams--; p.streams == 0 {
 		p.cancel()
 		delete(ps.byKey, p.key)
-		ps.budget.add(p.payer, usage{bytes: -p.charged.bytes})
+		ps.budget.Release(p.payer, p.charged)
 	}
 }
 

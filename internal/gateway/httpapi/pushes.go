@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -33,11 +34,14 @@ type pushStream struct {
 func (x *exchange) servePushes() error {
 	streams := x.api.streams
 	p := &pushStream{stream: stream{session: x.session, who: &x.who, wake: make(chan struct{}, 1)}, x: x, events: eventWriter{w: x.w}}
-	// The stream is added before it reads the state, so that it misses no change.
-	ofIdentity, ofAddress, err := streams.add(&p.stream)
-	if err != nil {
+	if err := x.caller.Reserve(&streams.budget, admission.Usage{Count: 1}); err != nil {
 		return err
 	}
+	if err := x.caller.Listen(nil); err != nil {
+		return err
+	}
+	x.caller.Stay()
+	streams.add(&p.stream) // before it reads the state, so that it misses no change
 	defer streams.remove(&p.stream)
 	changed, stop := x.api.cfg.Views.local.WatchSession(x.session)
 	defer stop()
@@ -47,10 +51,7 @@ func (x *exchange) servePushes() error {
 	ctx, cancel := context.WithTimeout(x.ctx, connectTime)
 	defer cancel()
 	// The state must be current, because the client may come from a node that was ahead of this node.
-	err = x.api.auth.checkCurrent(ctx, x.subject(), func(st state) error {
-		if g := x.who.grant; g != nil && !st.QuotaAllowsListener(g.GetIdentity(), g.GetAddress(), ofIdentity, ofAddress) {
-			return wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user, or this address, has as many sessions and listeners as it may: leave some first")
-		}
+	err := x.api.auth.checkCurrent(ctx, x.subject(), func(st state) error {
 		_, next := st.PushesAfter(x.session, math.MaxInt64, 0)
 		p.last = wire.PushCursor{Life: st.Location(x.session).Life(), Seq: max(next, 1) - 1}
 		if f, ok := st.(foreignState); ok {
@@ -150,7 +151,7 @@ func (p *pushStream) sendNextView() error {
 	var err error
 	select {
 	case <-f.pollDone():
-		if view, err = polls.take(f.poll, p.who.account); err != nil {
+		if view, err = polls.take(f.poll, p.x.caller.Key()); err != nil {
 			return err
 		}
 		f.recordView(view)

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/backend"
@@ -35,10 +36,11 @@ func (t *ttlOption) UnmarshalJSON(text []byte) error {
 // parseOpenOptions decodes the body of PUT /v1/sessions/ID.
 func parseOpenOptions(session string, body []byte) (backend.SessionOptions, error) {
 	var o struct {
-		TTL      ttlOption `json:"ttl_s"`
-		Shared   bool      `json:"shared"`
-		Identity string    `json:"identity"`
-		Secret   []byte    `json:"secret"`
+		TTL        ttlOption `json:"ttl_s"`
+		Shared     bool      `json:"shared"`
+		Disposable bool      `json:"disposable"`
+		Identity   string    `json:"identity"`
+		Secret     []byte    `json:"secret"`
 	}
 	err := decodeOptions(body, &o)
 	switch {
@@ -50,7 +52,7 @@ func parseOpenOptions(session string, body []byte) (backend.SessionOptions, erro
 	case o.Secret != nil && len(o.Secret) != wire.SecretBytes:
 		err = wire.Errorf(wire.Code_BAD_REQUEST, "a secret is %d bytes in base64", wire.SecretBytes)
 	}
-	return backend.SessionOptions{ID: session, Secret: o.Secret, TTL: time.Duration(o.TTL), Shared: o.Shared, Identity: o.Identity}, err
+	return backend.SessionOptions{ID: session, Secret: o.Secret, TTL: time.Duration(o.TTL), Shared: o.Shared, Disposable: o.Disposable, Identity: o.Identity}, err
 }
 
 func (x *exchange) serveOpen() error {
@@ -62,7 +64,7 @@ func (x *exchange) serveOpen() error {
 		x.writeJSON(http.StatusOK, openedBody{x.session, x.bearer})
 		return nil
 	}
-	return x.openSession(o, nil)
+	return x.openSession(o, &worker.Admission{Token: x.who.token})
 }
 
 // serveOpenByPage serves an open without a bearer token. The request counts against a budget only
@@ -73,23 +75,24 @@ func (x *exchange) serveOpenByPage() error {
 		x.paceStranger()
 		return err
 	}
-	x.who = caller{grant: page.Grant}.withAccount("")
-	if err := x.reserve(usage{count: 1}); err != nil {
+	x.who = access{grant: page.Grant, permission: mayClose}
+	x.admit()
+	if err := x.reserve(admission.Usage{Count: 1}); err != nil {
 		return err
 	}
-	if err := x.api.cfg.Users.AwaitRate(x.ctx, page.Grant, true, len(x.body)); err != nil {
+	if err := x.caller.Await(x.ctx, admission.WorkAttach+len(x.body)); err != nil {
 		return err
 	}
 	return x.openSession(o, &page)
 }
 
-// openSession opens the session unless it exists, and responds. page is nil for a back end.
-func (x *exchange) openSession(o backend.SessionOptions, page *worker.Admission) error {
+// openSession opens the session unless it exists, and responds.
+func (x *exchange) openSession(o backend.SessionOptions, opener *worker.Admission) error {
 	var nonce []byte
 	if x.key != "" {
 		nonce = wire.NonceOfKey(x.session, x.who.external(), x.key)
 	}
-	_, secret, err := x.api.cfg.Sessions.OpenSessionFor(x.ctx, o, page, nonce)
+	_, secret, err := x.api.cfg.Sessions.OpenSessionFor(x.ctx, o, opener, nonce)
 	if err == nil {
 		x.writeJSON(http.StatusCreated, openedBody{x.session, ticket{x.session, secret}.String()})
 	}
@@ -113,7 +116,7 @@ func (x *exchange) openSession(o backend.SessionOptions, page *worker.Admission)
 
 // authorizeOpen reads the options of the session that a page opens, and authorizes the page.
 func (x *exchange) authorizeOpen() (o backend.SessionOptions, page worker.Admission, err error) {
-	if err = x.readBody(strangerBodyBytesMax, func(usage) error { return nil }); err != nil {
+	if err = x.readBody(strangerBodyBytesMax, func(admission.Usage) error { return nil }); err != nil {
 		return o, page, err
 	}
 	if o, err = parseOpenOptions(x.session, x.body); err != nil {
@@ -138,7 +141,7 @@ func (x *exchange) withSession(use func() error) error {
 	if !x.open || !isGone(err) {
 		return err
 	}
-	if _, _, err := x.api.cfg.Sessions.OpenSession(x.ctx, backend.SessionOptions{ID: x.session}); err != nil && wire.CodeOf(err) != wire.Code_SESSION_EXISTS {
+	if _, _, err := x.api.cfg.Sessions.OpenSessionFor(x.ctx, backend.SessionOptions{ID: x.session}, &worker.Admission{Token: x.who.token}, nil); err != nil && wire.CodeOf(err) != wire.Code_SESSION_EXISTS {
 		return err
 	}
 	return use()
@@ -180,7 +183,7 @@ func (x *exchange) call(method string, payload []byte) ([]byte, error) {
 	if resp.Replayed {
 		x.w.Header()["Idempotent-Replayed"] = valueTrue
 	}
-	if u := x.chargeReply(resp.Payload); u.bytes > 0 { // the call has taken effect, so no limit refuses its reply
+	if u := x.chargeReply(resp.Payload); u.Bytes > 0 { // the call has taken effect, so no limit refuses its reply
 		x.addUsage(u)
 	}
 	return resp.Payload, err
@@ -193,7 +196,7 @@ func (x *exchange) query(method string, payload []byte) ([]byte, error) {
 		return nil, err
 	}
 	x.w.Header()["Baton-Last-Push"] = []string{resp.LastPush.String()}
-	if u := x.chargeReply(resp.Payload); u.bytes > 0 {
+	if u := x.chargeReply(resp.Payload); u.Bytes > 0 {
 		err = x.reserve(u)
 	}
 	return resp.Payload, err
@@ -203,13 +206,11 @@ func (x *exchange) query(method string, payload []byte) ([]byte, error) {
 // memory while a slow client reads it.
 const smallReplyBytes = 4 << 10
 
-// chargeReply charges a reply to a page's user, and returns the memory that the reply holds.
-func (x *exchange) chargeReply(reply []byte) usage {
-	if x.who.token == nil {
-		x.api.cfg.Users.ChargeReply(x.who.grant, len(reply))
-	}
+// chargeReply charges a reply to the caller's rate, and returns the memory that the reply holds.
+func (x *exchange) chargeReply(reply []byte) admission.Usage {
+	x.caller.Charge(admission.WorkOfReading(len(reply)))
 	if len(reply) <= smallReplyBytes {
-		return usage{}
+		return admission.Usage{}
 	}
-	return usage{bytes: len(reply)}
+	return admission.Usage{Bytes: len(reply)}
 }

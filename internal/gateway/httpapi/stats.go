@@ -25,7 +25,7 @@ type Stats struct {
 
 // Stats returns the current counters.
 func (a *API) Stats() Stats {
-	s := Stats{Pending: a.pending.count(), Streams: a.streams.budget.count(), Gaps: a.counts.gaps.Load()}
+	s := Stats{Pending: a.pending.Count(), Streams: a.streams.budget.Count(), Gaps: a.counts.gaps.Load()}
 	a.counts.mu.Lock()
 	defer a.counts.mu.Unlock()
 	s.Requests = maps.Clone(a.counts.requests)

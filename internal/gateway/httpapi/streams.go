@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -21,7 +22,7 @@ const (
 // stream is the registration of an open event stream.
 type stream struct {
 	session string
-	who     *caller
+	who     *access
 	wake    chan struct{} // signals a change that Config.WatchSession may not report
 	// accessChanged is set if a revocation may concern the stream, and has not been checked.
 	accessChanged atomic.Bool
@@ -29,51 +30,38 @@ type stream struct {
 
 // streams holds the open event streams of a node, and wakes them.
 type streams struct {
-	budget          budget
+	budget          admission.Budget
 	stopped, cutOff atomic.Bool
 
-	mu        sync.Mutex
-	bySession map[string]map[*stream]struct{}
-	// byIdentity and byAddress count the streams of pages, for the quotas.
-	byIdentity, byAddress map[string]int
+	mu         sync.Mutex
+	bySession  map[string]map[*stream]struct{}
+	byIdentity map[string]int
 }
 
-func newStreams(limits budgetLimits) *streams {
-	return &streams{budget: budget{limits: limits}, bySession: map[string]map[*stream]struct{}{}, byIdentity: map[string]int{}, byAddress: map[string]int{}}
+func newStreams(limits admission.Limits) *streams {
+	return &streams{budget: admission.Budget{Limits: limits}, bySession: map[string]map[*stream]struct{}{}, byIdentity: map[string]int{}}
 }
 
-// add registers a stream. It returns the numbers of other streams of the caller's identity and address.
-func (ss *streams) add(s *stream) (ofIdentity, ofAddress int, err error) {
-	if err := ss.budget.reserve(s.who.account, usage{count: 1}); err != nil {
-		return 0, 0, err
-	}
+func (ss *streams) add(s *stream) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	if ss.bySession[s.session] == nil {
 		ss.bySession[s.session] = map[*stream]struct{}{}
 	}
 	ss.bySession[s.session][s] = struct{}{}
-	g := s.who.grant
-	return adjustCount(ss.byIdentity, g.GetIdentity(), 1) - 1, adjustCount(ss.byAddress, string(g.GetAddress()), 1) - 1, nil
+	ss.byIdentity[s.who.grant.GetIdentity()]++
 }
 
 func (ss *streams) remove(s *stream) {
-	ss.budget.add(s.who.account, usage{count: -1})
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	if delete(ss.bySession[s.session], s); len(ss.bySession[s.session]) == 0 {
 		delete(ss.bySession, s.session)
 	}
-	adjustCount(ss.byIdentity, s.who.grant.GetIdentity(), -1)
-	adjustCount(ss.byAddress, string(s.who.grant.GetAddress()), -1)
-}
-
-// adjustCount adds n to the count of key, and returns the sum.
-func adjustCount(counts map[string]int, key string, n int) int {
-	if counts[key] += n; counts[key] == 0 {
-		delete(counts, key)
+	identity := s.who.grant.GetIdentity()
+	if ss.byIdentity[identity]--; ss.byIdentity[identity] == 0 {
+		delete(ss.byIdentity, identity)
 	}
-	return counts[key]
 }
 
 func (ss *streams) observe(events []store.Event) {

@@ -30,7 +30,6 @@ var methodView = peer.Method[*wire.SessionViewReq, *wire.SessionView]{Name: "cel
 type state interface {
 	APITokenByHash(hash []byte) *wire.APIToken
 	APITokenByName(name string) *wire.APIToken
-	QuotaAllowsListener(identity string, address []byte, ofIdentity, ofAddress int) bool
 	Location(session string) *wire.Location
 	Session(id string) (store.Summary, bool)
 	Revoked(session, identity string, issuedUS int64) bool
@@ -38,7 +37,7 @@ type state interface {
 	PastPushes(firstEpoch, after uint64, maxBytes int) []*wire.Push
 }
 
-// foreignState is the state for a session of another cell. API tokens, quotas and the revocations of whole
+// foreignState is the state for a session of another cell. API tokens and the revocations of whole
 // identities are local, because each cell has a copy. All else comes from the view, whatever the arguments.
 type foreignState struct {
 	*store.Reader
@@ -75,8 +74,18 @@ type Replica struct {
 	WatchSession func(id string) (changed <-chan struct{}, stop func())
 	// CatchUp returns when View shows all entries that were committed before the call.
 	CatchUp func(context.Context) error
+	// CatchUpPassively and Locate are those of locate.Router.
+	CatchUpPassively func(context.Context) error
+	Locate           func(context.Context, *wire.LocateReq) (*wire.LocateResp, error)
 	// HasLeader reports whether the node is in contact with a leader.
 	HasLeader func() bool
+}
+
+func (r *Replica) catchUp(ctx context.Context, passive bool) error {
+	if passive {
+		return r.CatchUpPassively(ctx)
+	}
+	return r.CatchUp(ctx)
 }
 
 // Views reads sessions from the cells that have them, and serves such reads of this cell's sessions. Every node
@@ -164,7 +173,7 @@ func (v *Views) serve(ctx context.Context, req *wire.SessionViewReq) (*wire.Sess
 	poll := req.GetPoll()
 	if poll == nil {
 		if req.GetCurrent() {
-			if err := v.catchUp(ctx); err != nil {
+			if err := v.catchUp(ctx, req.GetPassive()); err != nil {
 				return nil, err
 			}
 		}
@@ -174,7 +183,7 @@ func (v *Views) serve(ctx context.Context, req *wire.SessionViewReq) (*wire.Sess
 	defer stop()
 	view := v.buildView(req)
 	if !continuesPoll(view, poll) || view.GetIndex() < poll.GetIndex() || !v.local.HasLeader() {
-		if err := v.catchUp(ctx); err != nil {
+		if err := v.catchUp(ctx, false); err != nil {
 			return nil, err
 		}
 		if view = v.buildView(req); !continuesPoll(view, poll) {
@@ -194,8 +203,8 @@ func (v *Views) serve(ctx context.Context, req *wire.SessionViewReq) (*wire.Sess
 }
 
 // catchUp fails with UNAVAILABLE, so that the sender tries another node.
-func (v *Views) catchUp(ctx context.Context) error {
-	if err := v.local.CatchUp(ctx); err != nil {
+func (v *Views) catchUp(ctx context.Context, passive bool) error {
+	if err := v.local.catchUp(ctx, passive); err != nil {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "no majority of the cell's nodes responds: %w", err)
 	}
 	return nil

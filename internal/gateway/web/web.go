@@ -21,6 +21,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env/livefile"
 	"github.com/baton-cluster/baton/internal/net/httphost"
 	"github.com/baton-cluster/baton/internal/net/httppace"
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
@@ -61,6 +62,8 @@ type Config struct {
 	// node's own host. For example https://app.example.com,
 	// https://*.example.com, or * for all.
 	Origins []string
+	// Proxies are those whose forwarded addresses replace the RemoteAddr of requests.
+	Proxies admission.Proxies
 	// Page, if set, holds files to serve at /.
 	Page fs.FS
 	// Handlers serves further paths on the TCP port. A key is a path, or a first segment such as
@@ -212,6 +215,7 @@ func (g *Gateway) handler() http.Handler {
 // withHandlers returns a handler that passes a request to its entry in Config.Handlers, or else to next.
 func (g *Gateway) withHandlers(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.RemoteAddr = g.cfg.Proxies.Client(r)
 		path := r.URL.Path
 		h := g.cfg.Handlers[path]
 		if h == nil && path != "" {

@@ -235,3 +235,6 @@ func (h *Health) FindNode(ctx context.Context, cell uint32) (addr string, leads 
 	}
 	return addr, leads, nil
 }
+
+// IsUp reports whether a cell is this node's own, or is not suspected.
+func (c *Client) IsUp(cell uint32) bool { return cell == c.ID() || !c.Health().isSuspected(cell) }

@@ -293,7 +293,7 @@ func (d *Director) assign(ctx context.Context, session, avoid string) (*wire.Loc
 		if err != nil {
 			return nil, err
 		}
-		d.cfg.times.recordAssignment(was, res)
+		d.cfg.times.recordAssignment(was, true, res)
 		// The session now has an owner, from this command or (STALE_EPOCH, OWNER_VALID)
 		// from an earlier command. After TARGET_STALE the loop chooses again.
 	}

@@ -110,7 +110,7 @@ func (r *run) planAssignments(s *store.Reader, lost []store.Summary) []proposal 
 		if to := p.chooseNextOwner(&lost[i]); to != nil {
 			batch = append(batch, proposal{p.assignCommand(s, &lost[i], to, r.requesterName()), func(res *wire.Result, err error) {
 				if err == nil {
-					r.cfg.times.recordAssignment(lost[i], res)
+					r.cfg.times.recordAssignment(lost[i], false, res)
 				}
 			}})
 		}

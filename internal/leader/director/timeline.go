@@ -30,8 +30,8 @@ type Failover struct {
 	// Suspected is when the suspicion began, PromisesOut when the fence became
 	// possible, and Fenced when the fence committed.
 	Suspected, PromisesOut, Fenced time.Time
-	// Assigned is when the last session with a client got its new owner. Sessions
-	// counts the reassigned sessions with clients.
+	// Assigned is when the last session that was in use got its new owner. Sessions
+	// counts the reassigned sessions that were in use.
 	Assigned time.Time
 	Sessions int
 }
@@ -100,9 +100,10 @@ func (t *timeline) recordFence(worker string, incarnation uint64) {
 	t.update(worker, incarnation, func(f *Failover, now time.Time) { f.Fenced = now })
 }
 
-// recordAssignment records a successful reassignment if the session had a client.
-func (t *timeline) recordAssignment(was store.Summary, res *wire.Result) {
-	if was.Attached == 0 || res.GetCode() != wire.Code_OK || res.GetDuplicate() {
+// recordAssignment records a successful reassignment if the session was in use: it had a client or work, or a caller has
+// requested an owner for it.
+func (t *timeline) recordAssignment(was store.Summary, requested bool, res *wire.Result) {
+	if was.Asleep || was.Attached == 0 && was.DueUS == 0 && !requested || res.GetCode() != wire.Code_OK || res.GetDuplicate() {
 		return
 	}
 	t.update(was.Owner.GetWorker(), was.Owner.GetIncarnation(), func(f *Failover, now time.Time) {

@@ -9,16 +9,24 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // refusal is the same for all causes, so that it reveals nothing about tokens of other roles.
 const refusal = `{"code":"not_authorised","message":"this is no valid token for the dashboard: baton token create NAME --role dashboard"}` + "\n"
 
+// pendingOfTokenMax and pendingMax bound the requests that run or wait at a node, of one token and of all.
+const (
+	pendingOfTokenMax = 24
+	pendingMax        = 128
+)
+
 // RequireToken passes a request to next if its header Authorization has an API token with the role
 // dashboard, and otherwise responds with 401. find returns the token with a hash, or nil, or an error if it cannot
 // tell at present. It is called for each request, also of strangers, so it must only read this node's memory.
-func RequireToken(next http.Handler, find func(hash []byte) (*wire.APIToken, error), log *slog.Logger) http.Handler {
+func RequireToken(next http.Handler, find func(hash []byte) (*wire.APIToken, error), gate *admission.Gate, log *slog.Logger) http.Handler {
+	pending := &admission.Budget{Limits: admission.Limits{Token: admission.Usage{Count: pendingOfTokenMax}, All: admission.Usage{Count: pendingMax}}}
 	warnings := rate.Sometimes{Interval: time.Minute}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		text, presented := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
@@ -28,6 +36,12 @@ func RequireToken(next http.Handler, find func(hash []byte) (*wire.APIToken, err
 				peer.WriteError(w, err)
 				return
 			case token.GetRole() == wire.TokenRole_TOKEN_ROLE_DASHBOARD:
+				caller := gate.Admit(admission.Credentials{Port: admission.Dashboard, Token: token})
+				defer caller.Leave()
+				if err := caller.Reserve(pending, admission.Usage{Count: 1}); err != nil {
+					peer.WriteError(w, err)
+					return
+				}
 				next.ServeHTTP(w, r)
 				return
 			}

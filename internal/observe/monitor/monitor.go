@@ -14,6 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/leader/director"
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/observe/journal"
 	"github.com/baton-cluster/baton/internal/observe/meter"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -72,8 +73,7 @@ type Sources struct {
 		ConnCountsByProtocol() map[string]int
 		AccessDenialCounts() map[wire.Code]uint64
 	}
-	// UserDelay returns for how many seconds the rate limit of users has delayed requests.
-	UserDelay func() uint64
+	Callers func() admission.Stats
 	// Shortfall returns how many sessions spreading has still to move.
 	Shortfall func() int
 	// CellStats describes the work with other cells.

@@ -18,6 +18,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/coder/websocket"
 
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -36,6 +37,7 @@ type Config struct {
 	// Nodes returns the nodes that may own sessions, in a stable order.
 	Nodes func() []Node
 	View  func(func(*store.Reader))
+	Gate  *admission.Gate
 	Log   *slog.Logger
 }
 
@@ -55,19 +57,20 @@ type Pool struct {
 	cancel   context.CancelCauseFunc
 	serving  sync.WaitGroup
 	suspects suspects
-	warned   atomic.Int64 // Unix nanoseconds
+	places   admission.Budget // of connections, including those without a hello
+	warned   atomic.Int64     // Unix nanoseconds
 
 	ok, failed, missed, lost, crashed, postponed atomic.Uint64
 
-	mu       sync.Mutex
-	admitted int           // connections, including those without a hello
-	conns    []*conn       // replaced, never modified
-	added    chan struct{} // closed and replaced when an app connects
+	mu    sync.Mutex
+	conns []*conn       // replaced, never modified
+	added chan struct{} // closed and replaced when an app connects
 }
 
 // NewPool returns a Pool without apps.
 func NewPool(cfg Config) *Pool {
 	p := &Pool{cfg: cfg, added: make(chan struct{})}
+	p.places.Limits = admission.Limits{Token: admission.Usage{Count: ConnsMax}, All: admission.Usage{Count: ConnsMax}}
 	p.ctx, p.cancel = context.WithCancelCause(context.Background())
 	return p
 }
@@ -119,11 +122,15 @@ func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !strings.Contains(r.Header.Get("Sec-WebSocket-Protocol"), Subprotocol):
 		refuse(w, http.StatusBadRequest, wire.Code_BAD_REQUEST, "this is for WebSockets with the subprotocol "+Subprotocol)
 		return
-	case !p.admit():
+	}
+	caller := p.cfg.Gate.Admit(admission.Credentials{Port: admission.App, Token: token})
+	defer caller.Leave()
+	if caller.Reserve(&p.places, admission.Usage{Count: 1}) != nil || !p.beginServing() {
 		refuse(w, http.StatusServiceUnavailable, wire.Code_TOO_MANY, "the node is stopping, or has as many apps as it may")
 		return
 	}
-	defer p.release()
+	defer p.serving.Done()
+	caller.Stay()
 	ws, err := websocket.Accept(w, r, &websocket.AcceptOptions{Subprotocols: []string{Subprotocol}})
 	if err != nil {
 		return // Accept has sent the response
@@ -144,22 +151,15 @@ func refuse(w http.ResponseWriter, status int, code wire.Code, message string) {
 	_ = json.NewEncoder(w).Encode(failure{Code: code.Label(), Message: message})
 }
 
-func (p *Pool) admit() bool {
+// beginServing adds a connection to p.serving, unless the pool is closed.
+func (p *Pool) beginServing() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.admitted == ConnsMax || p.ctx.Err() != nil {
+	if p.ctx.Err() != nil {
 		return false
 	}
-	p.admitted++
 	p.serving.Add(1)
 	return true
-}
-
-func (p *Pool) release() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.admitted--
-	p.serving.Done()
 }
 
 // serve runs a connection, and returns when its goroutines have ended.

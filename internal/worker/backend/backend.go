@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/env/gopool"
+	"github.com/baton-cluster/baton/internal/observe/meter"
 	"github.com/baton-cluster/baton/internal/observe/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
@@ -42,7 +43,7 @@ type Peers interface {
 	SendToOwner(ctx context.Context, owner *wire.Location, req *wire.CallReq) (*wire.CallResp, error)
 }
 
-// Config of a Caller. All fields are required.
+// Config of a Caller. All fields are required but Meter.
 type Config struct {
 	ID     string // the node's id
 	Worker Worker
@@ -50,6 +51,7 @@ type Config struct {
 	Peers  Peers
 	Clock  env.Clock
 	Rand   io.Reader
+	Meter  *meter.Meter
 	Log    *slog.Logger
 }
 
@@ -118,11 +120,12 @@ func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
 
 // SessionOptions describes a new session. It has the fields of server.SessionOptions.
 type SessionOptions struct {
-	ID       string
-	Secret   []byte
-	TTL      time.Duration
-	Shared   bool
-	Identity string
+	ID         string
+	Secret     []byte
+	TTL        time.Duration
+	Shared     bool
+	Disposable bool
+	Identity   string
 }
 
 // OpenSession opens a session, and returns its id and secret.
@@ -130,7 +133,7 @@ func (c *Caller) OpenSession(ctx context.Context, o SessionOptions) (id string, 
 	return c.OpenSessionFor(ctx, o, nil, nil)
 }
 
-// OpenSessionFor is OpenSession for an authorized client, whose quotas, revocations and open token
+// OpenSessionFor is OpenSession for an authorized client or back end, whose quotas, revocations and open token
 // apply. client may be nil. A repeat with the same nonce opens no second session (S10); nil stands for a random nonce.
 func (c *Caller) OpenSessionFor(ctx context.Context, o SessionOptions, client *worker.Admission, nonce []byte) (id string, secret []byte, err error) {
 	random := make([]byte, 2*wire.IDBytes+wire.SecretBytes)
@@ -150,7 +153,7 @@ func (c *Caller) OpenSessionFor(ctx context.Context, o SessionOptions, client *w
 	if o.TTL != 0 && o.TTL < wire.TTLMin {
 		return "", nil, wire.ErrBadTTL
 	}
-	req := &wire.OpenReq{Session: o.ID, Secret: o.Secret, Nonce: nonce, Instance: nonce, TtlUs: uint64(o.TTL.Microseconds()), Shared: o.Shared}
+	req := &wire.OpenReq{Session: o.ID, Secret: o.Secret, Nonce: nonce, Instance: nonce, TtlUs: uint64(o.TTL.Microseconds()), Shared: o.Shared, Disposable: o.Disposable}
 	if err := c.retry(ctx, o.ID, func(ctx context.Context) error {
 		defer func() { req.Again = true }()
 		return c.cfg.Worker.Open(ctx, req, o.Identity, client)

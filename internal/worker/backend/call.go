@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
@@ -20,6 +19,8 @@ const (
 	// alone.
 	requestCallsMax = wire.RepliesMax / 2
 	requestBytesMax = 256 << 10
+	// requestCallsFirst bounds the calls in a session's first request, before it is known how long they take.
+	requestCallsFirst = 4
 	// keptBytesMax is the size of the replies that this node may leave unacknowledged after
 	// its last call to a session. The session stores unacknowledged replies.
 	keptBytesMax = 4 << 10
@@ -30,7 +31,7 @@ const (
 // call is a call that waits for its outcome.
 type call struct {
 	ctx              context.Context
-	incarnation, seq uint64
+	incarnation, seq uint64 // seq is 0 until the call has its turn
 	firstSeq         uint64 // see wire.NodeCall
 	method           string
 	payload          []byte
@@ -38,8 +39,9 @@ type call struct {
 	caller           *wire.ExternalCaller
 
 	// Only the queue's sender uses these until done is closed.
-	sent   bool // an owner may have the call
-	owners ownerCount
+	sent    bool // an owner may have the call
+	owners  ownerCount
+	delayed bool // an attempt has found no owner, or has had no response
 	// life is set once a call without a key may have taken effect. Only that life's deduplication window can tell,
 	// so the call goes to no other life (P3).
 	life wire.Life
@@ -63,20 +65,6 @@ func (o *ownerCount) countBefore(loc *wire.Location) uint32 {
 	return o.earlier
 }
 
-// callQueue holds this node's unanswered calls to one session, by rising seq. One goroutine
-// sends them, with one request in flight. Each request holds the oldest calls, so that they share
-// a commit, and acknowledges all earlier replies.
-type callQueue struct {
-	calls   []*call
-	lastErr error // of the last attempt
-}
-
-// callQueues holds the queues of the sessions that have a sender.
-type callQueues struct {
-	mu sync.Mutex // also guards the queues
-	of map[string]*callQueue
-}
-
 // Call runs a method on a session, once, and returns its reply. The method may be a reserved one.
 // Calls that wait are bounded by the goroutines that make them.
 func (c *Caller) Call(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
@@ -96,6 +84,7 @@ func (c *Caller) call(ctx context.Context, req Request) (Response, error) {
 	payload := bytes.Clone(req.Payload)
 	var firstSeq uint64
 	var lastErr error
+	began := c.cfg.Clock.Now()
 	// A call waits for an app outside the queue, so that it does not block calls that need no app (P9).
 	// After NO_APP its seq can no longer take effect, so it may be queued again with a new seq.
 	for pause := pauseMin; ctx.Err() == nil && c.ctx.Err() == nil; pause = min(2*pause, pauseMax) {
@@ -109,6 +98,9 @@ func (c *Caller) call(ctx context.Context, req Request) (Response, error) {
 		reply, err := c.awaitReply(session, cl)
 		if reply == nil {
 			return Response{}, c.unfinishedError(session, cmp.Or(err, lastErr))
+		}
+		if cl.delayed {
+			c.recordPause(req, began)
 		}
 		result, err := outcome(reply)
 		if reply.GetCode() != wire.Code_NO_APP {
@@ -136,7 +128,7 @@ func (c *Caller) awaitReply(session string, cl *call) (*wire.Reply, error) {
 	return nil, q.lastErr
 }
 
-// enqueue numbers a call and queues it. It starts the session's sender if necessary.
+// enqueue queues a call. It starts the session's sender if necessary.
 func (c *Caller) enqueue(session string, cl *call) *callQueue {
 	c.queues.mu.Lock()
 	defer c.queues.mu.Unlock()
@@ -145,26 +137,19 @@ func (c *Caller) enqueue(session string, cl *call) *callQueue {
 		if c.queues.of == nil {
 			c.queues.of = map[string]*callQueue{}
 		}
-		q = &callQueue{}
+		q = &callQueue{size: requestCallsFirst}
 		c.queues.of[session] = q
 		c.jobs.Go(func() { c.sendQueue(session, q) })
 	}
-	cl.seq = c.seq.Add(1)
-	q.calls = append(q.calls, cl)
+	q.add(cl)
 	return q
-}
-
-func (q *callQueue) remove(cl *call) {
-	if i := slices.Index(q.calls, cl); i >= 0 {
-		q.calls = slices.Delete(q.calls, i, i+1)
-	}
 }
 
 // sendQueue sends a session's calls until none is left.
 func (c *Caller) sendQueue(session string, q *callQueue) {
 	pause, keptBytes := pauseMin, 0
 	for c.ctx.Err() == nil {
-		calls := c.queues.oldestCallsOrRelease(session, q)
+		calls := c.queues.nextCallsOrRelease(session, q, &c.seq)
 		if len(calls) == 0 {
 			break
 		}
@@ -182,36 +167,6 @@ func (c *Caller) sendQueue(session string, q *callQueue) {
 	}
 	if keptBytes > keptBytesMax {
 		c.acknowledge(session)
-	}
-}
-
-// oldestCallsOrRelease returns the calls for the next request. If there are none, it removes
-// the queue, whose sender must then end.
-func (qs *callQueues) oldestCallsOrRelease(session string, q *callQueue) []*call {
-	qs.mu.Lock()
-	defer qs.mu.Unlock()
-	if len(q.calls) == 0 {
-		delete(qs.of, session)
-		return nil
-	}
-	n, size := 1, len(q.calls[0].payload)
-	for ; n < min(len(q.calls), requestCallsMax) && q.calls[n].incarnation == q.calls[0].incarnation; n++ {
-		if size += len(q.calls[n].payload); size > requestBytesMax {
-			break
-		}
-	}
-	return slices.Clone(q.calls[:n])
-}
-
-// finishCalls passes the replies to the first calls. err is the attempt's retryable error, or nil.
-func (qs *callQueues) finishCalls(q *callQueue, calls []*call, replies []*wire.Reply, err error) {
-	qs.mu.Lock()
-	defer qs.mu.Unlock()
-	q.lastErr = err
-	for i, reply := range replies {
-		q.remove(calls[i])
-		calls[i].reply = reply
-		close(calls[i].done)
 	}
 }
 

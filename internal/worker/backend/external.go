@@ -3,8 +3,10 @@ package backend
 import (
 	"context"
 	"slices"
+	"time"
 	"unicode/utf8"
 
+	"github.com/baton-cluster/baton/internal/observe/meter"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -64,4 +66,12 @@ func (r *Request) check(allowed ...string) error {
 		return nil
 	}
 	return CheckMethod(r.Method)
+}
+
+// recordPause records that a caller outside the cluster has had to wait for an owner, as attached clients report it.
+func (c *Caller) recordPause(req Request, began time.Duration) {
+	if req.Caller != nil && c.cfg.Meter != nil {
+		took := min(c.cfg.Clock.Now()-began, meter.PauseMax)
+		c.cfg.Meter.RecordPause(meter.Pause{At: c.cfg.Clock.Wall(), Session: req.Session, Identity: req.Caller.GetGrant().GetIdentity(), Took: took})
+	}
 }

@@ -2,21 +2,59 @@ package locate
 
 import (
 	"context"
+	"crypto/subtle"
 	"sync"
-	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// lookupsMax bounds the sessions that a node looks up in the log within a second.
-const lookupsMax = 100
-
-// lookupCount counts the lookups of the current second.
-type lookupCount struct {
-	mu     sync.Mutex
-	second time.Duration
-	count  int
+// locateCurrent finds a session that the local state machine does not know, knows with another secret than the one with
+// the hash secretHash, or may know in an earlier life. A client that guesses ids or secrets costs no log entry.
+func (r *Router) locateCurrent(ctx context.Context, session string, secretHash []byte) (*wire.Location, error) {
+	if r.cfg.Leader != nil && !fits(r.LocalLocation(session), secretHash) {
+		if _, loc, err := r.cfg.Leader.Peek(ctx, session); err == nil && !fits(loc, secretHash) {
+			return loc, nil
+		}
+	}
+	// The entry also tells this node that the earlier entries are committed.
+	res, err := r.cfg.Propose(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: session}}})
+	if err != nil {
+		return nil, err
+	}
+	if loc := res[0].GetLocation(); loc != nil {
+		return loc, nil
+	}
+	return nil, wire.Errorf(wire.Code_RETRY, "the cluster does not serve yet: retry")
 }
+
+// fits reports whether there is a session, and whether its secret has the given hash unless that is empty.
+func fits(loc *wire.Location, secretHash []byte) bool {
+	return loc.GetFound() && (len(secretHash) == 0 || subtle.ConstantTimeCompare(secretHash, loc.GetSecretHash()) == 1)
+}
+
+// CatchUp returns when the local state machine has all entries that were committed before the call. It waits for a
+// request to the leader that begins after the call, and which concurrent calls share.
+func (r *Router) CatchUp(ctx context.Context) error { return r.join(ctx, &r.catchUps, r.cfg.CatchUp) }
+
+// CatchUpPassively is CatchUp for a caller that will probably be refused. It costs no log entry, but a follower of an
+// idle leader learns of the last commit only after some tenths of a second.
+func (r *Router) CatchUpPassively(ctx context.Context) error {
+	if r.cfg.Leader == nil {
+		return r.CatchUp(ctx)
+	}
+	return r.join(ctx, &r.passiveCatchUps, func(ctx context.Context) error {
+		index, _, err := r.cfg.Leader.Peek(ctx, "")
+		if err != nil {
+			return r.cfg.CatchUp(ctx) // it waits for a leader
+		}
+		if r.cfg.Leader.WaitApplied(ctx, index) != nil {
+			return errNoQuorum
+		}
+		return nil
+	})
+}
+
+var errNoQuorum = wire.Errorf(wire.Code_UNAVAILABLE, "no quorum answered in time: retry, or try another node")
 
 // catchUps lets concurrent callers share one request to the leader.
 type catchUps struct {
@@ -32,41 +70,8 @@ type catchUp struct {
 	err  error
 }
 
-// locateInLog finds a session that the local state machine does not know, or knows with another secret. Each lookup
-// costs a log command, which is too much if clients guess ids or secrets. Beyond lookupsMax, lookups instead
-// wait together until the state machine has caught up.
-func (r *Router) locateInLog(ctx context.Context, session string) (*wire.Location, error) {
-	if r.cfg.CatchUp != nil && r.lookups.countAndCheckLimit(r.cfg.Clock.Now()) {
-		if err := r.CatchUp(ctx); err != nil {
-			return nil, err
-		}
-		return r.LocalLocation(session), nil
-	}
-	res, err := r.cfg.Propose(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: session}}})
-	if err != nil {
-		return nil, err
-	}
-	if loc := res[0].GetLocation(); loc != nil {
-		return loc, nil
-	}
-	return nil, wire.Errorf(wire.Code_RETRY, "the cluster does not serve yet: retry")
-}
-
-// countAndCheckLimit counts a lookup, and reports whether it exceeds lookupsMax.
-func (l *lookupCount) countAndCheckLimit(now time.Duration) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if second := now.Truncate(time.Second); second != l.second {
-		l.second, l.count = second, 0
-	}
-	l.count++
-	return l.count > lookupsMax
-}
-
-// CatchUp returns when the local state machine has all entries that were committed before the call. It waits for a
-// request to the leader that begins after the call, and which concurrent calls share.
-func (r *Router) CatchUp(ctx context.Context) error {
-	l := &r.catchUps
+// join waits for the next catch-up of l, which is a call of run.
+func (r *Router) join(ctx context.Context, l *catchUps, run func(context.Context) error) error {
 	l.mu.Lock()
 	if l.next == nil {
 		l.next = &catchUp{done: make(chan struct{})}
@@ -74,20 +79,19 @@ func (r *Router) CatchUp(ctx context.Context) error {
 	c := l.next
 	if !l.busy {
 		l.busy = true
-		r.cfg.Spawn(r.runCatchUps)
+		r.cfg.Spawn(func() { l.runAll(r.ctx, run) })
 	}
 	l.mu.Unlock()
 	select {
 	case <-c.done:
 		return c.err
 	case <-ctx.Done():
-		return wire.Errorf(wire.Code_UNAVAILABLE, "no quorum answered in time: retry, or try another node")
+		return errNoQuorum
 	}
 }
 
-// runCatchUps runs catch-ups one after the other while callers wait.
-func (r *Router) runCatchUps() {
-	l := &r.catchUps
+// runAll runs catch-ups one after the other while callers wait.
+func (l *catchUps) runAll(ctx context.Context, run func(context.Context) error) {
 	for {
 		l.mu.Lock()
 		c := l.next
@@ -96,8 +100,8 @@ func (r *Router) runCatchUps() {
 		if c == nil {
 			return
 		}
-		ctx, cancel := context.WithTimeout(r.ctx, Timeout)
-		c.err = r.cfg.CatchUp(ctx)
+		ctx, cancel := context.WithTimeout(ctx, Timeout)
+		c.err = run(ctx)
 		cancel()
 		close(c.done)
 	}

@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 )
 
 // TestGuessersWaitTogether: clients that ask for unknown sessions share a catch-up, but not
@@ -40,13 +39,4 @@ func TestGuessersWaitTogether(t *testing.T) {
 			t.Errorf("%d catch-ups for 51 clients", began)
 		}
 	})
-	var l lookupCount
-	for i := range lookupsMax + 1 {
-		if many := l.countAndCheckLimit(time.Second); many != (i == lookupsMax) {
-			t.Errorf("lookup %d in a second is one too many: %v", i, many)
-		}
-	}
-	if l.countAndCheckLimit(2 * time.Second) {
-		t.Error("the next second does not begin again")
-	}
 }

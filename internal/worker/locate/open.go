@@ -47,10 +47,25 @@ func (r *Router) ServeOpen(ctx context.Context, o *wire.OpenSession) (*wire.Resu
 // openHere commits an Open in this cell, and returns when messages from other cells can reach the session (C11).
 func (r *Router) openHere(ctx context.Context, o *wire.OpenSession, forwarded bool) (*wire.Result, error) {
 	res, err := r.proposeOpen(ctx, o, forwarded)
+	if idle := res.GetIdle(); len(idle) > 0 {
+		res, err = r.openInPlaceOf(ctx, o, idle, forwarded)
+	}
 	if version := res.GetRecordVersion(); version != 0 && r.cfg.Cells != nil {
 		r.cfg.Cells.AwaitAnnounced(ctx, version)
 	}
 	return res, err
+}
+
+// openInPlaceOf proposes an Open again that needs the room of idle sessions, and lets it end those that nobody uses.
+func (r *Router) openInPlaceOf(ctx context.Context, o *wire.OpenSession, idle []string, forwarded bool) (_ *wire.Result, err error) {
+	o = proto.CloneOf(o)
+	o.Checked, o.Unused = true, idle
+	if r.cfg.Unused != nil {
+		if o.Unused, err = r.cfg.Unused(ctx, idle); err != nil {
+			return nil, err
+		}
+	}
+	return r.proposeOpen(ctx, o, forwarded)
 }
 
 // proposeOpen gives an Open an owner, and a deadline unless it has its open token's, and proposes it in

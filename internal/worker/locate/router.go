@@ -4,7 +4,6 @@ package locate
 
 import (
 	"context"
-	"crypto/subtle"
 	"io"
 	"time"
 
@@ -27,7 +26,13 @@ type Cells interface {
 	AwaitAnnounced(ctx context.Context, version uint64)
 }
 
-// Config of a Router. All fields are required but Cells, CatchUp and Alive.
+// Leader reads the state of this cell's leader without a log entry. See cluster.Cluster.
+type Leader interface {
+	Peek(ctx context.Context, session string) (index uint64, loc *wire.Location, err error)
+	WaitApplied(ctx context.Context, index uint64) error
+}
+
+// Config of a Router. All fields are required but Cells, CatchUp, Leader, Unused and Alive.
 type Config struct {
 	// Self returns this node's worker, with its current incarnation.
 	Self func() *wire.Owner
@@ -46,9 +51,12 @@ type Config struct {
 	Assign func(ctx context.Context, session string) (*wire.Location, error)
 	// Alive reports whether a node seems alive, if that is known.
 	Alive func(id string) (alive, known bool)
-	Cells Cells
-	Clock env.Clock
-	Rand  io.Reader
+	// Unused returns those of some sessions that no caller uses at any node.
+	Unused func(ctx context.Context, sessions []string) ([]string, error)
+	Leader Leader
+	Cells  Cells
+	Clock  env.Clock
+	Rand   io.Reader
 	// Spawn runs a function on a goroutine for which the Router's creator waits.
 	Spawn func(func())
 }
@@ -56,11 +64,10 @@ type Config struct {
 // Router finds and opens sessions. Errors that concern another cell have the code RETRY, because UNAVAILABLE
 // would make a client avoid this node. It is safe for concurrent use.
 type Router struct {
-	cfg      Config
-	ctx      context.Context // ends when the node stops
-	cache    locationCache
-	lookups  lookupCount
-	catchUps catchUps
+	cfg                       Config
+	ctx                       context.Context // ends when the node stops
+	cache                     locationCache
+	catchUps, passiveCatchUps catchUps
 }
 
 // New returns a Router that works until ctx ends.
@@ -122,7 +129,7 @@ func (r *Router) hasEnded(o *wire.Owner) (ended bool) {
 	return ended
 }
 
-// ServeLocate serves a lookup of another cell's node. It counts towards lookupsMax like a client's.
+// ServeLocate serves a lookup of another cell's node.
 func (r *Router) ServeLocate(ctx context.Context, req *wire.LocateReq) (*wire.LocateResp, error) {
 	if err := r.CheckServing(); err != nil {
 		return nil, err
@@ -138,8 +145,8 @@ func (r *Router) locateHere(ctx context.Context, req *wire.LocateReq) (resp *wir
 		loc = st.Location(id)
 		resp.AttemptEnded = req.GetAttempt() != nil && loc.GetEpoch() >= req.GetEpoch() && !st.IsCurrentAttempt(id, req.GetAttempt())
 	})
-	if req.GetInLog() || !loc.GetFound() || loc.GetEpoch() < req.GetEpoch() || len(hash) > 0 && subtle.ConstantTimeCompare(hash, loc.GetSecretHash()) == 0 {
-		loc, err = r.locateInLog(ctx, id)
+	if req.GetInLog() || !fits(loc, hash) || loc.GetEpoch() < req.GetEpoch() {
+		loc, err = r.locateCurrent(ctx, id, hash)
 	}
 	if req.GetAssign() && loc.GetFound() {
 		loc, err = r.assignByLeader(ctx, id, loc) // this node is only the other cell's contact

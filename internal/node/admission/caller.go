@@ -1,0 +1,72 @@
+package admission
+
+import "golang.org/x/time/rate"
+
+// Caller is one request, stream or connection of a caller. Reserve, Add, Listen and Leave must not run concurrently.
+type Caller struct {
+	Credentials
+	gate     *Gate
+	account  *account
+	limiter  *rate.Limiter // nil: no limit
+	held     []holding
+	listener *listener
+}
+
+// holding is a caller's part of a budget.
+type holding struct {
+	budget *Budget
+	Usage
+}
+
+// Reserve takes u from the caller's share of a budget until the caller leaves. It fails with TOO_MANY if the share is
+// used up, and with OVERLOADED if the budget is.
+func (c *Caller) Reserve(b *Budget, u Usage) error {
+	if err := b.Reserve(c.account.key, u); err != nil {
+		c.gate.refusals[c.account.key.Kind].Add(1)
+		return err
+	}
+	c.hold(b, u)
+	return nil
+}
+
+// Add is Reserve for what cannot be refused any more.
+func (c *Caller) Add(b *Budget, u Usage) {
+	b.add(c.account.key, u)
+	c.hold(b, u)
+}
+
+func (c *Caller) hold(b *Budget, u Usage) {
+	for i := range c.held {
+		if h := &c.held[i]; h.budget == b {
+			h.Usage = h.plus(u)
+			return
+		}
+	}
+	c.held = append(c.held, holding{b, u})
+}
+
+// Leave returns all that the caller holds. The Caller must not be used afterwards.
+func (c *Caller) Leave() {
+	for _, h := range c.held {
+		h.budget.Release(c.account.key, h.Usage)
+	}
+	g := c.gate
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if c.listener != nil {
+		g.listeners.remove(c)
+		g.used.add(c.Session, g.cfg.Clock.Now()) // the listener may be on its way to another node
+	}
+	delete(c.account.lasting, c)
+	c.account.callers--
+}
+
+// Stay records that the caller has an event stream or a connection, so that it is listed until it leaves.
+func (c *Caller) Stay() {
+	c.gate.mu.Lock()
+	defer c.gate.mu.Unlock()
+	if c.account.lasting == nil {
+		c.account.lasting = map[*Caller]struct{}{}
+	}
+	c.account.lasting[c] = struct{}{}
+}

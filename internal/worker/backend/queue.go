@@ -1,0 +1,123 @@
+package backend
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// callQueue holds this node's unanswered calls to one session. One goroutine sends them, with one request in flight.
+// The calls of a request share a commit, and acknowledge all earlier replies.
+//
+// Calls must reach the owner in the order of their seq. So a call gets its seq only when it is about to be sent, and
+// until then the callers take turns (P9).
+type callQueue struct {
+	numbered []*call // by rising seq
+	lanes    []*lane // the next turn is that of the first
+	byCaller map[wire.CallerKey]*lane
+	// size bounds the numbered calls. It shrinks when the owner returns only the first replies, as it does for slow
+	// handlers, so that a new caller waits for few of them.
+	size    int
+	lastErr error // of the last attempt
+}
+
+// lane holds one caller's calls that have no seq yet, the oldest first.
+type lane struct {
+	key   wire.CallerKey
+	calls []*call
+}
+
+func (q *callQueue) add(cl *call) {
+	key := cl.caller.Key()
+	l := q.byCaller[key]
+	if l == nil {
+		if q.byCaller == nil {
+			q.byCaller = map[wire.CallerKey]*lane{}
+		}
+		l = &lane{key: key}
+		q.byCaller[key], q.lanes = l, append(q.lanes, l)
+	}
+	l.calls = append(l.calls, cl)
+}
+
+// remove removes a call, if the queue has it. An empty lane stays until its turn.
+func (q *callQueue) remove(cl *call) {
+	calls := &q.numbered
+	if l := q.byCaller[cl.caller.Key()]; cl.seq == 0 && l != nil {
+		calls = &l.calls
+	}
+	if i := slices.Index(*calls, cl); i >= 0 {
+		*calls = slices.Delete(*calls, i, i+1)
+	}
+}
+
+// number gives seqs to the calls that fill the next request, one from each lane in turn.
+func (q *callQueue) number(seq *atomic.Uint64) {
+	bytes := 0
+	for _, cl := range q.numbered {
+		bytes += len(cl.payload)
+	}
+	for len(q.lanes) > 0 && len(q.numbered) < q.size && bytes < requestBytesMax {
+		l := q.lanes[0]
+		if q.lanes = q.lanes[1:]; len(l.calls) > 0 {
+			cl := l.calls[0]
+			l.calls[0], l.calls = nil, l.calls[1:]
+			cl.seq, bytes = seq.Add(1), bytes+len(cl.payload)
+			q.numbered = append(q.numbered, cl)
+		}
+		if len(l.calls) > 0 {
+			q.lanes = append(q.lanes, l)
+		} else {
+			delete(q.byCaller, l.key)
+		}
+	}
+}
+
+// callQueues holds the queues of the sessions that have a sender.
+type callQueues struct {
+	mu sync.Mutex // also guards the queues
+	of map[string]*callQueue
+}
+
+// nextCallsOrRelease returns the calls for the next request. If there are none, it removes the queue, whose sender must
+// then end.
+func (qs *callQueues) nextCallsOrRelease(session string, q *callQueue, seq *atomic.Uint64) []*call {
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	q.number(seq)
+	calls := q.numbered
+	if len(calls) == 0 {
+		delete(qs.of, session)
+		return nil
+	}
+	n, size := 1, len(calls[0].payload)
+	for ; n < len(calls) && calls[n].incarnation == calls[0].incarnation; n++ {
+		if size += len(calls[n].payload); size > requestBytesMax {
+			break
+		}
+	}
+	return slices.Clone(calls[:n])
+}
+
+// finishCalls passes the replies to the first calls. err is the attempt's retryable error, or nil.
+func (qs *callQueues) finishCalls(q *callQueue, calls []*call, replies []*wire.Reply, err error) {
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	switch q.lastErr = err; {
+	case err != nil:
+		for _, cl := range calls[len(replies):] {
+			cl.delayed = true
+		}
+	case len(replies) < len(calls):
+		q.size = max(len(replies), 1)
+	case len(calls) >= q.size:
+		q.size = min(2*q.size, requestCallsMax)
+	}
+	for i, reply := range replies {
+		q.remove(calls[i])
+		calls[i].reply = reply
+		close(calls[i].done)
+	}
+}

@@ -1,0 +1,41 @@
+package mutants
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// TestCaughtOnEveryPath checks that a rule for all callers is missed on each path to which it applies.
+func TestCaughtOnEveryPath(t *testing.T) {
+	run := os.Getenv(envRun)
+	if run == "" {
+		t.Skip("tests the tests for many minutes: make mutants")
+	}
+	root, err := filepath.Abs("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range All {
+		if m.Scenario == "" || run != "1" && !strings.Contains(","+run+",", ","+m.Name+",") {
+			continue
+		}
+		t.Run(m.Name, func(t *testing.T) {
+			scenario := "TestPaths/" + strings.ReplaceAll(m.Scenario, " ", "_")
+			_, out, err := m.Test(root, t.TempDir(), "test/paths", []string{"BATON_PATHS=1"}, "-v", "-run", scenario+"$")
+			if err != nil {
+				t.Fatal(err)
+			}
+			for client := range strings.FieldsSeq(m.Clients) {
+				count := func(verdict string) int {
+					return len(regexp.MustCompile("--- "+verdict+": "+scenario+"/"+client+",").FindAllString(string(out), -1))
+				}
+				if count("PASS") > 0 || count("FAIL") == 0 {
+					t.Errorf("with the %s client it survives on %d paths, and is caught on %d", client, count("PASS"), count("FAIL"))
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,82 @@
+package paths
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+	"testing"
+
+	"github.com/baton-cluster/baton"
+)
+
+type goClient struct{ *baton.Client }
+
+func dialGo(t *testing.T, c *cluster, l login) client {
+	conn, err := baton.Dial(t.Context(), baton.ClientConfig{Addrs: l.addrs(), PKI: c.PKI, RelayOnly: l.relayed, Credentials: baton.Token(l.credentials)})
+	must(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	return goClient{conn}
+}
+
+func (c goClient) open(ctx context.Context, id string, secret []byte) error {
+	_, err := c.Open(ctx, baton.OpenOptions{ID: id, Secret: secret})
+	return err
+}
+
+func (c goClient) session(id string, secret []byte) session {
+	return &goSession{client: c.Client, id: id, secret: secret}
+}
+
+type goSession struct {
+	client *baton.Client
+	id     string
+	secret []byte
+
+	mu     sync.Mutex
+	member *baton.Session
+}
+
+func (s *goSession) request(ctx context.Context, in input, send func(*baton.Session, []byte) (baton.Reply, error)) (out output, err error) {
+	s.mu.Lock()
+	if s.member == nil {
+		s.member, err = s.client.Resume(ctx, s.id, s.secret)
+	}
+	member := s.member
+	if s.mu.Unlock(); err != nil {
+		return out, err
+	}
+	payload, _ := json.Marshal(in)
+	reply, err := send(member, payload)
+	if err != nil {
+		return out, err
+	}
+	return out, json.Unmarshal(reply.Payload, &out)
+}
+
+func (s *goSession) call(ctx context.Context, method string, in input) (output, error) {
+	return s.request(ctx, in, func(m *baton.Session, payload []byte) (baton.Reply, error) { return m.Call(ctx, method, payload) })
+}
+
+func (s *goSession) query(ctx context.Context, method string, in input) (output, error) {
+	return s.request(ctx, in, func(m *baton.Session, payload []byte) (baton.Reply, error) { return m.Query(ctx, method, payload) })
+}
+
+func (s *goSession) listen(ctx context.Context, deliver func(event)) error {
+	listener, err := s.client.Listen(ctx, s.id, s.secret)
+	if err != nil {
+		return err
+	}
+	listener.OnPush(func(p baton.Push) {
+		if p.Missed > 0 {
+			deliver(event{gap: true})
+		}
+		n, _, _ := counted.Decode(p)
+		deliver(event{n: n})
+	})
+	select {
+	case <-listener.Done():
+		return listener.Err()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

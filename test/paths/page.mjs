@@ -1,0 +1,37 @@
+// The driver of the page's client. It reads a request from each line, and writes lines with the request's id.
+import { createInterface } from 'node:readline'
+import { connect } from '../../sdk/typescript/dist/client.js'
+
+const clients = new Map(), sessions = new Map(), running = new Map()
+const write = message => process.stdout.write(JSON.stringify(message) + '\n')
+
+const operations = {
+  dial: ({ client, nodes, credentials }) => void clients.set(client, connect({ nodes, credentials: credentials || undefined, timeoutMs: 60_000 })),
+  async open({ client, session, name, secret }, signal) {
+    sessions.set(session, clients.get(client).session(name))
+    await sessions.get(session).open({ secret, disposable: false, signal })
+  },
+  resume: ({ client, session, ticket }) => void sessions.set(session, clients.get(client).resume(ticket)),
+  call: ({ session, name, input }, signal) => sessions.get(session).call(name, input, { signal }),
+  query: ({ session, name, input }, signal) => sessions.get(session).query(name, input, { signal }),
+  async listen({ id, session }, signal) {
+    for await (const push of sessions.get(session).pushes({ signal })) write({ id, more: true, gap: push.type === 'gap', value: { n: push.value } })
+    throw Object.assign(new Error('the pushes have ended'), { code: 'session_closed' })
+  },
+  leave: ({ session }) => sessions.get(session).detach(),
+  cancel: ({ request }) => void running.get(request)?.abort(),
+}
+
+async function serve(request) {
+  const { id, operation } = request, controller = new AbortController()
+  running.set(id, controller)
+  try {
+    write({ id, value: await operations[operation](request, controller.signal) })
+  } catch (error) {
+    write({ id, code: typeof error.code === 'string' ? error.code : 'internal', message: error.message })
+  }
+  running.delete(id)
+}
+
+for await (const line of createInterface({ input: process.stdin })) serve(JSON.parse(line))
+process.exit()
