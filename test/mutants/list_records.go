@@ -26,7 +26,7 @@ var records = []Mutant{
 	},
 	{
 		Name: "one-share-for-all", Fault: "all credentials use one share of a session's records", Package: "store", Tests: "TestFullShareRefusesOnlyItsCredential",
-		Edits: []Edit{{"internal/wire/idempotency.go", "binary.BigEndian.Uint64(share[:])&^1 | uint64(kind)", "uint64(kind)"}},
+		Edits: []Edit{{"internal/wire/idempotency.go", "binary.BigEndian.Uint64(hash[:]) &^ (", "uint64(hash[0]&0) &^ ("}},
 	},
 	{
 		Name: "repeat-runs-during-lag", Fault: "an owner whose state machine lags runs the handler of a repeated call", Package: "internal/worker", Tests: "TestRepeatedKeyWhileStateMachineLags",

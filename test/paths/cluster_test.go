@@ -19,7 +19,7 @@ import (
 )
 
 // patience bounds a hang. It is no claim about speed.
-const patience = 90 * time.Second
+const patience = 25 * time.Second
 
 // cluster is real processes. All sessions are in its last cell, at the first node of that cell.
 type cluster struct {
@@ -72,6 +72,7 @@ func startCluster(t *testing.T, all bool) *cluster {
 	c.owner, c.peer = c.Nodes[len(c.Nodes)-localcluster.Size], c.Nodes[len(c.Nodes)-1]
 	c.EnableWeb()
 	c.KeepPlacement()
+	c.SetProfile("wan") // a busy machine must not look like a lost node
 	c.AddFlags("--user-rate", "64KiB", "--trusted-proxies", localcluster.Host, "--log-level", "info")
 	must(t, c.startNodes(ctx))
 	if all {

@@ -62,7 +62,7 @@ func reusedID(p *path) {
 	id, secret := p.room(), secretOf("another")
 	ada := p.join(p.name("ada"), id)
 	f, _ := p.follow(p.join(p.name("max"), id), ada)
-	_, err := ask(p.ctx, p.cluster, func(a *admin.Client) (any, error) { return nil, a.CloseSession(p.ctx, admin.SessionAct{Session: id}) })
+	_, err := ask(p.ctx, p.cluster, func(a *admin.Client) (any, error) { return nil, a.CloseSession(p.ctx, admin.SessionAct{ID: id}) })
 	must(p, err)
 	p.prepare("", baton.OpenOptions{ID: id, Secret: secret, Shared: true})
 	bob := p.dial(p.name("bob")).session(id, secret)
@@ -213,7 +213,7 @@ func (p *path) exceedRate(s session, caller string, other session) {
 		sent := len(results)
 		log, err := os.ReadFile(p.entry().Log)
 		must(p, err)
-		delayed := bytes.Contains(log, []byte(`its requests are delayed" `+caller+" "))
+		delayed := bytes.Contains(log, []byte(" "+caller+" bytes_per_second="))
 		if !delayed && sent == cap(results) {
 			p.Fatalf("%s was not delayed: %v", caller, <-results)
 		}
