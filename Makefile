@@ -179,6 +179,10 @@ sdk: ## build the TypeScript SDK, if Node.js 20 or later is installed
 	@if node -e 'process.exit(process.versions.node.split(".")[0] < 20 ? 1 : 0)' 2>/dev/null; \
 	then cd sdk/typescript && npm install --prefer-offline --no-fund --no-audit --loglevel=error && npm run --silent build; fi
 
+.PHONY: jsclient
+jsclient: sdk ## write the client that nodes serve as /baton.js again, after a change of sdk/typescript; needs Node.js
+	cd sdk/typescript && npm run --silent minify -- --outfile=../../internal/gateway/web/jsclient/baton.mjs
+
 .PHONY: jepsen
 jepsen: sdk ## processes, faults, recorded histories, checkers, for DURATION=60s; flags in JEPSEN="--seed 7 --report r.html --namespaces"
 	cd test/jepsen-lite && $(GO) run . -duration $(DURATION) $(JEPSEN)
@@ -188,17 +192,21 @@ jepsen-cells: sdk ## the same load while a cluster grows to three cells and shri
 	cd test/jepsen-lite && $(GO) run . -cells 3 $(JEPSEN)
 
 .PHONY: test-web
-test-web: build ## Chromium, Firefox and Node.js against three nodes, through moves, drains and kills, also behind nginx; the dashboard; installs what it needs
+test-web: build ## Chromium, Firefox and Node.js against three nodes, through moves, drains and kills; the dashboard; installs what it needs
 	test/web/setup.sh
-	node --test --test-reporter=dot js/test/*.test.mjs
 	node test/web/run.mjs
-	node test/web/events.mjs
 	node test/web/dashboard.mjs
+
+.PHONY: test-proxies
+test-proxies: build ## pages get 10,000 pushes behind nginx, HAProxy, Caddy and Traefik, while nodes and proxies restart and die; installs what it needs
+	test/web/setup.sh chromium
+	test/web/setup-proxies.sh
+	node test/web/proxies.mjs
 
 .PHONY: check-web
 check-web: build ## half a minute of test-web, with the browsers that are installed
 	@if node -e 'process.exit(process.versions.node.split(".")[0] < 20 ? 1 : 0)' 2>/dev/null; \
-	then node --test --test-reporter=dot js/test/*.test.mjs && node test/web/run.mjs short; \
+	then node test/web/run.mjs short; \
 	else echo 'SKIPPED: the tests of the JavaScript client, which need Node.js 20 or later'; fi
 
 .PHONY: test-sdk

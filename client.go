@@ -307,15 +307,12 @@ func (s *Session) Push(ctx context.Context, payload []byte) (Reply, error) {
 	return s.Call(ctx, kv.MethodPush, payload)
 }
 
-// Ticket returns a string that lets a page, or a program in Node.js, resume a session: it passes the
-// ticket to resume or listen of the JavaScript client. nodes are addresses for pages, such as
-// https://node-1.example.com:7400; they may be left out if the page knows some. The ticket
-// gives the same access as the secret: see [NarrowSecret].
-func Ticket(id string, secret []byte, nodes ...string) string {
+// Ticket returns a string that lets a page, or a program in Node.js, use a session: it passes the ticket to resume of
+// the JavaScript client. The ticket gives the same access as the secret: see [NarrowSecret].
+func Ticket(id string, secret []byte) string {
 	b, _ := json.Marshal(struct { // strings and bytes always encode
-		ID     string   `json:"id"`
-		Secret []byte   `json:"secret"`
-		Nodes  []string `json:"nodes,omitempty"`
-	}{id, secret, nodes})
+		ID     string `json:"id"`
+		Secret []byte `json:"secret"`
+	}{id, secret})
 	return base64.StdEncoding.EncodeToString(b)
 }

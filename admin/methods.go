@@ -99,7 +99,6 @@ var (
 var (
 	MethodKeys            = Method[struct{}, KeyRing]{Path: "/v1/keys"}
 	MethodRotateKeys      = Method[KeyRotation, KeyRing]{Path: "/v1/keys/rotate", Leader: true}
-	MethodWebHashes       = Method[struct{}, WebHashes]{Path: "/v1/web-hashes"}
 	MethodCreateOpenToken = Method[OpenTokenRequest, OpenToken]{Path: "/v1/open-tokens/create", Leader: true}
 	MethodAPITokens       = Method[struct{}, []APITokenInfo]{Path: "/v1/tokens"}
 	MethodCreateAPIToken  = Method[APITokenReq, APITokenChange]{Path: "/v1/tokens/create"}

@@ -161,7 +161,6 @@ func TestContract(t *testing.T) {
 	check("ok:b checked:i index:i hashes(node:s index:i hash:s) double_owned:i overlaps:i violations:l", "verify", "--once")
 	check("id:s name:s voter:b leader:b", "raft", "peers")
 	check("generations:l", "keys", "rotate")
-	check("hashes:l", "web", "hashes")
 	if v := check("version:s commit:s feature_level:i wire:i", "version"); v["feature_level"] != status["feature_level"] {
 		t.Errorf("baton version has feature level %v, a new cluster %v", v["feature_level"], status["feature_level"])
 	}

@@ -134,8 +134,8 @@ func (s *startFlags) addApplicationFlags(f *pflag.FlagSet, hasOwn bool) {
 }
 
 func (s *startFlags) addWebFlags(f *pflag.FlagSet) {
-	f.BoolVar(&s.web, "web", false, "serve browsers, the HTTP API and apps on the TCP port with the number of --user-addr, and WebTransport\non --user-addr")
-	f.StringVar(&s.webCert, "web-cert", "", "public certificate for browsers, loaded again when it changes (default: one for development, see baton web hashes)")
+	f.BoolVar(&s.web, "web", false, "serve browsers, the HTTP API and apps on the TCP port with the number of --user-addr")
+	f.StringVar(&s.webCert, "web-cert", "", "public certificate for browsers, loaded again when it changes (default: plain HTTP)")
 	f.StringVar(&s.webKey, "web-key", "", "private key of --web-cert")
 	f.StringSliceVar(&s.webOrigins, "web-origin", nil, "pages that may connect beside those from this node's host, for example https://app.example.com,\nhttps://*.example.com or *")
 	f.StringSliceVar(&s.trustedProxies, "trusted-proxies", nil, "addresses or networks of your proxies, such as 10.0.0.0/8, whose header X-Forwarded-For tells pages apart")

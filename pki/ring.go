@@ -192,13 +192,6 @@ func (r *Ring) Seal() (generation uint64, key []byte) {
 	return g.number, g.seal()
 }
 
-// Web returns the secret from which nodes derive their development certificates for browsers.
-// It is the same on all nodes, and changes when the seal key is rotated.
-func (r *Ring) Web() []byte {
-	_, seal := r.Seal()
-	return deriveKey(seal, "baton web certificates")
-}
-
 // SealOf returns the seal key of a generation, for decryption. ok is false if
 // the ring does not have that key.
 func (r *Ring) SealOf(generation uint64) (key []byte, ok bool) {

@@ -54,7 +54,7 @@ func (w *connWriter) run() {
 	}
 }
 
-// sharedWriter flushes the queues of all connections that have a single stream.
+// sharedWriter flushes the queues of all connections of gateways, which have few streams.
 // It uses at most GOMAXPROCS goroutines, also when a message goes to thousands
 // of connections.
 type sharedWriter struct {

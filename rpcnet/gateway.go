@@ -9,27 +9,12 @@ import (
 // This file supports gateways: packages that carry this package's streams over
 // other transports than baton/1 on QUIC.
 
-// serveOtherProtocol serves a connection if its protocol is in ServerConfig.Other, and
-// reports whether it did.
-func (s *Server) serveOtherProtocol(qc MuxConn, alpn string) bool {
-	serve := s.cfg.Other[alpn]
-	raw, ok := qc.(quicConn)
-	if serve == nil || !ok {
-		return false
-	}
-	defer context.AfterFunc(s.ctx, func() {
-		closeConn(qc)
-	})()
-	serve(raw.Conn)
-	return true
-}
-
 // ServeConn serves the streams of a connection that a gateway has accepted, and
 // returns when the connection has ended. Each stream carries the frames of a
 // baton/1 stream. heartbeat is the interval between heartbeats, or 0 for none.
 // A stream is reset if its client sends nothing for heartbeatsMissed intervals.
 func (s *Server) ServeConn(mc MuxConn, heartbeat time.Duration) {
-	s.serveGateway(mc, heartbeat, s.serveStreams)
+	s.serveGateway(mc, heartbeat, func(c *serverConn) { s.serveStreams(c, &s.shared) })
 }
 
 // ServeStream is ServeConn for a connection with a single stream, which it
@@ -39,7 +24,7 @@ func (s *Server) ServeStream(mc MuxConn, stream MuxStream, heartbeat time.Durati
 		s.addConn(c)
 		defer s.removeConn(c)
 		defer context.AfterFunc(s.ctx, func() { closeConn(mc) })()
-		s.serveStream(s.addStream(c, stream, &s.singles))
+		s.serveStream(s.addStream(c, stream, &s.shared))
 		closeConn(mc)
 	})
 }

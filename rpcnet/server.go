@@ -33,7 +33,7 @@ type Server struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	workers sync.WaitGroup // every goroutine of the server
-	singles sharedWriter   // flushes the connections that have a single stream
+	shared  sharedWriter   // flushes the streams of gateways
 
 	handshakes atomic.Int64
 	throttled  atomic.Int64 // untrusted connections that are being delayed; see throttle.go
@@ -68,7 +68,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 		idle: make(chan struct{}), handshakeRate: tokenBucket{perSecond: float64(cfg.HandshakesPerSecondMax)}, slots: connlimit.HandshakeSlots{Max: cfg.HandshakesWaitingMax},
 	}
 	s.refusalRate.perSecond = refusalsPerSecondMax
-	s.singles.workers = &s.workers
+	s.shared.workers = &s.workers
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.tr = CarrierOf(cfg.Network).Muxer(cfg.Packet, MuxerOptions{
 		ConnContext:         s.admitBeforeHandshake,
@@ -164,14 +164,11 @@ func (s *Server) serveConn(qc MuxConn) {
 	if c.relayed && !s.authorizeRelayOrClose(qc, qc.ConnectionState().TLS) {
 		return
 	}
-	if s.serveOtherProtocol(qc, c.alpn) {
-		return
-	}
-	s.serveStreams(c)
+	s.serveStreams(c, &c.writer)
 }
 
 // serveStreams serves the streams of a connection until it ends.
-func (s *Server) serveStreams(c *serverConn) {
+func (s *Server) serveStreams(c *serverConn, w writer) {
 	s.addConn(c)
 	defer s.removeConn(c)
 	for {
@@ -181,7 +178,7 @@ func (s *Server) serveStreams(c *serverConn) {
 			closeConn(c.qc) // a no-op if the connection is already closed
 			return
 		}
-		st := s.addStream(c, qs, &c.writer)
+		st := s.addStream(c, qs, w)
 		s.workers.Go(func() { s.serveStream(st) })
 	}
 }

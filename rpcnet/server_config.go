@@ -89,11 +89,6 @@ type ServerConfig struct {
 	// connection may relay.
 	Identify func(tls.ConnectionState) (role, name string)
 
-	// Other maps further ALPN protocols (RFC 7301) to their connection handlers.
-	// A handler returns when its connection has ended; Close closes the
-	// connection.
-	Other map[string]func(*quic.Conn)
-
 	// TokenKey encrypts address validation tokens; use the same key on all nodes.
 	// ResetKey is the key for QUIC stateless resets; keep it across restarts. If
 	// nil, they are random.
@@ -185,11 +180,7 @@ func quicServerConfig(c ServerConfig) *quic.Config {
 		MaxConnectionReceiveWindow:     connWindowBytesMax,
 		MaxIncomingStreams:             int64(c.StreamsPerConnMax),
 		Allow0RTT:                      true,
-		// For HTTP/3 and WebTransport. Nodes that serve no browsers offer these
-		// too, so that one node's ticket allows 0-RTT at another.
-		MaxIncomingUniStreams:            uniStreamsMax,
-		EnableDatagrams:                  true,
-		EnableStreamResetPartialDelivery: true,
+		MaxIncomingUniStreams:          -1,
 	}
 }
 
@@ -198,10 +189,6 @@ func quicServerConfig(c ServerConfig) *quic.Config {
 // does not lower it again when the path changes: small packets would keep the
 // connection alive while large packets are lost.
 const packetBytes = 1200
-
-// uniStreamsMax allows HTTP/3's control stream and its two streams for header
-// compression.
-const uniStreamsMax = 3
 
 // In a reconnect storm both ends may be too busy to respond in time, and each
 // connection that times out costs another handshake. So these factors extend

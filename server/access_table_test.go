@@ -20,7 +20,6 @@ import (
 	"github.com/coder/websocket"
 	"github.com/golang-jwt/jwt/v5"
 	"github.com/quic-go/quic-go"
-	"github.com/quic-go/webtransport-go"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton"
@@ -46,7 +45,7 @@ func TestAccessTable(t *testing.T) {
 	if len(rows) != len(holders) {
 		t.Fatalf("the table has %d rows, the test knows %d", len(rows), len(holders))
 	}
-	for name, dial := range map[string]func(*accessCluster, string) opener{"quic": dialQUIC, "websocket": dialWebSocket, "webtransport": dialWebTransport} {
+	for name, dial := range map[string]func(*accessCluster, string) opener{"quic": dialQUIC, "websocket": dialWebSocket} {
 		// The sessions are on the first node, so the second relays.
 		for node, way := range []string{"directly", "through a relay"} {
 			open := dial(a, a.user[node])
@@ -368,25 +367,6 @@ func dialWebSocket(a *accessCluster, addr string) opener {
 			io.ReadWriter
 			io.Closer
 		}{websocket.NetConn(a.ctx, ws, websocket.MessageBinary), closerFunc(ws.CloseNow)}, nil
-	}
-}
-
-func dialWebTransport(a *accessCluster, addr string) opener {
-	d := &webtransport.Transport{
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h3"}},
-		QUICConfig:      &quic.Config{EnableDatagrams: true, EnableStreamResetPartialDelivery: true},
-	}
-	a.t.Cleanup(func() { _ = d.Close() })
-	return func() (io.ReadWriteCloser, error) {
-		_, session, err := d.Dial(a.ctx, "https://"+addr+"/baton", nil)
-		if err != nil {
-			return nil, err
-		}
-		s, err := session.OpenStreamSync(a.ctx)
-		return struct {
-			io.ReadWriter
-			io.Closer
-		}{s, closerFunc(func() error { return session.CloseWithError(0, "") })}, err
 	}
 }
 

@@ -40,7 +40,7 @@ func (n *Node) openOperator(context.Context) error {
 		Local: operator.Local{
 			Ready: n.checkReady, Status: n.localStatus, Debug: n.monitor.DebugBundlePart, Served: n.worker.OwnershipIntervals,
 			Connections: func() []rpcnet.Conn { return n.server.ConnList() }, // the user port opens later
-			WebHashes:   n.WebHashes, Leave: n.leaveAndClose, Kill: n.cfg.OnKill,
+			Leave:       n.leaveAndClose, Kill: n.cfg.OnKill,
 		},
 	})
 	n.dashboard = newDashboard(n.operator, n.cluster.FSM().View, n.gate, n.cfg.Log)

@@ -34,7 +34,7 @@ type AuthRequest struct {
 	// Credentials are the bytes from baton.ClientConfig.Credentials, up to 8 KiB.
 	Credentials []byte
 	// Remote is the client's address, also behind one of [Web].TrustedProxies, and Transport its protocol: baton/1 (QUIC),
-	// webtransport, websocket or http.
+	// websocket or http.
 	Remote, Transport string
 	// Session is the session's id.
 	Session string

@@ -85,8 +85,8 @@ func TestMigrateExample(t *testing.T) {
 
 // TestTicket compares with what the JavaScript client writes.
 func TestTicket(t *testing.T) {
-	const want = "eyJpZCI6InJvb20tNyIsInNlY3JldCI6IkFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE9Iiwibm9kZXMiOlsiaHR0cHM6Ly9hcHAuZXhhbXBsZS5jb20iXX0="
-	if got := baton.Ticket("room-7", make([]byte, 32), "https://app.example.com"); got != want {
+	const want = "eyJpZCI6InJvb20tNyIsInNlY3JldCI6IkFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE9In0="
+	if got := baton.Ticket("room-7", make([]byte, 32)); got != want {
 		t.Error(got)
 	}
 }

@@ -517,7 +517,7 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 		return err
 	}
 	n.server, err = rpcnet.NewServer(rpcnet.ServerConfig{
-		Packet: n.userPort, Network: n.cfg.Network, TLS: n.web.tls(user.Config()), Other: n.web.other(), Clock: n.cfg.Clock, Log: n.cfg.Log,
+		Packet: n.userPort, Network: n.cfg.Network, TLS: user.Config(), Clock: n.cfg.Clock, Log: n.cfg.Log,
 		TokenKey: &token, ResetKey: &reset,
 		Hello: n.hello, ClusterID: n.record.ClusterID, Identify: pki.Identify,
 		Serve: func(st *rpcnet.Stream, first *wire.ClientFrame) {

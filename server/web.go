@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"io/fs"
 	"net"
 	"net/http"
@@ -11,8 +10,6 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
-
-	"github.com/quic-go/quic-go"
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
@@ -23,14 +20,12 @@ import (
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
-// Web configures how a node serves browsers: WebTransport on the user port, and
-// WebSockets and the HTTP API on the TCP port of the same number.
+// Web configures the web port, which serves pages, the HTTP API and apps on the TCP port with the number of the
+// user port.
 type Web struct {
 	// CertFile and KeyFile hold a publicly trusted certificate for the node's
 	// advertised host name. They are reloaded when they change. Without them the
-	// node is in development mode: it serves plain HTTP on the TCP port, and
-	// WebTransport with a certificate that pages pin by its hash
-	// (Node.WebHashes).
+	// port serves plain HTTP/1.1: for development, or behind a proxy that terminates TLS.
 	CertFile, KeyFile string
 	// Origins lists the web origins that may connect, in addition to the node's
 	// own host, for example https://app.example.com, https://*.example.com, or *
@@ -103,32 +98,12 @@ func (n *Node) openWeb(auth *authorizer) (err error) {
 	n.web.gateway, err = web.New(web.Config{
 		CertFile: w.CertFile, KeyFile: w.KeyFile, Origins: w.Origins, Page: w.Page, Host: cmp.Or(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost),
 		Proxies:  proxies,
-		Handlers: map[string]http.Handler{httpapi.Prefix: n.web.api, app.Path: n.apps}, Secret: n.webSecret, Now: n.wall, Log: n.cfg.Log,
+		Handlers: map[string]http.Handler{httpapi.Prefix: n.web.api, app.Path: n.apps}, HasLeader: n.hasLeader, Now: n.wall, Log: n.cfg.Log,
 	})
 	if err != nil {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "%w", err)
 	}
 	return nil
-}
-
-func (n *Node) webSecret() []byte { return n.keys.Ring().Web() }
-
-// WebHashes returns the base64 SHA-256 hashes of the development certificates
-// that all nodes of the cluster use this week and next week. See Web.CertFile.
-func (n *Node) WebHashes() ([]string, error) { return web.CertHashes(n.webSecret(), n.wall()) }
-
-func (w *webPort) tls(base *tls.Config) *tls.Config {
-	if w.gateway == nil {
-		return base
-	}
-	return w.gateway.TLSConfigWithHTTP3(base)
-}
-
-func (w *webPort) other() map[string]func(*quic.Conn) {
-	if w.gateway == nil {
-		return nil
-	}
-	return w.gateway.QUICHandlers()
 }
 
 func (w *webPort) serve(s *rpcnet.Server) error {

@@ -177,3 +177,62 @@ func TestNumbersStartAnewWithTheEpoch(t *testing.T) {
 	h.refuse(wire.Code_NOT_ATTACHED, h.writeCmd("s", "c", 1, 0))
 	h.ok(h.attachCmd("s", "c", 1))
 }
+
+// A guest displaces no client and is not displaced, and the outbox does not wait for it.
+func TestGuests(t *testing.T) {
+	h := newHarness(t)
+	h.open("s", "w1")
+	attachGuest := func(client string, number uint64) {
+		c := h.attachCmd("s", client, number)
+		c.GetAttach().Guest, c.GetAttach().Returns = true, true
+		h.ok(c)
+	}
+	attachGuest("tab 1", 1)
+	attachGuest("tab 2", 2)
+	if h.s.Header("s").Pushes.Held {
+		t.Error("the outbox is held for guests")
+	}
+	h.ok(h.attachCmd("s", "c", 3))
+	h.ok(h.attachCmd("s", "d", 4))
+	attachGuest("tab 1", 5)
+	if r := h.row("s"); len(r.Attachments) != 3 || len(r.Clients) != 3 || h.s.Header("s").IsAttached("c") {
+		t.Fatalf("attachments %v, windows %v", r.Attachments, r.Clients)
+	}
+
+	for seq := uint64(1); seq <= 2; seq++ { // more than fit the outbox
+		c := h.writeCmd("s", "tab 2", seq, seq-1)
+		c.GetWrite().Pushes = make([][]byte, wire.OutboxMax)
+		h.ok(c)
+	}
+	h.ok(h.ackCmd("s", "d", 0, 2*wire.OutboxMax))
+	if n := len(h.row("s").Outbox); n != 0 {
+		t.Errorf("%d pushes wait for guests", n)
+	}
+
+	leave := h.detachCmd("s", 2)
+	leave.GetDetach().Forget = true
+	if h.ok(leave); h.s.Header("s").Window("tab 2") != nil {
+		t.Error("a guest that has left keeps its window")
+	}
+}
+
+// P3: a client's acknowledgement releases its replies, so it can call for ever. A late copy of such a call does not run again.
+func TestReleasedCallDoesNotRunAgain(t *testing.T) {
+	h := newHarness(t)
+	h.open("s", "w1")
+	attach := h.attachCmd("s", "page", 1)
+	attach.GetAttach().Guest = true
+	h.ok(attach)
+	const calls = 4 * wire.RepliesMax
+	for seq := uint64(1); seq <= calls; seq++ {
+		c := h.writeCmd("s", "page", seq, seq-1)
+		c.GetWrite().GetClient().Ack = seq
+		h.ok(c)
+	}
+	h.ok(h.ackCmd("s", "page", calls+1, 0))
+	if kept := h.s.Header("s").Window("page").Replies; kept.Count != 0 {
+		t.Errorf("the session keeps %v", kept)
+	}
+	h.refuse(wire.Code_REPLY_GONE, h.writeCmd("s", "page", 1, 0))
+	h.refuse(wire.Code_REPLY_GONE, h.writeCmd("s", "page", calls, calls-1))
+}

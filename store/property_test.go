@@ -274,7 +274,7 @@ func (g *generator) command() *wire.Command {
 		}}}
 	case "detach":
 		return &wire.Command{Kind: &wire.Command_Detach{Detach: &wire.Detach{
-			Forget: g.number("forget", 3) == 1,
+			Forget:  g.number("forget", 3) == 1,
 			Session: id, Epoch: epoch, Owner: o, Number: r.AttachHigh - min(r.AttachHigh, g.number("number", 1)),
 		}}}
 	case "revoke":

@@ -33,7 +33,6 @@ need hatchling hatchling
 build .goreleaser.yaml
 dist=$PWD/dist
 helm package deploy/helm/baton --version "$RELEASE" --app-version "$RELEASE" --destination "$dist"
-(cd js && npm pack --silent --pack-destination "$dist")
 (cd sdk/typescript && npm install --no-fund --no-audit --no-package-lock --silent && npm pack --silent --pack-destination "$dist")
 (cd sdk/python && hatchling build -d "$dist")
 cd "$dist"

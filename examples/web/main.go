@@ -21,7 +21,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/js"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
 )
@@ -81,7 +80,7 @@ func (c *cluster) run(ctx context.Context) error {
 		return err
 	}
 	http.Handle("GET /", http.FileServerFS(pages))
-	http.Handle("GET /baton.js", http.FileServerFS(js.Files))
+	http.Handle("GET /baton.js", http.RedirectHandler(c.urls()[0]+"/baton.js", http.StatusFound))
 	http.HandleFunc("GET /nodes", func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(c.urls()) })
 	// All visitors may draw. An application with users checks them here.
 	http.HandleFunc("GET /ticket", func(w http.ResponseWriter, _ *http.Request) { _, _ = fmt.Fprint(w, ticket) })

@@ -32,7 +32,7 @@ func registerWhiteboard(mux *server.Mux) {
 		if err := tx.Put(key(n), stroke); err != nil {
 			return nil, err
 		}
-		return nil, tx.Push(fmt.Appendf(nil, `{"n":%d,"stroke":%s}`, n, stroke))
+		return nil, tx.Push(stroke)
 	})
 	mux.HandleRead("board", func(v *server.View, _ []byte) ([]byte, error) {
 		count, _ := v.Get("strokes")
@@ -43,7 +43,7 @@ func registerWhiteboard(mux *server.Mux) {
 			stroke, _ := v.Get(key(i))
 			all = append(all, stroke)
 		}
-		return fmt.Appendf(nil, `{"n":%d,"strokes":[%s]}`, n, bytes.Join(all, []byte(","))), nil
+		return fmt.Appendf(nil, `{"strokes":[%s]}`, bytes.Join(all, []byte(","))), nil
 	})
 }
 
@@ -59,5 +59,5 @@ func (c *cluster) openBoard(ctx context.Context, certs string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return baton.Ticket(s.ID(), baton.NarrowSecret(s.Secret(), baton.PermitCall), c.urls()...), s.Detach(ctx)
+	return baton.Ticket(s.ID(), baton.NarrowSecret(s.Secret(), baton.PermitCall)), s.Detach(ctx)
 }

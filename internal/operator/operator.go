@@ -89,13 +89,12 @@ type Access interface {
 // Local holds the operations that concern only this node.
 type Local struct {
 	// Ready returns NOT_LEADER, with the reason, until the node has finished starting.
-	// Connections, WebHashes and Leave are not called before that.
+	// Connections and Leave are not called before that.
 	Ready       func() error
 	Status      func() LocalStatus
 	Debug       func(context.Context, struct{}) (admin.Debug, error)
 	Served      func() []worker.Served
 	Connections func() []rpcnet.Conn
-	WebHashes   func() ([]string, error)
 	// Leave takes the node out of the cluster, and closes it shortly after it has returned nil.
 	Leave func(context.Context) error
 	// Kill ends the process at once. It is nil if the program does not allow that.

@@ -71,7 +71,6 @@ func (o *Operator) addRoutes() {
 
 	addRoute(o, admin.MethodKeys, asHandler(keys.Describe))
 	addFirstCellRoute(o, admin.MethodRotateKeys, keys.Rotate)
-	addRoute(o, admin.MethodWebHashes, o.webHashes)
 	addRoute(o, admin.MethodCreateOpenToken, whenServing(o, keys.CreateOpenToken))
 	addFirstCellRoute(o, admin.MethodJoinTokens, asHandler(func(context.Context) []admin.JoinTokenInfo { return keys.JoinTokens() }))
 	addFirstCellRoute(o, admin.MethodCreateJoinToken, keys.CreateJoinToken)

@@ -238,8 +238,3 @@ func nonNil[T any](list []T) []T {
 	}
 	return list
 }
-
-func (o *Operator) webHashes(context.Context, struct{}) (admin.WebHashes, error) {
-	hashes, err := o.cfg.Local.WebHashes()
-	return admin.WebHashes{Hashes: hashes}, err
-}

@@ -11,7 +11,7 @@ import (
 func TestClientLinksNoServer(t *testing.T) {
 	t.Chdir(root)
 	banned := []string{
-		"hashicorp/raft", "bbolt", "memberlist", "prometheus", "webtransport", "coder/websocket", "quic-go/http3",
+		"hashicorp/raft", "bbolt", "memberlist", "prometheus", "coder/websocket", "quic-go/http3",
 		module + "/server", module + "/cluster", module + "/store", module + "/migrate", module + "/internal/worker",
 	}
 	for _, pkg := range []string{".", "./admin"} {

@@ -74,9 +74,9 @@ var importTable = map[string]string{
 	"internal/gateway/redis/service":      "cluster/group internal/env internal/net/peer internal/wire store",
 	"cluster":                             "cluster/group internal/database store/table internal/gateway/redis/service internal/raft/raftlog internal/raft/transport fsm internal/env internal/raft/lease internal/wire rpcnet internal/net/peer store",
 	"":                                    "internal/client internal/wire/codec internal/wire/topic internal/env internal/wire/kv internal/wire pki",
-	"internal/gateway/web":                "internal/node/admission internal/net/httphost internal/net/httppace internal/env/livefile js rpcnet",
+	"internal/gateway/web":                "internal/node/admission internal/net/httphost internal/net/httppace internal/env/livefile internal/gateway/web/jsclient rpcnet",
 	"internal/gateway/httpapi":            "internal/node/admission internal/worker/backend internal/leader/cells internal/net/peer internal/wire/kv internal/wire/topic internal/observe/tracing internal/wire internal/worker store",
-	"js":                                  "",
+	"internal/gateway/web/jsclient":       "",
 	"admin":                               "internal/env internal/net/peer internal/wire pki rpcnet",
 	"internal/observe/dashboard":          "internal/node/admission admin internal/net/httppace internal/net/peer internal/wire",
 	"internal/node/admission":             "internal/env internal/wire store",
@@ -97,7 +97,7 @@ var importTable = map[string]string{
 	"internal/leader/autobackup":          "admin internal/env server/backup internal/wire",
 	"server/auth":                         "internal/env/livefile internal/wire server",
 	"internal/lab/checker":                "admin",
-	"internal/lab/localcluster":           "admin internal/lab/pages internal/net/httphost js pki",
+	"internal/lab/localcluster":           "admin internal/lab/pages internal/net/httphost internal/gateway/web/jsclient pki",
 	"internal/lab/pages":                  "",
 	"internal/lab/workload":               "internal/lab/checker internal/lab/localcluster",
 	"cmd/baton":                           "cli internal/lab/commands",
@@ -107,7 +107,7 @@ var importTable = map[string]string{
 	"internal/lab/demo":                   "admin internal/lab/checker internal/lab/localcluster internal/lab/workload",
 	"cli":                                 "admin internal/observe/dashboard internal/lab/cliext server/auth internal/lab/checker internal/lab/localcluster internal/lab/workload internal/gateway/redis internal/net/httphost internal/env/livefile internal/env/steady internal/node/supervise pki server server/backup server/backup/s3",
 	"examples/tour":                       "admin cli internal/lab/checker internal/lab/localcluster internal/wire migrate store",
-	"examples":                            "cli js pki server",
+	"examples":                            "cli pki server",
 }
 
 // thirdParty lists packages outside of this module that a package must not import.

@@ -69,8 +69,8 @@ func buildBoth(t *testing.T) (release, next, src string) {
 	release, next, src = filepath.Join(dir, "release"), filepath.Join(dir, "next"), filepath.Join(dir, "src")
 	run(t, root, "git", "archive", "--prefix", "src/", "-o", filepath.Join(dir, "src.tar"), lastRelease(t))
 	run(t, dir, "tar", "xf", "src.tar")
-	must(t, os.CopyFS(filepath.Join(src, "js"), os.DirFS("testdata")))
-	must(t, os.Rename(filepath.Join(src, "js", "client.go"), filepath.Join(src, "cmd", "client.go")))
+	must(t, os.CopyFS(filepath.Join(src, "clients"), os.DirFS("testdata")))
+	must(t, os.Rename(filepath.Join(src, "clients", "client.go"), filepath.Join(src, "cmd", "client.go")))
 	run(t, src, "go", "build", "-trimpath", "-o", release, "./cmd/node")
 	run(t, src, "go", "build", "-trimpath", "-o", "client", "cmd/client.go")
 	run(t, root, "go", "build", "-trimpath", "-tags", "baton_nextlevel", "-o", next, "./cmd/node")
@@ -241,7 +241,7 @@ func TestUpgradeAndGrow(t *testing.T) {
 	prefixes := []string{"keyed-", "go-"}
 	c.startOldClient(load, filepath.Join(src, "client"), append([]string{c.PKI}, c.UserAddrs(1)...)...)
 	if exec.Command("node", "--experimental-websocket", "-e", "WebSocket").Run() == nil {
-		c.startOldClient(load, "node", append([]string{"--experimental-websocket", filepath.Join(src, "js", "client.mjs")}, c.WebURLs()...)...)
+		c.startOldClient(load, "node", append([]string{"--experimental-websocket", filepath.Join(src, "clients", "client.mjs")}, c.WebURLs()...)...)
 		prefixes = append(prefixes, "js-")
 	} else {
 		t.Log("without the JavaScript client: found no Node.js with WebSocket")

@@ -1,9 +1,9 @@
 // The clients of the tests: pages in Chromium and Firefox, and Node.js.
 import { accessSync, constants } from 'node:fs'
 import { delimiter, join } from 'node:path'
-import * as baton from '../../js/baton.js'
-import * as kv from '../../js/kv.js'
-import * as load from './load.js'
+import * as baton from './baton.mjs'
+
+const load = await import('./load.js') // it needs the WebSocket of baton.mjs
 
 const programs = { chromium: ['chromium', 'chromium-browser', 'google-chrome'], firefox: ['firefox-esr', 'firefox'] }
 
@@ -37,7 +37,7 @@ export async function launch(name, ...args) {
 
 /** A client in a page. Its name is that of the browser. */
 export class Page {
-  constructor(browser, transport) { Object.assign(this, { browser, transport, name: browser.name }) }
+  constructor(browser) { Object.assign(this, { browser, name: browser.name }) }
 
   /** Opens a session in a new page, as users of a cluster with credentials do. */
   async start(cluster, origin) {
@@ -50,24 +50,24 @@ export class Page {
     const credentials = await this.cluster.baton('open-token', this.id)
     await this.page.goto(this.origin)
     // The client comes from a node, and connects to that node without being given any.
-    await this.page.evaluate(async (node, options, ticket) => {
-      Object.assign(window, { baton: await import(node + '/baton.js'), kv: await import(node + '/kv.js'), load: await import('/load.js') })
-      window.run = await load.start(baton, kv, undefined, options, ticket)
-    }, this.cluster.urls()[0], { id: this.id, credentials, transport: this.transport }, ticket)
+    await this.page.evaluate(async (node, credentials, id, ticket) => {
+      Object.assign(window, { baton: await import(node + '/baton.js'), load: await import('/load.js') })
+      window.run = await load.start(baton, { credentials }, id, ticket)
+    }, this.cluster.urls()[0], credentials, this.id, ticket)
   }
 
   report(reset) { return this.page.evaluate(reset => load.report(run, reset), !!reset) }
 
   /** Ends the load, and returns its last report. */
   async stop() {
-    const last = await this.page.evaluate(() => load.stop(run, kv))
+    const last = await this.page.evaluate(() => load.stop(run))
     await this.page.close()
     return last
   }
 
   /** Returns the error of a client without credentials. */
   stranger() {
-    return this.page.evaluate(transport => baton.open(undefined, { transport }).then(() => 'none', e => e.code), this.transport)
+    return this.page.evaluate(() => baton.connect().open().then(() => 'none', e => e.code))
   }
 
   /** Freezes the page, as Chromium does with one that was long in the background. */
@@ -85,23 +85,13 @@ export class Page {
   }
 }
 
-/** Returns a WebSocket for Node.js before version 22: Puppeteer's, which throws errors that have no listener. */
-export async function olderWebSocket() {
-  const { WebSocket } = await import('ws')
-  return class extends WebSocket {
-    constructor(...args) { super(...args).on('error', () => {}) }
-  }
-}
-
 /** A client in this process. */
 export class Local {
   name = 'Node.js ' + process.versions.node
-  transport = 'websocket'
   async start(cluster) {
-    globalThis.WebSocket ??= await olderWebSocket()
     const id = 'node-' + crypto.randomUUID()
-    this.run = await load.start(baton, kv, cluster.urls(), { id, credentials: await cluster.baton('open-token', id) })
+    this.run = await load.start(baton, { nodes: cluster.urls(), credentials: await cluster.baton('open-token', id) }, id)
   }
   report(reset) { return load.report(this.run, reset) }
-  stop() { return load.stop(this.run, kv) }
+  stop() { return load.stop(this.run) }
 }

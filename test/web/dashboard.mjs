@@ -4,7 +4,6 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { duration } from '../../internal/observe/dashboard/page/format.js'
-import * as kv from '../../js/kv.js'
 import { launch } from './clients.mjs'
 import { Shop } from './shop.mjs'
 import { say } from './watch.mjs'
@@ -84,7 +83,7 @@ const tests = {
   },
 
   async 'a session shows its keys, clients, alarms and tasks, but no values'() {
-    await (await shop.attach('cart:ada', 'ada')).call('checkout', '"order-7"')
+    await (await shop.attach('cart:ada', 'ada')).call('checkout', 'order-7')
     await search('cart:ada')
     await see('#list', /cart:ada/)
     await page.locator('#list a').click()
@@ -100,7 +99,7 @@ const tests = {
 
   async 'hostile names stay text'() {
     const markup = '"><img src=x onerror=hacked=1><script>hacked=1</script>', id = `${markup}#?&id=../%00+`
-    await kv.put(await shop.attach(id, markup), markup + '\u202e\n', markup)
+    await (await shop.attach(id, markup)).put(markup + '\u202e\n', markup)
     assert.equal(await shop.call(id, encodeURIComponent(markup)), 404)
     await open('#sessions')
     await search(markup)

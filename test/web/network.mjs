@@ -1,4 +1,5 @@
-// A network between pages and nodes, which forwards UDP and TCP as long as it is told to.
+// A network between pages and nodes, which can lose its TCP connections. It also forwards UDP, because nodes relay to each
+// other's advertised addresses.
 import { createSocket } from 'node:dgram'
 import { connect, createServer } from 'node:net'
 import { freePort } from './cluster.mjs'
@@ -6,7 +7,6 @@ import { freePort } from './cluster.mjs'
 const host = '127.0.0.1'
 
 export class Network {
-  udp = true
   #age = 0
 
   /** Silences all connections, as if the client had a new address: their packets are lost. New connections work. */
@@ -36,9 +36,9 @@ export class Network {
     const near = createSocket('udp4').bind(port, host), clients = new Map()
     near.on('message', (b, from) => {
       if (!clients.has(from.port)) {
-        const far = createSocket('udp4'), age = this.#age
-        far.on('message', b => this.udp && age === this.#age && near.send(b, from.port, from.address))
-        clients.set(from.port, b => this.udp && age === this.#age && far.send(b, to, host))
+        const far = createSocket('udp4')
+        far.on('message', b => near.send(b, from.port, from.address))
+        clients.set(from.port, b => far.send(b, to, host))
       }
       clients.get(from.port)(b)
     })

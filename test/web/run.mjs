@@ -14,7 +14,7 @@ import { calling, gap, ms, say, silent, table } from './watch.mjs'
 
 const short = process.argv[2] === 'short'
 const pauses = [] // of all moves
-const moves = Number(process.env.MOVES ?? (short ? 5 : 50)), kills = short ? 1 : 3
+const moves = Number(process.env.MOVES ?? (short ? 5 : 50)), kills = Number(process.env.KILLS ?? (short ? 1 : 3))
 
 /** Moves a client's session from node to node, and returns how long it had no reply, each time. */
 async function move(cluster, c) {
@@ -44,29 +44,32 @@ async function journey(cluster, c, origin) {
     await cluster.baton('undrain', node)
   })
   const restarted = short ? [] : [await gap([c], async () => { for (const n of cluster.nodes) await cluster.restart(n.name, 'SIGTERM') })]
-  const killed = []
-  while (killed.length < kills) killed.push(await gap([c], async () => cluster.restart((await c.report()).node, 'SIGKILL')))
+  const killed = [], cutOff = [], nodeAt = port => cluster.nodes.find(n => n.port === port).name
+  while (killed.length < kills) {
+    killed.push(await gap([c], async () => cluster.restart((await c.report()).node, 'SIGKILL')))
+    cutOff.push(await gap([c], async () => cluster.restart(nodeAt((await c.report()).port), 'SIGKILL')))
+  }
   const { last, wrong } = await c.stop()
-  if (wrong.length) throw new Error(`${c.name}, ${c.transport}:\n${wrong.join('\n')}`)
-  return [c.name, c.transport, ms(moved[moved.length >> 1]), ms(moved.at(-1)), ms(drained), restarted.map(ms).join(), killed.map(ms).join(' '), last, wrong.length]
+  if (wrong.length) throw new Error(`${c.name}:\n${wrong.join('\n')}`)
+  return [c.name, ms(moved[moved.length >> 1]), ms(moved.at(-1)), ms(drained), restarted.map(ms).join(), killed.map(ms).join(' '), cutOff.map(ms).join(' '), last, wrong.length]
 }
 
 async function test(browsers, cluster, origin) {
-  const transports = ['websocket', 'webtransport'], all = Object.values(browsers)
-  const sleeper = browsers.chromium && new Page(browsers.chromium, 'webtransport')
+  const all = Object.values(browsers)
+  const sleeper = browsers.chromium && new Page(browsers.chromium)
   await sleeper?.start(cluster, origin)
   await sleeper?.freeze('frozen')
   const frozen = performance.now(), lines = []
-  for (const c of [new Local(), ...all.flatMap(b => transports.map(t => new Page(b, t)))]) {
+  for (const c of [new Local(), ...all.map(b => new Page(b))]) {
     lines.push(await journey(cluster, c, origin))
-    say(c.name, c.transport)
+    say(c.name)
   }
   console.log(`
 One client at a time calls, and calls again as soon as it has the reply. Meanwhile its session
-is moved ${moves} times, and its node is drained${short ? '' : ', restarted'} and killed (SIGKILL${short ? '' : ', three times'}).
+is moved ${moves} times, its owner is drained${short ? '' : ', restarted'} and killed (SIGKILL), and so is the node with its WebSocket.
 The table has the longest time without a reply, in ms.
 `)
-  table(['client', 'transport', 'a move: median', 'longest', 'drain', 'restarts', 'kills', 'calls', 'lost, doubled or failed'], lines)
+  table(['client', 'a move: median', 'longest', 'drain', 'restarts', 'kills of the owner', "of the page's node", 'calls', 'lost, doubled or failed'], lines)
   pauses.sort((a, b) => a - b)
   say(`the p99 of all ${pauses.length} moves is ${ms(pauses[Math.ceil(pauses.length * 0.99) - 1])} ms`)
   if (sleeper) {

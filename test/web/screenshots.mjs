@@ -16,8 +16,8 @@ async function repeat(perSecond, fn) {
 
 for (const user of ['ada', 'grace', 'edsger']) {
   const client = await shop.attach(`cart:${user}`, user)
-  await client.call('checkout', '"order-1843"')
-  repeat(user === 'grace' ? 25 : 4, () => client.call('add', '"tea"'))
+  await client.call('checkout', 'order-1843')
+  repeat(user === 'grace' ? 25 : 4, () => client.call('add', 'tea'))
 }
 repeat(40, () => shop.call(anyCart(), 'add', 'tea'))
 repeat(5, () => shop.call(anyCart(), 'redeem', Math.random() < 0.9 ? 'valid' : 'expired'))

@@ -1,12 +1,11 @@
 #!/bin/sh
 # Installs what the tests in browsers need, if it is missing: the library that drives
-# browsers, and Debian's Chromium, Firefox and nginx, or the packages that are named.
+# browsers, and Debian's Chromium and Firefox, or the packages that are named.
 set -e
 cd "$(dirname "$0")"
 [ -d node_modules/puppeteer-core ] || npm install --no-fund --no-audit --loglevel=error
-PATH=$PATH:/usr/sbin
 missing=
-for p in ${*:-chromium firefox-esr nginx}; do command -v "$p" >/dev/null || missing="$missing $p"; done
+for p in ${*:-chromium firefox-esr}; do command -v "$p" >/dev/null || missing="$missing $p"; done
 [ "$missing" ] || exit 0
 sudo=; [ "$(id -u)" = 0 ] || sudo=sudo
 $sudo apt-get update -qq

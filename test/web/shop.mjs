@@ -1,8 +1,7 @@
 // A small shop for the tests and screenshots of the dashboard: three nodes, and an app that uses the
 // app protocol directly.
 import { WebSocket } from 'ws'
-import * as baton from '../../js/baton.js'
-import { olderWebSocket } from './clients.mjs'
+import { connect } from './baton.mjs'
 import { Cluster } from './cluster.mjs'
 import { sleep } from './watch.mjs'
 
@@ -33,7 +32,6 @@ function serve(url, token) {
 
 export class Shop {
   static async start() {
-    globalThis.WebSocket ??= await olderWebSocket()
     const shop = new Shop(), cluster = shop.cluster = await Cluster.start(3, { args: ['--handler-timeout', '2s'] })
     shop.backendToken = await cluster.baton('token', 'create', 'backend')
     shop.dashboardToken = await cluster.baton('token', 'create', 'team', '--role', 'dashboard')
@@ -55,7 +53,9 @@ export class Shop {
 
   /** Opens a session, and returns its attached client. */
   async attach(id, identity) {
-    return baton.open(this.cluster.urls(), { id, credentials: await this.cluster.baton('open-token', id, '--identity', identity) })
+    const session = connect({ nodes: this.cluster.urls(), credentials: await this.cluster.baton('open-token', id, '--identity', identity) }).session(id)
+    await session.open()
+    return session
   }
 
   /** Moves a session to the leader, kills the leader and starts it again. It returns the node's name. */

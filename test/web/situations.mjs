@@ -14,8 +14,8 @@ const seconds = n => (n / 1000).toFixed(1) + ' s'
 
 /** Tries all situations, and prints what pages noticed. */
 export async function situations(browsers, cluster, origin, short) {
-  const open = async (cluster, transports) => {
-    const pages = Object.values(browsers).flatMap(b => transports.map(t => new Page(b, t)))
+  const open = async cluster => {
+    const pages = Object.values(browsers).map(b => new Page(b))
     for (const p of pages) await p.start(cluster, origin)
     await calling(pages)
     return pages
@@ -26,10 +26,10 @@ export async function situations(browsers, cluster, origin, short) {
   }
   const without = async (what, pages, act) => tried(what, `continues; no reply for ${seconds(await gap(pages, act))}`)
 
-  const pages = await open(cluster, ['websocket', 'webtransport'])
+  const pages = await open(cluster)
   for (const p of pages) {
     const refusal = await p.stranger()
-    if (refusal !== 'not_authorised') throw new Error(`${p.name}, ${p.transport}: without credentials a page got ${refusal}`)
+    if (refusal !== 'not_authorised') throw new Error(`${p.name}: without credentials a page got ${refusal}`)
   }
   tried('no credentials', 'not_authorised')
   await reload(pages)
@@ -38,7 +38,7 @@ export async function situations(browsers, cluster, origin, short) {
     const hidden = await hide(browsers, pages)
     await without('a hidden tab, whose node is killed', hidden, async () => cluster.restart((await hidden[0].report()).node, 'SIGKILL'))
     for (const p of pages) await p.stop()
-    await networks(open, tried, without)
+    await networks(open, without)
     if (browsers.chromium) {
       await proxied(cluster, origin, without)
       tried('an expired certificate', await expired(origin))
@@ -65,8 +65,8 @@ async function hide(browsers, pages) {
   return hidden
 }
 
-async function stopNode(cluster, pages) {
-  const node = cluster.node((await pages[0].report()).node)
+async function stopNode(cluster, pages, isVictim) {
+  const report = await pages[0].report(), node = cluster.nodes.find(n => isVictim(n, report))
   node.proc.kill('SIGSTOP')
   await calling(pages)
   node.proc.kill('SIGCONT')
@@ -74,15 +74,13 @@ async function stopNode(cluster, pages) {
 }
 
 /** Changes the network between pages and nodes. */
-async function networks(open, tried, without) {
+async function networks(open, without) {
   const network = new Network(), cluster = await Cluster.start(3, { network, args: [] })
-  // These choose the transport: WebTransport in Chromium, a WebSocket in Firefox.
-  const pages = await open(cluster, [undefined])
+  const pages = await open(cluster)
   await without('another network address', pages, () => network.changeAddress())
-  await without('a node that is stopped (SIGSTOP)', pages, () => stopNode(cluster, pages))
-  await without('UDP is blocked from now on', pages, () => { network.udp = false })
-  for (const p of [...pages, ...await open(cluster, [undefined])]) await p.stop()
-  tried('a new page, while UDP is blocked', 'opens')
+  await without('an owner that is stopped (SIGSTOP)', pages, () => stopNode(cluster, pages, (n, report) => n.name === report.node))
+  await without("the page's node is stopped", pages, () => stopNode(cluster, pages, (n, report) => n.port === report.port))
+  for (const p of pages) await p.stop()
   await cluster.stop()
 }
 
@@ -105,7 +103,7 @@ async function proxied(cluster, origin, without) {
     }
   })
   await new Promise(done => proxy.listen(0, '127.0.0.1', done))
-  const browser = await trusting(pair + '.crt'), page = new Page(browser, 'websocket')
+  const browser = await trusting(pair + '.crt'), page = new Page(browser)
   const seen = Object.assign(Object.create(cluster), { urls: () => ['https://localhost:' + proxy.address().port] })
   await page.start(seen, origin)
   await calling([page])
@@ -127,7 +125,7 @@ async function expired(origin) {
   cluster.args = ['--web-cert', web + '.crt', '--web-key', web + '.key']
   await cluster.restart('n1', 'SIGTERM')
   cluster.urls = () => ['https://127.0.0.1:' + cluster.nodes[0].port]
-  const page = new Page(browser, 'websocket')
+  const page = new Page(browser)
   await page.start(cluster, origin)
   await calling([page])
 

@@ -15,7 +15,7 @@ export async function calling(clients) {
     await sleep(20)
     const now = await Promise.all(clients.map(c => c.report()))
     for (const [i, r] of now.entries()) if (r.wrong.length) throw new Error(`${clients[i].name}:\n${r.wrong.join('\n')}`)
-    silent.splice(0, Infinity, ...now.flatMap((r, i) => r.calls > before[i].calls + 10 ? [] : `${clients[i].name}, ${clients[i].transport}, ${r.is} on ${r.node} ${r.error}`))
+    silent.splice(0, Infinity, ...now.flatMap((r, i) => r.calls > before[i].calls + 10 ? [] : `${clients[i].name}, ${r.is} on ${r.node} ${r.error}`))
     if (!silent.length) return now
   }
 }

@@ -1,4 +1,4 @@
-import { connect } from './client.js' // a copy of baton-sdk/client
+import { connect } from '/baton.js'
 
 const $ = id => document.getElementById(id)
 const report = e => { $('state').textContent = e.message }

@@ -1,11 +1,15 @@
-import { open, resume } from '/baton.js'
-import { call, decodePush, query } from '/typed.js'
+import { connect } from '/baton.js'
 
 const $ = id => document.getElementById(id)
 const report = e => { $('state').textContent = e.message }
 
 // The ticket takes the chat up again after a reload.
-const session = await resume(location.origin, sessionStorage.chat).catch(() => open(location.origin))
+async function openChat() {
+  const client = connect(), again = sessionStorage.chat && client.resume(sessionStorage.chat)
+  return again && await again.attach().then(() => true, e => e.retryable) ? again : client.open()
+}
+
+const session = await openChat()
 sessionStorage.chat = session.ticket
 session.onstate = s => { $('state').textContent = s.is === 'live' ? `on ${s.node}` : s.is }
 session.onstate(session.state)
@@ -15,13 +19,16 @@ const known = [] // the messages, by number
 let first // the number of the first message that is shown
 let answer = { key: '', tokens: [] } // the tokens that were pushed for the latest answer, by index
 
+// Shows the chat, and returns the position of the last push that it includes.
 async function look() {
-  chat = await query(session, 'look')
+  const { value, lastPush } = await session.snapshot('look')
+  chat = value
   showMessages(chat.messages, chat.last)
   $('ask').disabled = chat.status !== ''
   $('stop').disabled = chat.status !== 'answering'
   $('approval').hidden = chat.status !== 'approval'
   showDraft()
+  return lastPush
 }
 
 // Adds messages that end with the number last, and shows the end of the chat as far back as it is known.
@@ -47,23 +54,22 @@ function showDraft() {
 
 $('form').onsubmit = e => {
   e.preventDefault()
-  call(session, 'ask', $('question').value).then(() => { $('question').value = '' }, report)
+  session.call('ask', $('question').value).then(() => { $('question').value = '' }, report)
 }
 $('earlier').onclick = () => {
   const last = first - 1
-  query(session, 'earlier', first).then(messages => showMessages(messages, last), report)
+  session.query('earlier', first).then(messages => showMessages(messages, last), report)
 }
-$('stop').onclick = () => call(session, 'stop').catch(report)
-$('approve').onclick = () => call(session, 'decide', true).catch(report)
-$('decline').onclick = () => call(session, 'decide', false).catch(report)
+$('stop').onclick = () => session.call('stop').catch(report)
+$('approve').onclick = () => session.call('decide', true).catch(report)
+$('decline').onclick = () => session.call('decide', false).catch(report)
 
-await look()
-for await (const push of session) {
-  const { topic, value: output } = decodePush(push)
+for await (const { type, topic, value: output } of session.pushes({ after: await look() })) {
+  if (type === 'gap') answer = { key: '', tokens: [] }
   if (topic === 'answer') {
-    if (output.key !== answer.key || push.missed) answer = { key: output.key, tokens: [] }
+    if (output.key !== answer.key) answer = { key: output.key, tokens: [] }
     answer.tokens.length = output.index // discards the tokens that a crashed attempt wrote after its checkpoint
     if (!output.discard) answer.tokens.push(output.value)
   }
-  if (topic === 'changed' || push.missed || !showDraft()) await look().catch(report)
+  if (topic === 'changed' || type === 'gap' || !showDraft()) await look().catch(report)
 }

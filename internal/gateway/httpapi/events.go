@@ -62,6 +62,9 @@ func (e *eventWriter) writePosition(id wire.PushCursor) {
 	fmt.Fprintf(e, "id: %v\nevent: position\ndata: {}\n\n", id)
 }
 
+// writeHeartbeat sends an event rather than a comment, so that the user of an EventSource can notice a dead stream.
+func (e *eventWriter) writeHeartbeat() { e.writeString("event: heartbeat\ndata: {}\n\n") }
+
 // writeComment writes a line that clients ignore. No blank line follows it: in a stream without an
 // id, that would make some clients forget their last event id.
 func (e *eventWriter) writeComment(text string) { e.writeString(": " + text + "\n") }

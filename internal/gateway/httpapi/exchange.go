@@ -221,13 +221,25 @@ func (x *exchange) readBody(bytesMax int, reserve func(admission.Usage) error) e
 		case len(x.body) > bytesMax:
 			return bodyTooLargeError(bytesMax)
 		case errors.Is(err, io.EOF):
-			return checkJSON(x.body)
+			return x.checkBody()
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			return wire.Errorf(wire.Code_REQUEST_TIMEOUT, "the body did not arrive within %v", x.api.limits.bodyTime)
 		case err != nil:
 			return wire.Errorf(wire.Code_BAD_REQUEST, "cannot read the body: %v", err)
 		}
 	}
+}
+
+// isRaw reports whether the request is a call or query whose input and reply are bytes rather than JSON.
+func (x *exchange) isRaw() bool {
+	return (x.route.label == "call" || x.route.label == "query") && x.r.Header.Get("Content-Type") == typeBytes[0]
+}
+
+func (x *exchange) checkBody() error {
+	if x.isRaw() {
+		return nil
+	}
+	return checkJSON(x.body)
 }
 
 // checkJSON returns BAD_PAYLOAD unless input is empty or JSON.
@@ -284,6 +296,8 @@ func (x *exchange) writeJSON(status int, v any) {
 // writeReply sends the reply of a handler unchanged, or null if it is empty.
 func (x *exchange) writeReply(reply []byte) {
 	switch {
+	case x.isRaw():
+		x.write(http.StatusOK, typeBytes, reply)
 	case len(reply) == 0:
 		x.write(http.StatusOK, typeJSON, []byte("null"))
 	case isJSON(reply):

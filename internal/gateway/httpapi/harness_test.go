@@ -319,6 +319,10 @@ func (e events) next() string {
 			fields[name] = value
 			continue
 		}
+		if fields["event"] == "heartbeat" {
+			clear(fields)
+			continue
+		}
 		fields["id"], _, _ = strings.Cut(fields["id"], "-")
 		if fields["event"] == "position" && fields["data"] != "" {
 			return fields["id"]

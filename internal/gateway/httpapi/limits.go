@@ -28,14 +28,14 @@ const (
 type limits struct {
 	bodyTime           time.Duration // to receive a request's body
 	writeTime          time.Duration // to send a response, or a batch of events
-	heartbeat          time.Duration // between the comments of a stream
+	heartbeat          time.Duration // between the heartbeats of a stream
 	strangersPerSecond int           // requests without valid credentials
 	// The bytes of pending are bodies and responses, and those of streams are the views that they hold.
 	pending, streams admission.Limits
 }
 
 var defaultLimits = limits{
-	bodyTime: 10 * time.Second, writeTime: 10 * time.Second, heartbeat: 10 * time.Second, strangersPerSecond: 1000,
+	bodyTime: 10 * time.Second, writeTime: 10 * time.Second, heartbeat: 4 * time.Second, strangersPerSecond: 1000,
 	pending: admission.Limits{Token: usage(2048, 64), Page: usage(256, 8), Pages: usage(8192, 128), All: usage(16384, 384)},
 	streams: admission.Limits{Token: usage(8192, 64), Page: usage(1024, 8), Pages: usage(24576, 128), All: usage(32768, 256)},
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -151,8 +152,8 @@ func TestLimits(t *testing.T) {
 		idle := b.listen("s/pushes").expect("0")
 		b.listen("s/pushes").expect("EOF")
 		b.as(otherToken).listen("s/pushes").expect("0")
-		for range 15 { // longer than the write timeout
-			if line, err := idle.lines.ReadString('\n'); line != ": \n" {
+		for _, want := range slices.Repeat([]string{"event: heartbeat\n", "data: {}\n", "\n"}, 15) { // longer than the write timeout
+			if line, err := idle.lines.ReadString('\n'); line != want {
 				t.Fatalf("no heartbeat: %q, %v", line, err)
 			}
 		}

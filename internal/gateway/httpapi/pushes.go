@@ -116,7 +116,7 @@ func (p *pushStream) run(changed <-chan struct{}) error {
 			p.x.extendWriteDeadline()
 		case <-heartbeat.C:
 			p.x.extendWriteDeadline()
-			p.events.writeComment("")
+			p.events.writeHeartbeat()
 		case <-expired:
 			return errListenExpired
 		case <-p.x.r.Context().Done():

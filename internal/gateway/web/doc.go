@@ -1,9 +1,6 @@
-// Package web lets browsers use sessions. It accepts WebTransport sessions on
-// the node's user port (HTTP/3, beside baton/1 on the same UDP port) and
-// WebSockets on the TCP port of the same number. Each bidirectional stream of a
-// WebTransport session, and each WebSocket, is one rpcnet stream and carries
-// the same frames as a Go client's. This package only moves bytes, and does not
-// interpret the frames, which docs/protocol.md describes.
+// Package web is a node's web port: the TCP port with the number of the user port. It serves WebSockets, the
+// JavaScript client at /baton.js, and the handlers that the node adds, over HTTP/1.1 or, with TLS, HTTP/2.
 //
-// The TCP port also serves the client itself, at /baton.js.
+// A WebSocket carries one rpcnet stream, or many as channels; see channels.go. Streams have the same frames as a Go
+// client's. This package only moves bytes, and does not interpret the frames, which docs/protocol.md describes.
 package web

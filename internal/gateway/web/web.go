@@ -3,7 +3,6 @@ package web
 import (
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"log/slog"
@@ -15,10 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/quic-go/quic-go"
-	"github.com/quic-go/webtransport-go"
-
 	"github.com/baton-cluster/baton/internal/env/livefile"
+	"github.com/baton-cluster/baton/internal/gateway/web/jsclient"
 	"github.com/baton-cluster/baton/internal/net/httphost"
 	"github.com/baton-cluster/baton/internal/net/httppace"
 	"github.com/baton-cluster/baton/internal/node/admission"
@@ -26,7 +23,7 @@ import (
 )
 
 const (
-	// Path is the URL path for WebSockets and WebTransport sessions.
+	// Path is the URL path for WebSockets.
 	Path = "/baton"
 	// heartbeat is the interval between heartbeats to a client. After three
 	// missed heartbeats, a lost client is detected within 16 s. A page considers
@@ -43,19 +40,17 @@ const (
 	// warnEvery is the minimum interval between warnings about rejected pages.
 	// They retry constantly, and an attacker's page may do so on purpose.
 	warnEvery = time.Minute
-	alpnH3    = "h3"
 )
 
 // Config configures a Gateway.
 type Config struct {
 	// CertFile and KeyFile hold a public certificate for the host names that
 	// pages use to reach the nodes. They are reloaded when they change. Without
-	// them WebTransport uses a certificate that is derived from Secret, and the
-	// TCP port serves plain HTTP: for development, or behind a proxy that
+	// them the port serves plain HTTP: for development, or behind a proxy that
 	// terminates TLS.
 	CertFile, KeyFile string
-	// Secret returns a secret that all nodes of the cluster share.
-	Secret func() []byte
+	// HasLeader reports whether the node is in contact with a leader. Pages leave a node that is not.
+	HasLeader func() bool
 	// Host is the name that the node advertises.
 	Host string
 	// Origins lists patterns of the page origins that may connect, besides the
@@ -68,23 +63,19 @@ type Config struct {
 	Page fs.FS
 	// Handlers serves further paths on the TCP port. A key is a path, or a first segment such as
 	// "/v1/", which matches all paths below it that have no key of their own. The gateway
-	// neither paces these requests nor checks their origin: see AllowOrigin. A handler that
-	// needs more than 10 s sets its own deadlines with http.ResponseController.
+	// neither paces these requests nor checks their origin: see AllowOrigin. A handler sets
+	// its own write deadline with http.ResponseController before it responds.
 	Handlers map[string]http.Handler
 	// Now is the wall clock.
 	Now func() time.Time
 	Log *slog.Logger
 }
 
-// Gateway serves browsers on a node's user port. Configure the rpcnet.Server
-// with the results of TLSConfigWithHTTP3 and QUICHandlers, then call Serve, and then the server's
-// Serve.
+// Gateway serves browsers on a node's web port.
 type Gateway struct {
 	cfg     Config
 	origins origins
 	cert    func(*tls.ClientHelloInfo) (*tls.Certificate, error)
-	derived *certCache // nil with a public certificate
-	wt      *webtransport.Server
 	http    *http.Server
 	server  *rpcnet.Server
 
@@ -99,55 +90,21 @@ func New(cfg Config) (*Gateway, error) {
 	if err := g.origins.check(); err != nil {
 		return nil, err
 	}
-	if cfg.CertFile == "" && cfg.KeyFile == "" {
-		g.derived = &certCache{secret: cfg.Secret, now: cfg.Now}
-		g.cert = g.derived.get
-	} else {
+	if cfg.CertFile != "" || cfg.KeyFile != "" {
 		var err error
 		if g.cert, err = livefile.OpenCertificate(cfg.CertFile, cfg.KeyFile, cfg.Log); err != nil {
 			return nil, err
 		}
 	}
-	h := g.handler()
-	g.wt = g.newWebTransport(h)
 	g.http = &http.Server{
-		Handler: g.withHandlers(h), MaxHeaderBytes: headerBytesMax, ReadHeaderTimeout: headerTimeout, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
+		Handler: newHTTP2Requests().limit(g.withHandlers(g.handler())), HTTP2: http2Config(),
+		MaxHeaderBytes: headerBytesMax, ReadHeaderTimeout: headerTimeout, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
 		ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 	}
 	return g, nil
 }
 
 func (g *Gateway) hasPublicCert() bool { return g.cfg.CertFile != "" }
-
-// TLSConfigWithHTTP3 returns base, the configuration of the user port, with HTTP/3 added.
-func (g *Gateway) TLSConfigWithHTTP3(base *tls.Config) *tls.Config {
-	web := &tls.Config{
-		MinVersion: tls.VersionTLS13, GetCertificate: g.cert, NextProtos: []string{alpnH3},
-		SessionTicketsDisabled: true, // no tickets, so no 0-RTT data, which could be replayed
-	}
-	c := base.Clone()
-	c.NextProtos = append(slices.Clone(c.NextProtos), alpnH3)
-	inner := c.GetConfigForClient
-	c.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		switch {
-		case slices.Contains(hello.SupportedProtos, alpnH3):
-			return web, nil
-		case inner != nil:
-			return inner(hello)
-		}
-		return base, nil
-	}
-	return c
-}
-
-// QUICHandlers returns the gateway's protocol handlers, for rpcnet.ServerConfig.Other.
-func (g *Gateway) QUICHandlers() map[string]func(*quic.Conn) {
-	return map[string]func(*quic.Conn){alpnH3: func(c *quic.Conn) {
-		if err := g.wt.ServeQUICConn(c); err != nil {
-			g.cfg.Log.Debug("an HTTP/3 connection ended", "err", err)
-		}
-	}}
-}
 
 // Serve starts accepting WebSockets on l and passing them to server. It does
 // not block.
@@ -158,7 +115,7 @@ func (g *Gateway) Serve(server *rpcnet.Server, l net.Listener) {
 		g.cfg.Log.Warn("browsers connect without encryption: set --web-cert, or terminate TLS in front of the node", "addr", l.Addr())
 	}
 	if g.hasPublicCert() {
-		l = tls.NewListener(l, &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: g.cert, NextProtos: []string{"http/1.1"}})
+		l = tls.NewListener(l, &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: g.cert, NextProtos: []string{"h2", "http/1.1"}})
 	}
 	g.workers.Go(func() {
 		if err := g.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
@@ -178,37 +135,26 @@ func (g *Gateway) StopAccepting() { _ = g.http.Close() }
 // first.
 func (g *Gateway) Close() {
 	_ = g.http.Close()
-	_ = g.wt.Close()
 	g.workers.Wait()
 }
 
-// handler returns the HTTP handler of both ports.
+// handler returns the handler of WebSockets and files.
 func (g *Gateway) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc(Path, g.refuseNonUpgradeRequest)
-	for _, name := range []string{"baton.js", "baton.d.ts", "kv.js", "kv.d.ts", "typed.js", "typed.d.ts"} {
-		f, err := loadJSClient(name)
-		if err != nil {
-			panic("web: " + err.Error()) // the files are part of the program
-		}
-		mux.Handle("GET /"+name, f)
-	}
-	mux.HandleFunc("GET /baton/hashes", g.serveCertHashes)
+	mux.HandleFunc("GET /baton.js", jsclient.Serve)
 	if g.cfg.Page != nil {
 		mux.Handle("/", http.FileServerFS(g.cfg.Page))
 	}
 	paced := httppace.Handler(mux, requestsPerSecond)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch {
-		case r.URL.Path != Path || !g.allowOrigin(r):
-			paced.ServeHTTP(w, r)
-		case r.Method == http.MethodConnect && r.ProtoMajor == 3:
-			g.serveWebTransport(w, r)
-		case offersSubprotocol(r, Subprotocol) && r.ProtoMajor == 1:
+		if r.URL.Path == Path && r.ProtoMajor == 1 && g.allowOrigin(r) && offersSubprotocol(r) {
 			g.serveWebSocket(w, r)
-		default:
-			paced.ServeHTTP(w, r)
+			return
 		}
+		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout) // bounds the requests that wait for their turn
+		defer cancel()
+		paced.ServeHTTP(w, r.WithContext(ctx))
 	})
 }
 
@@ -223,6 +169,8 @@ func (g *Gateway) withHandlers(next http.Handler) http.Handler {
 		}
 		if h == nil {
 			h = next
+		} else {
+			suspendWriteDeadline(w, r)
 		}
 		h.ServeHTTP(w, r)
 	})
@@ -237,43 +185,25 @@ func (g *Gateway) logRefusedPage(r *http.Request, why string) {
 	}
 }
 
-// refuseNonUpgradeRequest responds to a request that opens neither a WebSocket nor a
-// WebTransport session, with the reason.
+// refuseNonUpgradeRequest responds to a request that opens no WebSocket, with the reason.
 func (g *Gateway) refuseNonUpgradeRequest(w http.ResponseWriter, r *http.Request) {
 	if !g.allowOrigin(r) {
 		g.logRefusedPage(r, "a page may not connect: allow its origin with --web-origin or Web.Origins")
 		http.Error(w, "pages of this origin may not connect; start the node with --web-origin "+r.Header.Get("Origin"), http.StatusForbidden)
 		return
 	}
-	http.Error(w, "this is for WebSockets with the subprotocol "+Subprotocol+", and for WebTransport over HTTP/3", http.StatusBadRequest)
+	http.Error(w, "this is for WebSockets over HTTP/1.1, with the subprotocol "+SubprotocolMux+" or "+Subprotocol, http.StatusBadRequest)
 }
 
-func offersSubprotocol(r *http.Request, subprotocol string) bool {
+func offersSubprotocol(r *http.Request) bool {
 	for _, h := range r.Header.Values("Sec-WebSocket-Protocol") {
 		for p := range strings.SplitSeq(h, ",") {
-			if strings.TrimSpace(p) == subprotocol {
+			if slices.Contains(subprotocols, strings.TrimSpace(p)) {
 				return true
 			}
 		}
 	}
 	return false
-}
-
-// serveCertHashes serves CertHashes as a JSON list, empty if the certificate is public.
-// They are not secret: a node sends its certificate to every client.
-func (g *Gateway) serveCertHashes(w http.ResponseWriter, r *http.Request) {
-	hashes := []string{}
-	if !g.hasPublicCert() {
-		var err error
-		if hashes, err = g.derived.hashes(); err != nil {
-			http.Error(w, err.Error(), http.StatusInternalServerError)
-			return
-		}
-	}
-	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Access-Control-Allow-Origin", "*")
-	w.Header().Set("Cache-Control", "no-store")
-	_ = json.NewEncoder(w).Encode(hashes)
 }
 
 // listener counts its connections against the limits of the user port as soon

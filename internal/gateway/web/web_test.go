@@ -5,9 +5,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/binary"
-	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -21,9 +19,6 @@ import (
 	"time"
 
 	"github.com/coder/websocket"
-	"github.com/quic-go/quic-go"
-	"github.com/quic-go/quic-go/http3"
-	"github.com/quic-go/webtransport-go"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/env"
@@ -49,7 +44,7 @@ type node struct {
 }
 
 func startNode(t *testing.T, edit func(*rpcnet.ServerConfig)) *node {
-	return startNodeWith(t, Config{Secret: func() []byte { return []byte("secret") }}, edit)
+	return startNodeWith(t, Config{}, edit)
 }
 
 func startNodeWith(t *testing.T, conf Config, edit func(*rpcnet.ServerConfig)) *node {
@@ -63,12 +58,12 @@ func startNodeWith(t *testing.T, conf Config, edit func(*rpcnet.ServerConfig)) *
 		return startNodeWith(t, conf, edit) // another process has the TCP port of that number
 	}
 	log := slog.New(slog.DiscardHandler)
-	conf.Now, conf.Log = time.Now, log
+	conf.Now, conf.Log, conf.HasLeader = time.Now, log, func() bool { return true }
 	g, err := New(conf)
 	must(t, err)
-	base := &tls.Config{GetCertificate: g.cert, NextProtos: []string{rpcnet.ALPNUser}}
+	base := &tls.Config{NextProtos: []string{rpcnet.ALPNUser}}
 	cfg := rpcnet.ServerConfig{
-		Packet: packet, TLS: g.TLSConfigWithHTTP3(base), Other: g.QUICHandlers(), Clock: n.clock, Log: log,
+		Packet: packet, TLS: base, Clock: n.clock, Log: log,
 		Hello: func() *wire.HelloOK { return &wire.HelloOK{Version: wire.Version} },
 		Serve: n.serve,
 	}
@@ -107,6 +102,8 @@ func (n *node) serve(st *rpcnet.Stream, _ *wire.ClientFrame) {
 				err = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Push{Push: &wire.PushFrame{Payload: make([]byte, 100<<10)}}})
 			}
 			n.sent <- err
+		case "stall":
+			<-st.Context().Done()
 		case "leave":
 			n.left <- st
 		case "bye":
@@ -198,28 +195,9 @@ func dialWebSocket(t *testing.T, addr string, o *websocket.DialOptions) (*stream
 
 var withToken = &websocket.DialOptions{Subprotocols: []string{Subprotocol, "bearer.TOKEN"}}
 
-func dialWebTransport(t *testing.T, addr string) (*stream, error) {
-	ctx := testContext(t)
-	conf := &tls.Config{InsecureSkipVerify: true, NextProtos: []string{alpnH3}, VerifyPeerCertificate: func(raw [][]byte, _ [][]*x509.Certificate) error {
-		want, err := derivedCert([]byte("secret"), time.Now())
-		if err == nil && !bytes.Equal(raw[0], want.Certificate[0]) {
-			err = errors.New("another certificate than the cluster's secret makes")
-		}
-		return err
-	}}
-	d := &webtransport.Transport{TLSClientConfig: conf, QUICConfig: &quic.Config{EnableDatagrams: true, EnableStreamResetPartialDelivery: true}}
-	t.Cleanup(func() { _ = d.Close() })
-	_, session, err := d.Dial(ctx, "https://"+addr+Path, nil)
-	if err != nil {
-		return nil, err
-	}
-	s, err := session.OpenStream()
-	return &stream{t: t, ReadWriteCloser: s, r: bufio.NewReader(s)}, err
-}
-
 var transports = map[string]func(t *testing.T, addr string) (*stream, error){
-	"websocket":    func(t *testing.T, addr string) (*stream, error) { return dialWebSocket(t, addr, withToken) },
-	"webtransport": dialWebTransport,
+	"websocket": func(t *testing.T, addr string) (*stream, error) { return dialWebSocket(t, addr, withToken) },
+	"channel":   dialChannel,
 }
 
 // TestFramesTravel: a stream carries the frames of baton/1, and the last one arrives
@@ -540,7 +518,7 @@ func TestConnectionsAreCounted(t *testing.T) {
 	n := startNode(t, func(c *rpcnet.ServerConfig) { c.ConnsPerIPMax = 1 })
 	first, err := net.Dial("tcp", n.addr)
 	must(t, err)
-	_, err = first.Write([]byte("GET /baton/hashes HTTP/1.1\r\nHost: x\r\n\r\n"))
+	_, err = first.Write([]byte("GET /baton.js HTTP/1.1\r\nHost: x\r\n\r\n"))
 	must(t, err)
 	_, err = first.Read(make([]byte, 1)) // so it was accepted
 	must(t, err)
@@ -559,7 +537,7 @@ func TestConnectionsAreCounted(t *testing.T) {
 	}
 }
 
-// TestPublicCertificate: with one, both ports show it, and nothing is served without TLS.
+// TestPublicCertificate: with one, the port speaks HTTP/2, and nothing is served without TLS.
 func TestPublicCertificate(t *testing.T) {
 	dir := t.TempDir()
 	conf := Config{CertFile: filepath.Join(dir, "crt"), KeyFile: filepath.Join(dir, "key")}
@@ -572,15 +550,13 @@ func TestPublicCertificate(t *testing.T) {
 		}
 	}
 	any := &tls.Config{InsecureSkipVerify: true}
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: any}}
-	r, err := client.Get("https://" + n.addr + "/baton/hashes")
-	must(t, err)
-	hashes, err := io.ReadAll(r.Body)
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: any, ForceAttemptHTTP2: true}}
+	r, err := client.Get("https://" + n.addr + "/baton.js")
 	must(t, err)
 	must(t, r.Body.Close())
 	shown(*r.TLS)
-	if string(hashes) != "[]\n" {
-		t.Errorf("pages are given the hashes %s", hashes)
+	if r.ProtoMajor != 2 {
+		t.Errorf("the port speaks %s", r.Proto)
 	}
 	ws, _, err := websocket.Dial(testContext(t), "wss://"+n.addr+Path, &websocket.DialOptions{HTTPClient: client, Subprotocols: []string{Subprotocol}})
 	must(t, err)
@@ -588,33 +564,18 @@ func TestPublicCertificate(t *testing.T) {
 	if _, err := dialWebSocket(t, n.addr, withToken); err == nil {
 		t.Error("a WebSocket is served without TLS")
 	}
-	qc, err := quic.DialAddr(testContext(t), n.addr, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{alpnH3}}, nil)
-	must(t, err)
-	shown(qc.ConnectionState().TLS)
-	_ = qc.CloseWithError(0, "")
 }
 
 // TestClientIsServed: a page of any origin may load the client from a node.
 func TestClientIsServed(t *testing.T) {
 	n := startNode(t, nil)
-	for _, name := range []string{"baton.js", "kv.js", "typed.js", "baton.d.ts", "baton/hashes"} {
-		r, err := http.Get("http://" + n.addr + "/" + name)
-		must(t, err)
-		body, err := io.ReadAll(r.Body)
-		must(t, err)
-		_ = r.Body.Close()
-		if r.StatusCode != http.StatusOK || len(body) == 0 || r.Header.Get("Access-Control-Allow-Origin") != "*" {
-			t.Errorf("%s: %s, %d bytes, %v", name, r.Status, len(body), r.Header)
-		}
-	}
-}
-
-// TestClientIsSmall: a page waits for it.
-func TestClientIsSmall(t *testing.T) {
-	f, err := loadJSClient("baton.js")
+	r, err := http.Get("http://" + n.addr + "/baton.js")
 	must(t, err)
-	if len(f.zipped) > 10<<10 {
-		t.Errorf("baton.js has %d bytes compressed; at most %d are allowed", len(f.zipped), 10<<10)
+	body, err := io.ReadAll(r.Body)
+	must(t, err)
+	_ = r.Body.Close()
+	if r.StatusCode != http.StatusOK || !bytes.Contains(body, []byte(SubprotocolMux)) || r.Header.Get("Access-Control-Allow-Origin") != "*" {
+		t.Errorf("%s, %d bytes, %v", r.Status, len(body), r.Header)
 	}
 }
 
@@ -666,7 +627,7 @@ func TestRefusedPagesAreLogged(t *testing.T) {
 	var log bytes.Buffer
 	now := time.Now()
 	g, err := New(Config{
-		Secret: func() []byte { return []byte("secret") }, Now: func() time.Time { return now }, Host: "node.example.com",
+		Now: func() time.Time { return now }, Host: "node.example.com",
 		Log: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
 	must(t, err)
@@ -692,27 +653,5 @@ func TestRefusedPagesAreLogged(t *testing.T) {
 			t.Errorf("%d: %d warnings, want one:\n%s", i, n, &log)
 		}
 		now = now.Add(warnEvery)
-	}
-}
-
-// TestOneSessionForEachConnection: a second WebTransport request ends the connection.
-func TestOneSessionForEachConnection(t *testing.T) {
-	n, ctx := startNode(t, nil), testContext(t)
-	conf := &tls.Config{InsecureSkipVerify: true, NextProtos: []string{alpnH3}}
-	qc, err := quic.DialAddr(ctx, n.addr, conf, &quic.Config{EnableDatagrams: true, EnableStreamResetPartialDelivery: true})
-	must(t, err)
-	defer qc.CloseWithError(0, "")
-	client := new(http3.Transport).NewClientConn(qc)
-	for i := range 2 {
-		req, err := http.NewRequestWithContext(ctx, http.MethodConnect, "https://"+n.addr+Path, nil)
-		must(t, err)
-		req.Proto = "other" // the first request is refused, and counts nevertheless
-		resp, err := client.RoundTrip(req)
-		if err == nil {
-			_ = resp.Body.Close()
-		}
-		if (err != nil) != (i == 1) {
-			t.Errorf("request %d: error %v", i+1, err)
-		}
 	}
 }

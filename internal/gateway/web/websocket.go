@@ -19,10 +19,11 @@ import (
 )
 
 const (
-	// Subprotocol is the WebSocket subprotocol that a client must offer. It may
-	// also offer bearer.TOKEN, which puts the token in a header rather than in a
-	// URL that would be logged.
-	Subprotocol = "baton.1"
+	// A client offers one of two WebSocket subprotocols: Subprotocol for one stream,
+	// or SubprotocolMux for many. It may also offer bearer.TOKEN, which puts the
+	// token in a header rather than in a URL that would be logged.
+	Subprotocol    = "baton.1"
+	SubprotocolMux = "baton.mux.1"
 	// partBytesMax bounds the messages that a node sends.
 	partBytesMax = 16 << 10
 	// bufferBytes is the buffer size of each direction. Larger messages bypass
@@ -37,11 +38,13 @@ const (
 	restTimeout = 2 * time.Second
 )
 
+var subprotocols = []string{SubprotocolMux, Subprotocol}
+
 var messageBuffers = sync.Pool{New: func() any { return new([messageBufferBytes]byte) }}
 
-// serveWebSocket starts serving a WebSocket as a connection with one stream,
-// whose bytes are the client's messages concatenated. It returns at once, so
-// that the HTTP request can be freed.
+// serveWebSocket starts serving a WebSocket as a connection, whose bytes are the
+// client's messages concatenated. It returns at once, so that the HTTP request can
+// be freed.
 func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	if !r.ProtoAtLeast(1, 1) || r.Header.Get("Upgrade") == "" {
 		g.logRefusedPage(r, "a page cannot connect: the proxy before this node must speak HTTP/1.1 to it and pass on the headers Upgrade and Connection")
@@ -49,7 +52,7 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Connection", "close") // after a refusal the client must reconnect, which is rate-limited
 	h := &hijacker{ResponseWriter: w}
 	ws, err := websocket.Accept(h, r, &websocket.AcceptOptions{
-		Subprotocols: []string{Subprotocol}, InsecureSkipVerify: true, // the origin was checked
+		Subprotocols: subprotocols, InsecureSkipVerify: true, // the origin was checked
 	})
 	if err != nil {
 		return // Accept has sent the response
@@ -70,7 +73,13 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 		st.wakeWaiters()
 	})
 	g.workers.Go(func() {
-		g.server.ServeStream(c, st, heartbeat)
+		if ws.Subprotocol() == SubprotocolMux {
+			cs := newChannels(st, g.cfg.HasLeader)
+			g.workers.Go(cs.receive)
+			g.server.ServeConn(cs, heartbeat)
+		} else {
+			g.server.ServeStream(c, st, heartbeat)
+		}
 		cancel()
 		_ = ws.CloseNow()
 	})

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/gateway/web/jsclient"
 	"github.com/baton-cluster/baton/internal/lab/pages"
 	"github.com/baton-cluster/baton/internal/net/httphost"
-	"github.com/baton-cluster/baton/js"
 )
 
 // Page serves a web view of a cluster: its nodes, the owner of each session,
@@ -97,10 +97,7 @@ func (p *Page) handler(addr string) http.Handler {
 		mux.HandleFunc("POST /nodes/{node}/{act}", p.handleNodeAction)
 		mux.HandleFunc("POST /sessions/{id}/move/{node}", p.moveSession)
 	}
-	client := http.FileServerFS(js.Files)
-	mux.Handle("GET /baton.js", client)
-	mux.Handle("GET /kv.js", client)
-	mux.Handle("GET /typed.js", client)
+	mux.HandleFunc("GET /baton.js", jsclient.Serve)
 	// A phone can reach this address, but not the nodes on loopback, so proxy to
 	// any node, which relays to the session's owner.
 	mux.Handle("GET /baton", p.forward(p.dialNode))

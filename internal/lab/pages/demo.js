@@ -1,7 +1,6 @@
 // The page of `baton dev --http` and `baton demo --http`. It holds a session, asks it for
 // the next word of an answer without pause, and shows which node gave each word.
-import { open, resume } from './baton.js'
-import { incr } from './kv.js'
+import { connect } from './baton.js'
 
 const answer = `This text comes from your session, one word for each call. The session counts the words,
 and it has one owner: the node whose colour the words have. Press Kill. The node is lost without a
@@ -18,7 +17,7 @@ const $ = id => document.getElementById(id)
 const colour = name => `--node: var(--${name}, var(--dim))`
 const pause = ms => new Promise(done => setTimeout(done, ms))
 const near = ['localhost', '127.0.0.1', '[::1]'].includes(location.hostname)
-let cluster, mine, words = 0, moves = 0, longest = 0, wrong = 0
+let cluster, client, mine, words = 0, moves = 0, longest = 0, wrong = 0
 
 function note(text) {
   const li = document.createElement('li'), time = document.createElement('time'), span = document.createElement('span')
@@ -117,22 +116,22 @@ function showState(s) {
   $('state').classList.toggle('bad', s.is !== 'live')
   if (s.is === 'live') {
     $('moves').textContent = ++moves
-    note(`your session ${s.planned ? 'moved to' : 'was recovered by'} ${s.node}, ${s.pause < 1 ? 'without a pause' : `after ${s.pause.toFixed(0)} ms`}`)
+    note(`your session ${s.planned ? 'moved to' : 'was recovered by'} ${s.node}, ${s.pauseMs < 1 ? 'without a pause' : `after ${s.pauseMs.toFixed(0)} ms`}`)
   } else if (s.is === 'ended') note('your session ended: ' + s.error.message)
 }
 
-const nodes = () => near ? cluster.nodes.map(n => n.url) : location.origin
-
-async function connect() {
-  const ticket = sessionStorage.baton
-  if (ticket) {
-    try { return await resume(nodes(), ticket) } catch { /* it is over, or of another cluster */ }
-  }
-  return open(nodes(), { ttl: 600 })
+async function openSession() {
+  try {
+    const again = client.resume(sessionStorage.baton)
+    await again.attach()
+    return again
+  } catch { /* there is none, or it is over, or of another cluster */ }
+  return client.open({ ttlSeconds: 600, disposable: true })
 }
 
 async function run() {
-  mine = await connect()
+  client = connect({ nodes: near ? cluster.nodes.map(n => n.url) : location.origin })
+  mine = await openSession()
   sessionStorage.baton = mine.ticket
   mine.onstate = showState
   $('state').textContent = 'live on ' + mine.state.node
@@ -140,7 +139,7 @@ async function run() {
   show()
   for (let last = 0, at = performance.now(); ;) {
     let text = answer
-    const n = await incr(mine, 'words').catch(e => {
+    const n = await mine.incr('words').catch(e => {
       if (e.code !== 'unknown_method') throw e
       text = plainAnswer
       return last + 1
@@ -163,8 +162,8 @@ async function run() {
 
 $('more').onclick = async () => {
   $('more').disabled = true
-  const more = await Promise.all(Array.from({ length: 10 }, () => open(nodes(), { ttl: 30 })))
-  for (const s of more) (async () => { for (;;) { await incr(s, 'n'); await pause(1000) } })().catch(() => {})
+  const more = await Promise.all(Array.from({ length: 10 }, () => client.open({ ttlSeconds: 30, disposable: true })))
+  for (const s of more) (async () => { for (;;) { await s.incr('n'); await pause(1000) } })().catch(() => {})
   note('10 sessions more, each with one call a second')
   $('more').disabled = false
   show()

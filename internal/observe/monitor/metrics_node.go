@@ -15,7 +15,7 @@ var (
 	metricBuild         = newMetricDesc("build_info", "Always 1. The labels name this node and its build, with the highest feature level that the build supports.", "node", "version", "commit", "feature_level")
 	metricFeatureLevel  = newMetricDesc("feature_level", "The cluster's feature level, as this node has applied it.")
 	metricLag           = newMetricDesc("replication_lag_entries", "Entries of the leader's log that a follower lacks. Only the leader has it.", "follower")
-	metricGatewayConns  = newMetricDesc("gateway_connections", "Connections of clients now, by protocol: quic, relay, webtransport, websocket or redis.", "gateway")
+	metricGatewayConns  = newMetricDesc("gateway_connections", "Connections of clients now, by protocol: quic, relay, websocket or redis.", "gateway")
 	metricRedisCommands = newMetricDesc("redis_commands_total", "Commands of Redis clients.")
 	metricRedisFailed   = newMetricDesc("redis_failures_total", "Commands of Redis clients that the node or the cluster refused, or whose outcome is unknown.")
 )
@@ -52,7 +52,7 @@ func (src *Sources) collectReplication(to sink) {
 }
 
 // gatewayProtocols maps the values of the label "gateway" to the protocols of the user port.
-var gatewayProtocols = map[string]string{"quic": rpcnet.ALPNUser, "relay": rpcnet.ALPNRelay, "webtransport": "webtransport", "websocket": "websocket"}
+var gatewayProtocols = map[string]string{"quic": rpcnet.ALPNUser, "relay": rpcnet.ALPNRelay, "websocket": "websocket"}
 
 func (src *Sources) collectGateways(to sink) {
 	conns := src.UserPort.ConnCountsByProtocol()

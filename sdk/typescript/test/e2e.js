@@ -107,7 +107,7 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
   }
 
   await t.test('the quick start', async () => {
-    assert.match(curl('/'), /EventSource/)
+    assert.match(curl('/') + curl('/baton.js'), /counter\.pushes[^]*baton\.mux\.1/)
     const { url } = JSON.parse(curl('/v1/sessions/counter:1/listen-tokens?open', '-X', 'POST'))
     const page = start('curl', ['-sSN', '--noproxy', '*', nodes[0] + url])
     children.push(page)
@@ -179,6 +179,7 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     assert.equal(await page.call('get'), 3)
     await session.call('reset')
     assert.equal(await page.query('get'), 0)
+    await page.detach()
 
     assert.deepEqual([await nextValue(pushes, 'count'), await nextValue(pushes, 'count')], [2, 3])
     await session.call('close')
@@ -193,6 +194,36 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     const response = await fetch((await session.listenToken({ ttlSeconds: 60 })).url)
     assert.equal(response.headers.get('content-type'), 'text/event-stream')
     await response.body.cancel()
+  })
+
+  await t.test('a page has the API of a back end', async t => {
+    const stop = new AbortController(), page = await connect({ nodes }).open()
+    t.after(() => { stop.abort(); return page.close() })
+    for (const session of [page, client.session(page.id)]) {
+      assert.deepEqual([await session.get('a/b'), await session.cas('a/b', undefined, [1]), await session.cas('a/b', [2], 3)], [undefined, true, false])
+      assert.deepEqual([await session.get('a/b'), await session.incr('n', 2), await session.delete('n'), await session.delete('n')], [[1], 2, true, false])
+      await session.put('a/b', null)
+      assert.deepEqual([await session.get('a/b'), await session.delete('a/b')], [null, true])
+      const large = new Uint8Array(600_000).fill(255)
+      assert.deepEqual([await session.query('echo', large), await session.query('echo', new Uint8Array()), await session.query('echo')], [large, new Uint8Array(), null])
+    }
+    const inputs = [{ a: 1 }, ...['t\n[1]', 'text'].map(text => Buffer.from(text)), Uint8Array.of(255)], seen = []
+    for (const input of inputs) await page.call('kv.push', input)
+    for (const session of [page, client.session(page.id)]) {
+      const pushes = session.pushes({ after: 0, signal: stop.signal }), events = []
+      for (const _ of inputs) events.push((await pushes.next()).value)
+      seen.push([events, (await session.snapshot('echo')).lastPush])
+    }
+    assert.deepEqual(seen[0], seen[1])
+    assert.equal(seen[0][1], seen[0][0].at(-1).id)
+  })
+
+  await t.test('two tabs with one ticket call for ever', async t => {
+    const { ticket } = await follow(t, 'job:tabs'), tabs = [1, 2].map(() => connect({ nodes }).resume(ticket))
+    await Promise.all(tabs.map(async tab => {
+      for (let i = 0; i < 20; i++) assert.equal((await tab.call('large', 60_000)).length, 60_000) // more than idempotency records hold
+      await tab.detach()
+    }))
   })
 
   await t.test('an alarm and a task', async t => {

@@ -3,16 +3,13 @@ import { spawn } from 'node:child_process'
 import { Centrifuge } from 'centrifuge'
 import { io } from 'socket.io-client'
 import { WebSocket } from 'ws'
-import * as baton from '../../../js/baton.js'
-import * as kv from '../../../js/kv.js'
+import { connect } from '../../../internal/gateway/web/jsclient/baton.mjs'
 import { Cluster, freePort } from '../../web/cluster.mjs'
 
 /** The program that main.go makes. */
 export const helper = new URL('../../../bin/bench-web', import.meta.url).pathname
 
-globalThis.WebSocket ??= class extends WebSocket { // Node.js before version 22
-  constructor(...args) { super(...args).on('error', () => {}) }
-}
+globalThis.WebSocket ??= WebSocket // Node.js before version 22
 export const sleep = ms => new Promise(done => setTimeout(done, ms))
 
 /** One server process. */
@@ -80,12 +77,12 @@ export class Baton {
     [{ user: this.port, proc: this.proc }] = this.cluster.nodes
   }
   async join(receive) {
-    const s = this.session = await baton.open(this.cluster.urls())
-    const listen = async () => { for await (const p of s) receive(Number(p)) }
-    listen().catch(() => {}) // the session was left
+    const s = this.session = await connect({ nodes: this.cluster.urls() }).open()
+    const listen = async () => { for await (const event of s.pushes({ after: 0 })) receive(event.value) }
+    listen().catch(() => {}) // the cluster has stopped
     return {
-      say: n => Promise.all([kv.push(s, String(n)), kv.incr(s, 'said')]),
-      count: async () => Number(await kv.get(s, 'said')), leave: () => s.detach()
+      say: n => Promise.all([s.call('kv.push', n), s.incr('said')]),
+      count: () => s.get('said'), leave: () => s.close()
     }
   }
   async deploy() { for (const n of this.cluster.nodes) await this.cluster.restart(n.name, 'SIGTERM') }

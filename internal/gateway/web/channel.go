@@ -1,0 +1,185 @@
+package web
+
+import (
+	"encoding/binary"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/quic-go/quic-go"
+)
+
+// channel adapts one channel of a WebSocket to rpcnet.MuxStream. It keeps its place in channels.open until rpcnet is
+// done with both directions, so a client gains nothing by ending channels quickly.
+type channel struct {
+	of *channels
+	id uint32
+
+	mu          sync.Mutex // lock order: before channels.mu
+	changed     sync.Cond
+	unread      []byte
+	consumed    int   // bytes that were read, and that the client has no credit for yet
+	credit      int64 // bytes that the node may send
+	interrupted bool  // see SetReadDeadline
+	clientEnded bool
+	readToEnd   bool
+	closed      bool // the node's end was sent
+	aborted     bool
+}
+
+func newChannel(of *channels, id uint32) *channel {
+	c := &channel{of: of, id: id, credit: sendWindow}
+	c.changed.L = &c.mu
+	return c
+}
+
+// update runs f under the mutex, wakes Read and Write, and frees the channel if it is over.
+func (c *channel) update(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f()
+	c.changed.Broadcast()
+	c.freeIfOver()
+}
+
+func (c *channel) freeIfOver() {
+	if c.closed && c.readToEnd {
+		c.of.remove(c.id)
+	}
+}
+
+// deliver adds bytes from the client. It reports false if they exceed the client's credit.
+func (c *channel) deliver(b []byte) (ok bool) {
+	c.update(func() {
+		if ok = c.consumed+len(c.unread)+len(b) <= receiveWindow || c.aborted; ok && !c.aborted && !c.clientEnded {
+			c.unread = append(c.unread, b...)
+		}
+	})
+	return ok
+}
+
+func (c *channel) endByClient()       { c.update(func() { c.clientEnded = true }) }
+func (c *channel) addCredit(n uint32) { c.update(func() { c.credit += int64(n) }) }
+
+func (c *channel) Read(b []byte) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for len(c.unread) == 0 && !c.clientEnded && !c.aborted && !c.interrupted {
+		c.changed.Wait()
+	}
+	switch {
+	case c.interrupted:
+		return 0, os.ErrDeadlineExceeded
+	case len(c.unread) == 0:
+		c.readToEnd = true
+		if c.freeIfOver(); c.aborted {
+			return 0, net.ErrClosed
+		}
+		return 0, io.EOF
+	}
+	n := copy(b, c.unread)
+	if c.unread = c.unread[n:]; len(c.unread) == 0 {
+		c.unread = nil // free the buffer
+	}
+	if c.consumed += n; c.consumed >= receiveWindow/2 {
+		c.of.post(recordCredit, c.id, binary.BigEndian.AppendUint32(nil, uint32(c.consumed)))
+		c.consumed = 0
+	}
+	return n, nil
+}
+
+// ReadByte makes a channel an io.ByteReader: its reads are from memory.
+func (c *channel) ReadByte() (byte, error) {
+	var b [1]byte
+	_, err := c.Read(b[:])
+	return b[0], err
+}
+
+// SetReadDeadline supports only two values: any non-zero time interrupts Read at once, and the zero time clears the
+// interruption.
+func (c *channel) SetReadDeadline(t time.Time) error {
+	c.update(func() { c.interrupted = !t.IsZero() })
+	return nil
+}
+
+// Write blocks while the channel has no credit. It discards b if the client has ended the channel.
+func (c *channel) Write(b []byte) (sent int, err error) {
+	var record []byte
+	for sent < len(b) {
+		n, err := c.awaitCredit(min(len(b)-sent, recordDataMax))
+		if err != nil {
+			return sent, err
+		}
+		if n == 0 {
+			break
+		}
+		record = appendRecord(record[:0], recordData, c.id, b[sent:sent+n])
+		if err := c.of.write(record); err != nil {
+			return sent, err
+		}
+		sent += n
+	}
+	return len(b), nil
+}
+
+// awaitCredit takes 1 to want bytes of credit. It returns 0 if the client has ended the channel.
+func (c *channel) awaitCredit(want int) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for c.credit == 0 && !c.clientEnded && !c.closed {
+		c.changed.Wait()
+	}
+	switch {
+	case c.closed:
+		return 0, net.ErrClosed
+	case c.clientEnded:
+		return 0, nil
+	}
+	n := min(c.credit, int64(want))
+	c.credit -= n
+	return int(n), nil
+}
+
+// TryWriteAll writes a few bytes without blocking, or returns quic.ErrWouldBlock.
+func (c *channel) TryWriteAll(b []byte) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.closed:
+		return net.ErrClosed
+	case c.clientEnded || len(b) == 0:
+		return nil
+	case int64(len(b)) > c.credit:
+		return quic.ErrWouldBlock
+	}
+	err := c.of.tryWrite(recordData, c.id, b)
+	if err == nil {
+		c.credit -= int64(len(b))
+	}
+	return err
+}
+
+// Close sends the node's end after the last Write. It does not block.
+func (c *channel) Close() error {
+	c.update(c.sendEnd)
+	return nil
+}
+
+func (c *channel) sendEnd() {
+	if !c.closed {
+		c.closed = true
+		c.of.post(recordEnd, c.id, nil)
+	}
+}
+
+// CancelRead and CancelWrite both abort the channel in both directions.
+func (c *channel) CancelRead(quic.StreamErrorCode) {
+	c.update(func() {
+		c.aborted, c.unread = true, nil
+		c.sendEnd()
+	})
+}
+
+func (c *channel) CancelWrite(code quic.StreamErrorCode) { c.CancelRead(code) }

@@ -1,0 +1,70 @@
+package web
+
+import (
+	"crypto/tls"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+)
+
+func startHTTP2(t *testing.T, h http.Handler) (*http.Client, string) {
+	s := httptest.NewUnstartedServer(h)
+	s.EnableHTTP2, s.Config.HTTP2 = true, http2Config()
+	s.StartTLS()
+	t.Cleanup(s.Close)
+	return s.Client(), s.URL
+}
+
+// deadlineRecorder notes the write deadlines that a handler sets.
+type deadlineRecorder struct {
+	http.ResponseWriter
+	set []time.Time
+}
+
+func (d *deadlineRecorder) SetWriteDeadline(t time.Time) error {
+	d.set = append(d.set, t)
+	return nil
+}
+
+// TestHTTP2RequestMayWait: the server's write deadline would reset the stream of a call that waits for a failover.
+func TestHTTP2RequestMayWait(t *testing.T) {
+	g, err := New(Config{Now: time.Now, Log: slog.New(slog.DiscardHandler), Handlers: map[string]http.Handler{"/v1/": http.NotFoundHandler()}})
+	must(t, err)
+	for path, want := range map[string]int{"/v1/sessions": 1, "/baton.js": 0} {
+		r, w := httptest.NewRequest(http.MethodGet, path, nil), &deadlineRecorder{ResponseWriter: httptest.NewRecorder()}
+		r.ProtoMajor, r.TLS = 2, &tls.ConnectionState{}
+		if g.http.Handler.ServeHTTP(w, r); len(w.set) != want || want > 0 && !w.set[0].IsZero() {
+			t.Errorf("%s: the deadlines %v were set", path, w.set)
+		}
+	}
+}
+
+// TestHTTP2RequestsAreCounted: one connection gives an address no more requests than it may have connections.
+func TestHTTP2RequestsAreCounted(t *testing.T) {
+	counts, release := newHTTP2Requests(), make(chan struct{})
+	counts.perAddressMax = 7
+	client, url := startHTTP2(t, counts.limit(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_ = http.NewResponseController(w).Flush()
+		<-release
+	})))
+	var bodies []io.ReadCloser
+	for range counts.perAddressMax {
+		r, err := client.Get(url)
+		must(t, err)
+		bodies = append(bodies, r.Body)
+	}
+	if _, err := client.Get(url); err == nil {
+		t.Error("a request beyond the limit is served")
+	}
+	close(release)
+	for _, body := range bodies {
+		_, err := io.Copy(io.Discard, body)
+		must(t, err)
+	}
+	r, err := client.Get(url)
+	must(t, err)
+	must(t, r.Body.Close())
+}

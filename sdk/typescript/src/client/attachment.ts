@@ -1,0 +1,316 @@
+import { randomBytes } from './bytes.js'
+import type { Connection, ConnectionUser } from './connection.js'
+import { BatonError, endCodes, errorOf, goneCodes, hasCode } from './errors.js'
+import type { Fields, Frame } from './frames.js'
+import type { Channel, ChannelUser, Socket } from './socket.js'
+import { after, now, Pause, roundDelayMs } from './time.js'
+
+/** How a page is connected to a session. */
+export type State =
+  /** The page has no call, query or `pushes` that needs a connection. */
+  | { is: 'idle' }
+  /**
+   * `node` serves the session, after `pauseMs` in which none did. `planned` is set after a move that the page followed
+   * without a break. With `gap`, what a handler in Go keeps only in memory was lost.
+   */
+  | { is: 'live'; node: string; planned: boolean; pauseMs: number; gap: boolean }
+  /** No node serves the page at present. Requests wait until their timeout. `error` is the last failure. */
+  | { is: 'away'; error?: BatonError }
+  /** The session, or the page's access to it, has ended. */
+  | { is: 'ended'; error: unknown }
+
+/** A session, and the page's access to it. */
+export interface Access {
+  readonly connection: Connection
+  id: string
+  readonly secret: Uint8Array
+  credentials(): Promise<string | undefined>
+}
+
+/** A session that is yet to be opened. Without `isNamed` a node may choose another id. */
+export interface Opening { nonce: Uint8Array; isNamed: boolean; fields: Fields<'open'> }
+
+/** A node has so long to respond to a first frame, and up to four times as long when it is asked again. */
+const responseMs = 2500
+/** The old owner's stream often ends before the new owner's has begun. */
+const pivotMs = 1000
+/** If new credentials are refused within this time too, the access has ended. */
+const renewalMs = 30_000
+/** The nodes belong to another cluster if they all say so, for this long. */
+const strangerMs = 3000
+
+const deniedCodes = ['application_error', 'token_unknown', 'token_used', 'token_expired', 'token_wrong_session', 'not_authorised', 'permission_denied']
+const hopelessCodes = ['session_exists', 'open_too_late', 'bad_request', 'bad_session_id', 'frame_too_large', 'wrong_version']
+/** The session, or the connection, has no place for another client. */
+export const noPlaceCodes = ['too_many', 'connection_full']
+
+/** A stream to the target of a move. */
+interface Warm { channel: Channel; pivot: Frame<'pivot'>; tries: number; accepted: boolean }
+
+/** Keeps one client instance attached to its session's owner, through moves and failovers; see docs/protocol.md. */
+export abstract class Attachment implements ChannelUser, ConnectionUser {
+  state: State = { is: 'away' }
+  onstate = (): void => {}
+  hasBeenLive = false
+  /** The last Attached frame of this instance. */
+  protected attached: Frame<'attached'> | undefined
+  protected epoch = 0
+  readonly #pause = new Pause()
+  #instance = randomBytes(16)
+  #credentials: { value: string | undefined } | undefined
+  #renewedAt = -Infinity
+  #openCopies = 0
+  #strangers = 0
+  #isHunting = false
+  #serving: Channel | undefined
+  #trying: { channel: Channel; settle(last?: Frame): void } | undefined
+  #warm: Warm | undefined
+  #frozenAt: number | undefined
+  #lostAt: number | undefined
+
+  constructor(private readonly access: Access, private opening?: Opening) {
+    access.connection.add(this)
+    queueMicrotask(() => this.#hunt(0)) // after the constructor of the subclass
+  }
+
+  abstract isWaiting(): boolean
+  /** Returns the fields that say which kind of client this is. */
+  protected abstract role(): Fields<'attach'>
+  /** Is called when `outlet` has changed, or when an owner has attached the client and may lack its requests. */
+  protected abstract resume(): void
+  protected abstract receive(frame: Frame): void
+  protected abstract acknowledge(channel: Channel): void
+  /** Is called when the cluster has lost the instance, and a new instance takes its place. */
+  protected abstract restart(error: BatonError): void
+  protected abstract ended(error: unknown): void
+
+  /** The channel for requests, if there is one at present. */
+  protected get outlet(): Channel | undefined { return this.#frozenAt === undefined ? this.#serving : this.#warm?.channel }
+  protected get isEnded(): boolean { return this.state.is === 'ended' || this.state.is === 'idle' }
+
+  /** Ends the attachment: with an error, or because the page no longer needs it. */
+  end(error?: unknown): void {
+    if (this.isEnded) return
+    this.#set(error === undefined ? { is: 'idle' } : { is: 'ended', error })
+    this.#dropChannels()
+    this.access.connection.remove(this)
+    this.ended(error)
+  }
+
+  unreachable(error: BatonError): void {
+    if (this.state.is === 'away') this.#set({ is: 'away', error })
+  }
+
+  frame(channel: Channel, frame: Frame): void {
+    if (frame.kind === 'ackWanted') this.acknowledge(channel)
+    else if (frame.kind === 'attached') this.#onAttached(channel, frame)
+    else if (channel === this.#trying?.channel) this.#trying.settle(frame)
+    else if (channel === this.#warm?.channel) this.#onTargetFrame(this.#warm, frame)
+    else if (channel === this.#serving) this.#onOwnerFrame(channel, frame)
+  }
+
+  lost(channel: Channel): void {
+    if (channel === this.#trying?.channel) this.#trying.settle()
+    else if (channel === this.#warm?.channel) this.#dropWarm()
+    else if (channel === this.#serving) this.reattach()
+  }
+
+  /** Leaves the serving channel, and attaches again after a delay. */
+  protected reattach(delayMs = 0): void {
+    this.#serving?.close()
+    this.#serving = undefined
+    this.#lostAt ??= this.#frozenAt ?? now()
+    if (this.#frozenAt !== undefined && this.#warm) delayMs = pivotMs
+    else {
+      this.#frozenAt = undefined
+      this.#set({ is: 'away' })
+    }
+    void this.#hunt(delayMs)
+  }
+
+  /** Handles the errors that end the session or the instance, and reports whether `error` is one. */
+  protected handleFinal(error: BatonError): boolean {
+    if (endCodes.includes(error.code)) this.end(error)
+    else if (goneCodes.includes(error.code)) this.#replaceInstance(error)
+    else return false
+    return true
+  }
+
+  #replaceInstance(error: BatonError): void {
+    this.#dropChannels()
+    this.#instance = randomBytes(16)
+    this.attached = undefined
+    this.epoch = 0
+    this.restart(error)
+    if (!this.isEnded) this.reattach()
+  }
+
+  #dropChannels(): void {
+    this.#serving?.close()
+    this.#serving = undefined
+    this.#trying?.settle()
+    this.#dropWarm()
+    this.#pause.wake()
+  }
+
+  #set(state: State): void {
+    if (this.isEnded || state.is === 'away' && this.state.is === 'away' && !state.error) return
+    this.state = state
+    this.onstate()
+  }
+
+  async #hunt(delayMs: number): Promise<void> {
+    if (this.#isHunting) return
+    this.#isHunting = true
+    try {
+      if (delayMs > 0) await this.#pause.wait(delayMs)
+      for (let round = 0, relayTo; !this.#serving && !this.isEnded; round++) {
+        this.#set({ is: 'away' })
+        this.#credentials ??= { value: await this.access.credentials() }
+        const socket = await this.access.connection.socket()
+        if (!socket?.isOpen || this.#serving || this.isEnded) continue
+        const last = await this.#try(socket, relayTo, responseMs * 2 ** (round % 3))
+        if (this.#serving || this.isEnded) break
+        relayTo = last?.kind === 'redirect' ? last.owner.id : undefined
+        if (relayTo) this.opening = undefined // the session is open
+        if (last?.kind === 'bye') this.#onRefusal(socket, last)
+        if (this.isEnded || relayTo && round < 4) continue
+        await this.#pause.wait(Math.max(roundDelayMs(round), last?.kind === 'bye' ? last.retryAfterUs / 1000 : 0))
+      }
+    } catch (error) { // of the application's function for credentials
+      this.end(error ?? new TypeError('the function for credentials has failed'))
+    }
+    this.#isHunting = false
+  }
+
+  /** Sends a first frame, and resolves when it has succeeded or failed: to the node's last frame, if there is one. */
+  #try(socket: Socket, relayTo: string | undefined, timeoutMs: number): Promise<Frame | undefined> {
+    const { opening, access: { secret } } = this
+    const channel = opening
+      ? socket.open(this, 'open', { ...this.#commonFields(), ...opening.fields, secret, nonce: opening.nonce, again: this.#openCopies++ > 0 })
+      : socket.open(this, 'attach', { ...this.#commonFields(), secret, relayTo })
+    return new Promise(resolve => {
+      const settle = (last?: Frame) => {
+        cancel()
+        this.#trying = undefined
+        if (channel !== this.#serving) channel.close()
+        resolve(last)
+      }
+      const cancel = after(timeoutMs, settle)
+      this.#trying = { channel, settle }
+    })
+  }
+
+  #commonFields(): Fields<'attach'> {
+    const { clusterId, recovery, pass } = this.attached ?? {}
+    return {
+      version: 1, session: this.access.id, instance: this.#instance, credentials: this.#credentials?.value, relay: true,
+      fresh: !this.attached, epoch: this.epoch, clusterId, recovery, pass, ...this.role(),
+    }
+  }
+
+  #onRefusal(socket: Socket, bye: Frame<'bye'>): void {
+    const error = errorOf(bye), { code } = error, { opening, attached } = this
+    this.#strangers = code === 'wrong_cluster' ? this.#strangers + 1 : 0
+    if (this.handleFinal(error)) return
+    if (deniedCodes.includes(code)) {
+      if (!attached || now() - this.#renewedAt < renewalMs) return this.end(error)
+      this.#renewedAt = now()
+      this.#credentials = undefined
+    } else if (hopelessCodes.includes(code) || !attached && !opening && noPlaceCodes.includes(code) || opening && hasCode(error, 'quota_exceeded', 'budget_exceeded', 'connection_full')) {
+      this.end(error)
+    } else if (code === 'wrong_cluster') {
+      this.#onStranger(socket, error, bye.clusterId)
+    } else if (opening && !opening.isNamed && bye.otherSession) { // the id belongs to a cell that is down
+      this.access.id = bye.otherSession
+      opening.nonce = bye.otherNonce
+      this.#credentials = undefined
+    } else {
+      this.#judgeNode(socket, error)
+      if (!hasCode(error, 'retry', 'frozen', 'moved', 'not_owner')) this.unreachable(error)
+    }
+  }
+
+  /** A cluster that was restored from a backup has the first half of its id in common with the former cluster. */
+  #onStranger(socket: Socket, error: BatonError, clusterId: Uint8Array): void {
+    const { connection } = this.access
+    if (clusterId.length > 0 && this.attached?.clusterId.subarray(0, 8).every((byte, i) => byte === clusterId[i])) {
+      this.#replaceInstance(new BatonError('client_gone', 'the cluster was restored from a backup, and may have lost the latest calls'))
+    } else if (this.#strangers > connection.nodeCount && now() - (this.#lostAt ?? 0) > strangerMs) this.end(error)
+    else connection.leave(socket)
+  }
+
+  #judgeNode(socket: Socket, { code }: BatonError): void {
+    if (code === 'shutting_down') this.access.connection.leave(socket)
+    if (code === 'unavailable') this.access.connection.doubt(socket)
+  }
+
+  #onAttached(channel: Channel, frame: Frame<'attached'>): void {
+    const isWarm = channel === this.#warm?.channel
+    if (frame.epoch < this.epoch) return isWarm ? this.#dropWarm() : this.#trying?.settle()
+    const hasRequests = isWarm && this.#frozenAt !== undefined // the target has kept what it got since the freeze
+    const pauseMs = now() - (this.#frozenAt ?? this.#lostAt ?? now())
+    this.#serving?.close()
+    this.#serving = channel
+    if (isWarm) this.#warm = undefined
+    this.#dropWarm()
+    this.#trying?.settle()
+    this.#pause.wake()
+    this.#frozenAt = this.#lostAt = this.opening = undefined
+    this.#renewedAt = -Infinity
+    this.attached = frame
+    this.hasBeenLive = true
+    this.epoch = frame.epoch
+    this.#set({ is: 'live', node: frame.node.name || frame.node.id, planned: frame.pivoted, pauseMs, gap: frame.gap })
+    if (frame.pivoted) channel.send('confirm', { epoch: frame.epoch })
+    if (!hasRequests) this.resume()
+  }
+
+  #onOwnerFrame(channel: Channel, frame: Frame): void {
+    switch (frame.kind) {
+      case 'pivot':
+        return this.#warm?.pivot.migration === frame.migration ? undefined : this.#warmUp(frame, 1)
+      case 'frozen':
+        this.#frozenAt ??= now()
+        return this.resume()
+      case 'unfrozen':
+        this.#dropWarm()
+        this.#frozenAt = undefined
+        return this.resume()
+      case 'redirect':
+        return this.reattach()
+      case 'bye': {
+        const error = errorOf(frame)
+        if (this.handleFinal(error)) return
+        if (error.code === 'ok') return this.end() // the response to a detach
+        this.#judgeNode(channel.socket, error)
+        return this.reattach(frame.retryAfterUs / 1000)
+      }
+      default:
+        this.receive(frame)
+    }
+  }
+
+  #warmUp(pivot: Frame<'pivot'>, tries: number): void {
+    this.#dropWarm()
+    const { token, migration, target } = pivot
+    const channel = this.#serving!.socket.open(this, 'attach', { ...this.#commonFields(), token, migration, relayTo: target.id })
+    this.#warm = { channel, pivot, tries, accepted: false }
+    if (this.#frozenAt !== undefined) this.resume()
+  }
+
+  #onTargetFrame(warm: Warm, frame: Frame): void {
+    if (frame.kind === 'warm') warm.accepted = true
+    else if (frame.kind === 'response') this.receive(frame)
+    // The relay may have had a connection to the target's former process.
+    else if (frame.kind === 'bye' && this.#serving && !warm.accepted && warm.tries < 3 && errorOf(frame).retryable) this.#warmUp(warm.pivot, warm.tries + 1)
+    else this.#dropWarm()
+  }
+
+  #dropWarm(): void {
+    if (!this.#warm) return
+    this.#warm.channel.close()
+    this.#warm = undefined
+    this.#pause.wake() // of a hunt that waits for the target
+  }
+}

@@ -1,0 +1,226 @@
+import { type Access, Attachment, type Opening } from './attachment.js'
+import { againCodes, BatonError, elsewhereCodes, errorOf, fullCodes } from './errors.js'
+import type { Fields, Frame } from './frames.js'
+import type { Channel } from './socket.js'
+import { after, backoff, type Limit, now, Pause, watchLimit } from './time.js'
+
+/** So many requests are on their way at most: half of the replies that a session keeps for a client. */
+const inFlightMax = 32
+/** A caller that is not pinned leaves its session after so long without a request, and so frees its place. */
+const idleMs = 10_000
+const detachMs = 2000
+
+export interface Request extends Limit { method: string; payload: Uint8Array; writes: boolean; traceparent?: string }
+export interface Response { payload: Uint8Array; lastPush: string }
+
+interface Call extends Request {
+  /** `seq` is 0 until the call is numbered, and `attempt` until it is sent. */
+  seq: number
+  prev: number
+  attempt: number
+  /** When the call began, unless it was sent at once. */
+  waitsSince?: number
+  refusals: number
+  refusal?: BatonError
+  isCancelled?: boolean
+  resolve(response: Response): void
+  reject(error: unknown): void
+}
+
+/**
+ * Sends numbered requests, each of which takes effect once. Each acknowledges the replies that have arrived, so the
+ * session can release them. A caller is a guest of its session or, if it only queries, a listener without pushes.
+ */
+export class Caller extends Attachment {
+  readonly #sent = new Map<number, Call>()
+  readonly #outcomes = new Set<Promise<unknown>>()
+  readonly #attachWaiters = new Set<(error?: unknown) => void>()
+  readonly #left = new Pause()
+  #queue: Call[] = []
+  #seq = 0
+  #lastWrite = 0
+  #isPinned = false
+  #reportsPauseOn: Channel | undefined
+  #stopRetry: (() => void) | undefined
+  #stopIdle = (): void => {}
+
+  /** `onIdle` is called when the caller has had no request for a while, unless it is pinned. */
+  constructor(access: Access, private readonly listens: boolean, private readonly onIdle: () => void, opening?: Opening) { super(access, opening) }
+
+  isWaiting(): boolean { return this.#sent.size > 0 || !this.outlet }
+
+  request(request: Request): Promise<Response> {
+    let stopLimit: () => void, stopEarly: () => void
+    return this.#track(new Promise<Response>((resolve, reject) => {
+      const call: Call = { ...request, seq: 0, prev: 0, attempt: 0, refusals: 0, resolve, reject }
+      const { timeoutMs, signal } = request
+      stopLimit = watchLimit(request, aborted => this.#giveUp(call, aborted ? signal!.reason : this.#timeoutError(timeoutMs, call)))
+      // A refusal that lasts, such as no_app, is reported a little earlier, because that needs the response to a cancel.
+      stopEarly = after(timeoutMs - Math.min(timeoutMs / 10, 250), () => call.refusal && !call.isCancelled && this.#refuse(call))
+      this.#queue.push(call)
+      this.#number()
+      call.waitsSince = now()
+    }), () => {
+      stopLimit()
+      stopEarly()
+    })
+  }
+
+  /** Resolves when the caller is attached. From then on it stays. */
+  pin(limit: Limit): Promise<void> {
+    let stopLimit: (() => void) | undefined, settle: (error?: unknown) => void
+    return this.#track(new Promise<void>((resolve, reject) => {
+      settle = error => {
+        if (error !== undefined) return reject(error)
+        this.#isPinned = true
+        resolve()
+      }
+      if (this.attached) return settle()
+      this.#attachWaiters.add(settle)
+      stopLimit = watchLimit(limit, aborted => reject(aborted ? limit.signal!.reason : this.#timeoutError(limit.timeoutMs)))
+    }), () => {
+      stopLimit?.()
+      this.#attachWaiters.delete(settle)
+    })
+  }
+
+  /** Resolves when all earlier requests have an outcome. */
+  async settled(): Promise<void> { await Promise.allSettled(this.#outcomes) }
+
+  /** Waits for all requests, and then leaves the session. No request may follow. */
+  async leave(): Promise<void> {
+    await this.settled()
+    if (this.outlet && !this.listens) {
+      this.outlet.send('detach', {})
+      await this.#left.wait(detachMs)
+    }
+    this.end()
+  }
+
+  #track<T>(outcome: Promise<T>, cleanUp: () => void): Promise<T> {
+    this.#stopIdle()
+    this.#outcomes.add(outcome)
+    return outcome.finally(() => {
+      cleanUp()
+      this.#outcomes.delete(outcome)
+      if (this.#outcomes.size === 0 && !this.#isPinned && !this.isEnded) this.#stopIdle = after(this.attached ? idleMs : 0, this.onIdle)
+    })
+  }
+
+  #timeoutError(timeoutMs: number, call?: Call): BatonError {
+    const cause = call?.refusal ?? (this.state.is === 'away' ? this.state.error : undefined)
+    const mayHaveRun = call?.writes && call.attempt > 0
+    if (cause && !mayHaveRun) return cause
+    const message = `no response within ${timeoutMs} ms${cause ? `; ${cause.message}` : ''}${mayHaveRun ? '; the call takes effect once or never' : ''}`
+    return new BatonError('deadline_exceeded', message, { retryable: !mayHaveRun, cause })
+  }
+
+  get #unanswered(): number { return this.#sent.keys().next().value ?? this.#seq + 1 }
+
+  #number(): void {
+    for (let call; this.#sent.size < inFlightMax && this.outlet && (call = this.#queue.shift());) {
+      call.seq = ++this.#seq
+      if (call.writes) {
+        call.prev = this.#lastWrite
+        this.#lastWrite = call.seq
+      }
+      this.#sent.set(call.seq, call)
+      this.#send(call)
+    }
+  }
+
+  #send(call: Call): void {
+    const { outlet } = this, { seq, prev, method, payload, writes, traceparent, waitsSince } = call, ack = this.#unanswered
+    if (!outlet) return
+    call.attempt++
+    if (call.isCancelled) return outlet.send('cancel', { seq, prev, ack })
+    const waitedUs = outlet !== this.#reportsPauseOn && waitsSince !== undefined && Math.round((now() - waitsSince) * 1000)
+    this.#reportsPauseOn = outlet
+    // The log confirms queries, because a page's clock may stop, and with it a lease.
+    outlet.send('request', { seq, attempt: call.attempt, prev, ack, readOnly: !writes, confirmed: !writes, method, payload, traceparent, waitedUs })
+  }
+
+  #settle(call: Call): void {
+    this.#sent.delete(call.seq)
+    this.#number()
+  }
+
+  /** A write that has a number must still be settled, because later writes name it. */
+  #giveUp(call: Call, error: unknown): void {
+    call.reject(error)
+    if (this.#sent.get(call.seq) !== call) this.#queue = this.#queue.filter(other => other !== call)
+    else if (call.writes) this.#cancel(call)
+    else {
+      this.outlet?.send('pushAck', { query: call.seq })
+      this.#settle(call)
+    }
+  }
+
+  /** Another copy of a write that was sent several times may still take effect, so its refusal waits for the cancel (R2). */
+  #refuse(call: Call): void {
+    if (call.writes && call.attempt > 1) this.#cancel(call)
+    else this.#giveUp(call, call.refusal)
+  }
+
+  #cancel(call: Call): void {
+    call.isCancelled = true
+    if (this.#sent.get(call.seq) === call) this.#send(call)
+  }
+
+  protected role(): Fields<'attach'> { return { guest: true, listen: this.listens } }
+
+  protected resume(): void {
+    for (const settle of this.#attachWaiters) settle()
+    for (const call of this.#sent.values()) this.#send(call)
+    this.#number()
+  }
+
+  protected acknowledge(channel: Channel): void { channel.send('pushAck', { ack: this.#unanswered }) }
+
+  protected receive(frame: Frame): void {
+    const call = frame.kind === 'response' && frame.epoch >= this.epoch && this.#sent.get(frame.seq)
+    if (!call) return
+    this.epoch = frame.epoch
+    if (frame.code === 0) {
+      call.resolve({ payload: frame.payload, lastPush: this.attached!.lastPush.replace(/^\d+/, String(frame.lastPush)) })
+      return this.#settle(call)
+    }
+    const error = errorOf(frame)
+    if (frame.settled || error.code === 'reply_gone') {
+      call.reject(error.code === 'cancelled' && call.refusal || error)
+      return this.#settle(call)
+    }
+    if (!this.handleFinal(error)) this.#retry(call, error)
+  }
+
+  /** Handles a refusal that leaves the call's number unused. */
+  #retry(call: Call, error: BatonError): void {
+    call.refusals++
+    if (!call.isCancelled) {
+      call.refusal = error
+      if (!againCodes.includes(error.code) || fullCodes.includes(error.code) && call.refusals > 3) return this.#refuse(call)
+    }
+    if (elsewhereCodes.includes(error.code)) return this.reattach(backoff(call.refusals, 2, 500))
+    this.#stopRetry ??= after(backoff(call.refusals, 5, 500), () => {
+      this.#stopRetry = undefined
+      this.resume()
+    })
+  }
+
+  // The new instance sends the queries again. It must not send the writes, which may have taken effect.
+  protected restart(error: BatonError): void {
+    const sent = [...this.#sent.values()]
+    this.#sent.clear()
+    this.#seq = this.#lastWrite = 0
+    for (const call of sent) if (call.writes) call.reject(new BatonError('client_gone', `${error.message}; the call has taken effect once or never`))
+    this.#queue.unshift(...sent.filter(call => !call.writes))
+  }
+
+  protected ended(error: unknown = new BatonError('not_attached', 'the page has left the session')): void {
+    this.#stopIdle()
+    this.#stopRetry?.()
+    this.#left.wake()
+    for (const settle of this.#attachWaiters) settle(error)
+    for (const call of [...this.#sent.values(), ...this.#queue]) call.reject(error)
+  }
+}

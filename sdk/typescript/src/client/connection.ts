@@ -1,0 +1,177 @@
+import { BatonError } from './errors.js'
+import type { Frame } from './frames.js'
+import { hangUp, Socket } from './socket.js'
+import { after, now, Pause, roundDelayMs } from './time.js'
+
+/** A node that has not accepted the WebSocket after so long gets the next node as a rival. */
+const headStartMs = 250
+const responseMsMin = 1000, firstDialMs = 2500
+/** A node that responds is left at most once in a period, which doubles while doubts go on. */
+const patienceMsMin = 1000, patienceMsMax = 30_000
+
+export interface ConnectionUser {
+  /** No node has accepted a connection in a whole round. */
+  unreachable(error: BatonError): void
+}
+
+/** Keeps one WebSocket to any node while it has users. That node relays to the owners of their sessions. */
+export class Connection {
+  readonly #users = new Set<ConnectionUser>()
+  readonly #pause = new Pause()
+  readonly #given: string[]
+  #learned: string[] = []
+  #socket: Socket | undefined
+  #dialing: Promise<void> | undefined
+  #stopRace = (): void => {}
+  #responseMs: number | undefined
+  #patienceMs = patienceMsMin
+  #doubtedAt = -Infinity
+
+  constructor(nodes: readonly string[], private readonly onConnect: (url: string) => void) { this.#given = shuffle(nodes) }
+
+  get nodeCount(): number { return this.#given.length + this.#learned.length }
+
+  add(user: ConnectionUser): void {
+    this.#users.add(user)
+    globalThis.addEventListener?.('online', this.#onOnline)
+  }
+
+  remove(user: ConnectionUser): void {
+    if (!this.#users.delete(user) || this.#users.size > 0) return
+    globalThis.removeEventListener?.('online', this.#onOnline)
+    this.#socket?.close()
+    this.#stopRace()
+    this.#pause.wake()
+  }
+
+  /** Resolves to the WebSocket, however long that takes, or to undefined once there are no users. */
+  async socket(): Promise<Socket | undefined> {
+    while (this.#users.size > 0 && (this.#dialing || !this.#socket)) await this.#startDial()
+    return this.#socket
+  }
+
+  /** Moves to another node, because this node stops. Its channels work until the next WebSocket is open. */
+  leave(socket: Socket): void {
+    if (socket !== this.#socket) return
+    this.#demote(socket.url)
+    void this.#startDial()
+  }
+
+  /** Like `leave`, for a node that may be unable to reach the others. One session in trouble cannot keep all others reconnecting. */
+  doubt(socket: Socket): void {
+    const since = now() - this.#doubtedAt
+    if (socket !== this.#socket || this.#dialing || since < this.#patienceMs) return
+    this.#patienceMs = since > 2 * patienceMsMax ? patienceMsMin : Math.min(2 * this.#patienceMs, patienceMsMax)
+    this.#doubtedAt = now()
+    this.#demote(socket.url)
+    void this.#startDial(socket.url)
+  }
+
+  // The network may be another one now, where the WebSocket leads nowhere.
+  readonly #onOnline = () => {
+    this.#socket?.close()
+    this.#stopRace()
+    this.#pause.wake()
+  }
+
+  #demote(url: string): void {
+    for (const list of [this.#given, this.#learned]) if (list.includes(url)) list.push(...list.splice(list.indexOf(url), 1))
+  }
+
+  #startDial(last?: string): Promise<void> {
+    return this.#dialing ??= this.#dial(last).finally(() => { this.#dialing = undefined })
+  }
+
+  /** The given addresses come first: they may be a proxy's, behind which the nodes are out of reach. */
+  async #dial(last: string | undefined): Promise<void> {
+    const WebSocketClass = globalThis.WebSocket ?? await importWebSocket()
+    for (let round = 0; this.#users.size > 0; round++) {
+      const urls = [...this.#given, ...this.#learned].sort((a, b) => Number(a === last) - Number(b === last))
+      if (await this.#race(WebSocketClass, urls, (this.#responseMs ?? firstDialMs) * 2 ** (round % 3)) || this.#users.size === 0) return
+      const error = new BatonError('unavailable', `cannot reach ${urls[0]}: is it down, is its certificate wrong, or is this page missing in --web-origin?`, { retryable: true })
+      if (!this.#socket) for (const user of [...this.#users]) user.unreachable(error)
+      await this.#pause.wait(roundDelayMs(round))
+    }
+  }
+
+  /** Dials the nodes in turn, adopts the first WebSocket that opens, and reports whether there is one. */
+  #race(WebSocketClass: typeof WebSocket, urls: string[], timeoutMs: number): Promise<boolean> {
+    return new Promise(resolve => {
+      const attempts = new Map<WebSocket, () => void>()
+      let stopHeadStart = () => {}
+      const abandon = (ws: WebSocket) => {
+        attempts.get(ws)!()
+        attempts.delete(ws)
+        hangUp(ws)
+      }
+      const finish = (won = false) => {
+        stopHeadStart()
+        for (const ws of [...attempts.keys()]) abandon(ws)
+        resolve(won)
+      }
+      const next = () => {
+        stopHeadStart()
+        const url = urls.shift(), began = now()
+        if (url === undefined) return attempts.size === 0 ? finish() : undefined
+        let ws: WebSocket
+        try {
+          ws = new WebSocketClass(`${url.replace(/^http/, 'ws')}/baton`, 'baton.mux.1')
+        } catch { // for example, a secure page may not connect without TLS
+          return next()
+        }
+        const fail = () => {
+          abandon(ws)
+          next()
+        }
+        attempts.set(ws, after(timeoutMs, fail))
+        stopHeadStart = after(headStartMs, next)
+        ws.onclose = ws.onerror = fail
+        ws.onopen = () => {
+          attempts.get(ws)!()
+          attempts.delete(ws)
+          finish(true)
+          this.#adopt(url, ws, now() - began)
+        }
+      }
+      this.#stopRace = finish
+      next()
+    })
+  }
+
+  #adopt(url: string, ws: WebSocket, tookMs: number): void {
+    const former = this.#socket
+    const socket = this.#socket = new Socket(url, ws, this.#responseMs = Math.max(responseMsMin, 1.5 * tookMs), {
+      cutOff: socket => this.doubt(socket),
+      closed: socket => {
+        if (socket !== this.#socket) return
+        this.#socket = undefined
+        this.#demote(url)
+      },
+    })
+    socket.open({ isWaiting: () => true, lost() {}, frame: (_, frame) => frame.kind === 'hello' && this.#learn(url, frame) }, 'hello', { version: 1 })
+    this.onConnect(url)
+    former?.close()
+  }
+
+  /**
+   * Learns the other nodes from the node at `url`, unless a proxy seems to be in between: it has another port or a path,
+   * or it has a name and TLS where the nodes have IP addresses. Browsers would ask their users about a private network.
+   */
+  #learn(url: string, { self, nodes }: Frame<'hello'>): void {
+    const { protocol, hostname, port, pathname } = new URL(url), isSecure = protocol === 'https:', ip = /^[\d.]+$|:/
+    if (pathname !== '/' || Number(port || (isSecure ? 443 : 80)) !== self.port) return
+    const urls = nodes.filter(node => node.host && !(isSecure && ip.test(node.host) && !ip.test(hostname)))
+      .map(({ host, port }) => `${protocol}//${host.includes(':') ? `[${host}]` : host}:${port}`)
+    this.#learned = shuffle(urls.filter(url => !this.#given.includes(url)))
+  }
+}
+
+function shuffle(list: readonly string[]): string[] {
+  const rest = [...list]
+  return list.flatMap(() => rest.splice(Math.random() * rest.length, 1))
+}
+
+/** Node.js has no WebSocket before version 22. The name is a variable, so that bundlers leave the package out. */
+async function importWebSocket(name = 'ws'): Promise<typeof WebSocket> {
+  return (await import(/* webpackIgnore: true */ /* @vite-ignore */ name)).WebSocket
+}

@@ -1,0 +1,65 @@
+/** A refusal by the cluster or a handler, or a deadline that has passed. */
+export class BatonError extends Error {
+  override name = 'BatonError'
+  /** One of Baton's codes, such as `unknown_session`; see docs/errors.md. */
+  readonly code: string
+  /** The code of the handler's AppError, if `code` is `application_error`. */
+  readonly appCode: string | undefined
+  /** The HTTP status, or 0 if there was no HTTP response. */
+  readonly status: number
+  /** A retry is safe, and may succeed. Pass `idempotencyKey` if it is set: the request may then have taken effect already. */
+  readonly retryable: boolean
+  /** The key that the failed request had, if it went over HTTP and can change the session. */
+  idempotencyKey: string | undefined
+
+  constructor(code: string, message: string, details: { appCode?: string; status?: number; retryable?: boolean; cause?: unknown } = {}) {
+    super(message, details.cause === undefined ? undefined : { cause: details.cause })
+    this.code = code
+    this.appCode = details.appCode
+    this.status = details.status ?? 0
+    this.retryable = details.retryable ?? false
+  }
+}
+
+export function hasCode(error: unknown, ...codes: string[]): boolean {
+  return error instanceof BatonError && codes.includes(error.code)
+}
+
+// The codes that reach clients, in runs of consecutive numbers. docs/protocol.json has all.
+const codes: Record<number, string> = {
+  0: 'ok unknown_session session_exists session_closed session_expired bad_secret client_gone displaced not_attached open_too_late',
+  20: 'not_owner no_owner owner_valid stale_epoch stale_incarnation frozen moved',
+  40: 'seq_mismatch reply_gone reply_cache_full cancelled outbox_full',
+  60: 'bad_request bad_session_id value_too_large state_too_large frame_too_large reply_too_large budget_exceeded too_many bad_key',
+  80: 'unknown_method not_read_only handler_error handler_panic application_error',
+  111: 'token_unknown token_used token_expired token_revoked token_wrong_session',
+  145: 'wrong_cluster',
+  147: 'wrong_version name_in_use not_authorised',
+  160: 'unavailable not_leader retry shutting_down overloaded deadline_exceeded internal',
+  223: 'connection_full',
+  340: 'quota_exceeded permission_denied revoked',
+  350: 'bad_payload inbox_full task_running task_superseded task_lost handler_timeout',
+  361: 'state_too_new upgrade_failed',
+  381: 'too_many_keys',
+  400: 'no_app app_crashed',
+  420: 'collections_full too_many_items',
+}
+const names = new Map(Object.entries(codes).flatMap(([first, run]) => run.split(' ').map((name, i) => [Number(first) + i, name] as const)))
+
+/** The session has ended for the client. */
+export const endCodes = ['unknown_session', 'session_closed', 'session_expired', 'bad_secret', 'revoked', 'state_too_new']
+/** The session no longer knows the client's instance, and so the outcome of its calls. */
+export const goneCodes = ['client_gone', 'displaced']
+/** A request needs another attachment. */
+export const elsewhereCodes = ['not_attached', 'not_owner', 'no_owner', 'stale_epoch', 'stale_incarnation', 'moved', 'unavailable', 'shutting_down']
+/** A limit is reached, perhaps for long. */
+export const fullCodes = ['outbox_full', 'budget_exceeded', 'too_many']
+/** The same request may succeed later. */
+export const againCodes = [...elsewhereCodes, ...fullCodes, 'frozen', 'seq_mismatch', 'reply_cache_full', 'not_leader', 'retry', 'overloaded', 'deadline_exceeded', 'connection_full', 'too_many_keys', 'no_app']
+
+/** Returns the error of a frame. */
+export function errorOf(frame: { code: number; message: string }): BatonError {
+  const code = names.get(frame.code) ?? `code_${frame.code}`
+  const [, appCode, text] = code === 'application_error' && /^([^:]*)(?:: (.*))?$/s.exec(frame.message) || []
+  return new BatonError(code, text ?? frame.message, { appCode, retryable: code === 'quota_exceeded' || againCodes.includes(code) })
+}

@@ -1,0 +1,99 @@
+import { type Access, Attachment } from './attachment.js'
+import type { Fields, Frame } from './frames.js'
+import type { Channel } from './socket.js'
+import { Pause } from './time.js'
+import { decodePush, type PushEvent } from './values.js'
+
+/** The owner sends 256 pushes beyond the last acknowledgement, so a slow reader falls behind in the history, not in memory. */
+const ackEvery = 64
+/** Each attachment begins with 256 more. Beyond this many, the unread pushes become a gap. */
+const unreadMax = 1024
+
+/** A position in the pushes. The beginning of any session has no life. */
+interface Position { seq: number; life?: string }
+
+function parsePosition(text: string | 0): Position {
+  const [, seq, life] = /^(\d+)(-[\da-f]+-[\da-f]+)?$/.exec(String(text)) ?? []
+  if (life === undefined && seq !== '0') throw new TypeError(`invalid position ${text}: pass an event's id, a snapshot's lastPush, or 0`)
+  return { seq: Number(seq), life }
+}
+
+/** Reads the pushes of a session as a listener (P5). */
+export class Follower extends Attachment {
+  readonly #news = new Pause()
+  #unread: PushEvent[] = []
+  #readSinceAck = 0
+  /** After the last event in #unread. It is undefined while the follower is to begin with the next push. */
+  #position: Position | undefined
+
+  private constructor(access: Access, position: Position | undefined) {
+    super(access)
+    this.#position = position
+  }
+
+  static start(access: Access, after: string | 0 | undefined): Follower { return new Follower(access, after === undefined ? undefined : parsePosition(after)) }
+
+  /** The position after all events that have arrived. */
+  get position(): string | undefined { return this.#position && `${this.#position.seq}${this.#position.life ?? ''}` }
+
+  isWaiting(): boolean { return !this.outlet }
+
+  /** Resolves to the next event, or to undefined after the last event of an attachment that has ended. */
+  async next(): Promise<PushEvent | undefined> {
+    while (this.#unread.length === 0 && !this.isEnded) await this.#news.wait()
+    const event = this.#unread.shift()
+    if (++this.#readSinceAck >= ackEvery && this.outlet) this.acknowledge(this.outlet)
+    return event
+  }
+
+  // A fresh listener would not get the history.
+  protected role(): Fields<'attach'> { return { listen: true, fresh: false, pushAck: this.#position?.seq ?? Number.MAX_SAFE_INTEGER } }
+
+  protected resume(): void {
+    const last = parsePosition(this.attached!.lastPush), from = this.#position ??= last
+    const firstEpoch = (position: Position) => position.life!.split('-')[1]
+    if ((from.life ??= last.life) === last.life) this.#skipTo(this.attached!.pushFirst)
+    else if (firstEpoch(from) === firstEpoch(last)) { // it was recovered, and the page may have any of its pushes already
+      this.#addGap(last, 0)
+      this.acknowledge(this.outlet!)
+    } else { // another session has the id
+      this.#addGap({ ...last, seq: 0 }, 0)
+      this.reattach()
+    }
+  }
+
+  protected acknowledge(channel: Channel): void {
+    const { seq = 0, life = '' } = this.#position ?? {}, next = this.#unread[0]
+    this.#readSinceAck = 0
+    channel.send('pushAck', { seq: next === undefined ? seq : next.id.endsWith(life) && Math.max(0, parseInt(next.id) - 1) })
+  }
+
+  protected receive(frame: Frame): void {
+    const position = this.#position!
+    if (frame.kind !== 'push' || frame.epoch < this.epoch || frame.seq <= position.seq) return
+    if (this.#unread.length >= unreadMax) {
+      const dropped = this.#unread.splice(0).map(event => event.type === 'gap' ? event.missed : 1)
+      this.#addGap(position, dropped.includes(0) ? 0 : dropped.reduce((sum, n) => sum + n))
+    }
+    this.#skipTo(frame.seq)
+    this.#position = { ...position, seq: frame.seq }
+    this.#unread.push({ type: 'push', id: this.position!, ...decodePush(frame.payload) })
+    this.#news.wake()
+  }
+
+  /** Adds a gap if pushes are lost before the push `seq`. */
+  #skipTo(seq: number): void {
+    const missed = seq - 1 - this.#position!.seq
+    if (missed > 0) this.#addGap({ ...this.#position, seq: seq - 1 }, missed)
+  }
+
+  #addGap(end: Position, missed: number): void {
+    this.#position = end
+    this.#unread.push({ type: 'gap', id: this.position!, missed })
+    this.#news.wake()
+  }
+
+  protected restart(): void {} // the position's life shows whether pushes were lost
+
+  protected ended(): void { this.#news.wake() }
+}

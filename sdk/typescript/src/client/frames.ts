@@ -1,0 +1,88 @@
+// The frames of internal/wire/client.proto, as far as this client uses them.
+import { join, noBytes, Reader, toBytes, toText, varint } from './bytes.js'
+
+/** Each kind of frame has its field number in ClientFrame, and the numbers of its fields. */
+const clientFrames = {
+  hello: [1, { version: 1 }],
+  open: [2, { version: 1, session: 3, secret: 4, nonce: 5, instance: 6, ttlUs: 7, shared: 8, again: 9, disposable: 19, credentials: 60, guest: 526 }],
+  attach: [3, {
+    version: 1, clusterId: 2, session: 3, instance: 4, secret: 5, token: 6, migration: 7, fresh: 8, epoch: 9, pushAck: 10,
+    relay: 11, relayTo: 12, recovery: 16, credentials: 60, pass: 62, listen: 130, guest: 136,
+  }],
+  request: [4, { seq: 1, attempt: 2, prev: 3, ack: 4, readOnly: 5, method: 7, payload: 8, confirmed: 10, traceparent: 11, waitedUs: 250 }],
+  cancel: [5, { seq: 1, prev: 2, ack: 3 }],
+  pushAck: [6, { seq: 1, ack: 30, query: 31 }],
+  detach: [8, {}],
+  confirm: [9, { epoch: 1 }],
+} as const
+
+export type ClientKind = keyof typeof clientFrames
+export type Fields<Kind extends ClientKind> = { [Name in keyof (typeof clientFrames)[Kind][1]]?: number | boolean | string | Uint8Array }
+
+/** Encodes a frame, without its length. */
+export function encodeFrame<Kind extends ClientKind>(kind: Kind, fields: Fields<Kind>): Uint8Array {
+  const [kindNumber, numbers] = clientFrames[kind]
+  const parts: ArrayLike<number>[] = []
+  for (const [name, number] of Object.entries<number>(numbers)) {
+    const value = (fields as Record<string, Fields<'hello'>['version']>)[name]
+    const bytes = typeof value === 'string' ? toBytes(value) : value
+    if (typeof bytes !== 'object') {
+      if (bytes) parts.push(varint(number * 8), varint(Number(bytes)))
+    } else if (bytes.length > 0) parts.push(varint(number * 8 + 2), varint(bytes.length), bytes)
+  }
+  return join([varint(kindNumber * 8 + 2), varint(parts.reduce((n, part) => n + part.length, 0)), ...parts])
+}
+
+/** The fields of a message by their numbers. A missing field has its zero value. */
+class Message {
+  readonly #values: Record<number, (number | Uint8Array)[]> = {}
+
+  constructor(bytes: Uint8Array) {
+    for (const reader = new Reader(bytes); !reader.done;) {
+      const tag = reader.varint(), type = tag % 8
+      ;(this.#values[tag >> 3] ??= []).push(type === 0 ? reader.varint() : reader.take(type === 2 ? undefined : type === 1 ? 8 : 4))
+    }
+  }
+
+  number(field: number): number { return this.#values[field]?.at(-1) as number ?? 0 }
+  bytes(field: number): Uint8Array { return this.#values[field]?.at(-1) as Uint8Array ?? noBytes }
+  text(field: number): string { return toText(this.bytes(field)) ?? '' }
+  messages(field: number): Message[] { return (this.#values[field] ?? []).map(bytes => new Message(bytes as Uint8Array)) }
+}
+
+const node = (m = new Message(noBytes)) => ({ id: m.text(1), name: m.text(2), host: m.text(3), port: m.number(4) })
+
+/** The decoders, by their field numbers in ServerFrame. */
+const serverFrames = {
+  1: (m: Message) => ({ kind: 'hello' as const, self: node(m.messages(3)[0]), nodes: m.messages(4).map(n => node(n)) }),
+  2: (m: Message) => ({
+    kind: 'attached' as const, epoch: m.number(2), node: node(m.messages(4)[0]), pivoted: m.number(8) > 0, clusterId: m.bytes(10),
+    gap: m.number(11) > 0, pushFirst: m.number(21), pass: m.bytes(22), permission: m.number(23), recovery: m.number(24), lastPush: m.text(30),
+  }),
+  3: (m: Message) => ({ kind: 'redirect' as const, owner: node(m.messages(1)[0]) }),
+  4: (m: Message) => ({
+    kind: 'response' as const, seq: m.number(1), epoch: m.number(3), code: m.number(4), message: m.text(5), payload: m.bytes(6),
+    settled: m.number(7) > 0, lastPush: m.number(15),
+  }),
+  5: (m: Message) => ({ kind: 'push' as const, seq: m.number(1), epoch: m.number(2), payload: m.bytes(3) }),
+  6: (m: Message) => ({ kind: 'pivot' as const, migration: m.number(1), target: node(m.messages(2)[0]), token: m.bytes(3) }),
+  7: () => ({ kind: 'warm' as const }),
+  8: () => ({ kind: 'frozen' as const }),
+  9: () => ({ kind: 'unfrozen' as const }),
+  10: () => ({ kind: 'bounced' as const }),
+  11: (m: Message) => ({
+    kind: 'bye' as const, code: m.number(1), message: m.text(2), retryAfterUs: m.number(3), clusterId: m.bytes(5), otherSession: m.text(520), otherNonce: m.bytes(521),
+  }),
+  30: () => ({ kind: 'ackWanted' as const }),
+}
+
+type AnyFrame = ReturnType<(typeof serverFrames)[keyof typeof serverFrames]>
+export type Frame<Kind extends AnyFrame['kind'] = AnyFrame['kind']> = Extract<AnyFrame, { kind: Kind }>
+
+/** Decodes a frame. It returns undefined for a kind that this client does not know. */
+export function decodeFrame(bytes: Uint8Array): Frame | undefined {
+  const frame = new Message(bytes)
+  for (const [number, decode] of Object.entries(serverFrames)) {
+    for (const message of frame.messages(Number(number))) return decode(message)
+  }
+}

@@ -1,0 +1,204 @@
+// The transport of back ends: Baton's HTTP API, with retries at other nodes.
+import { BatonError, hasCode } from './errors.js'
+import type { Limit } from './time.js'
+import type { PushEvent } from './values.js'
+
+export interface Answer { body: Uint8Array; headers: Headers; node: string }
+
+/** Sends requests to the node that has last responded, and retries them at the others. */
+export class HTTPTransport {
+  #preferred: number
+
+  constructor(private readonly nodes: string[], private readonly attemptTimeoutMs: number) {
+    this.#preferred = Math.floor(Math.random() * nodes.length)
+  }
+
+  get node(): string { return this.nodes[this.#preferred]! }
+
+  /** Sends the next requests to a node that is known to respond. */
+  prefer(node: string): void {
+    if (!this.nodes.includes(node)) this.nodes.push(node)
+    this.#preferred = this.nodes.indexOf(node)
+  }
+
+  avoid(node: string): void {
+    if (node === this.node) this.#preferred = (this.#preferred + 1) % this.nodes.length
+  }
+
+  /** Each node is tried at once. After that the delay grows from 20 to 500 ms, with jitter. */
+  retryDelayMs(failures: number): number {
+    const beyond = failures + 1 - this.nodes.length
+    return beyond < 0 ? 0 : Math.min(20 * 1.5 ** beyond, 500) * (0.5 + Math.random() / 2)
+  }
+
+  /** Yields the events of a session's stream, and reconnects as Session.pushes describes. */
+  async *pushes(path: string, headers: () => Promise<Headers>, after: string | 0 | undefined, signal: AbortSignal | undefined): AsyncGenerator<PushEvent, void> {
+    const position = { after }
+    for (let failures = 0; !signal?.aborted; failures++) {
+      const node = this.node
+      try {
+        for await (const event of readPushes(node + path, await headers(), position, signal)) {
+          failures = 0
+          if (signal?.aborted) return
+          yield event
+        }
+      } catch (error) {
+        if (signal?.aborted || hasCode(error, 'session_closed')) return
+        if (!(error instanceof BatonError && error.retryable)) throw error
+      }
+      this.avoid(node)
+      await new Promise(resolve => setTimeout(resolve, this.retryDelayMs(failures)))
+    }
+  }
+
+  // An attempt that times out stays open beside the next attempt. To abort it would cancel a handler that is
+  // merely slow, and the idempotency key lets only one attempt take effect.
+  send(path: string, request: { method: string; headers: Headers; body: Uint8Array | undefined }, { signal, timeoutMs }: Limit): Promise<Answer> {
+    signal?.throwIfAborted()
+    return new Promise((resolve, reject) => {
+      const deadline = performance.now() + timeoutMs
+      const attempts = new AbortController()
+      let attemptTimeoutMs = this.attemptTimeoutMs
+      let started = 0, pending = 0, failures = 0, ended = false
+      let lastError: BatonError | undefined
+      let nextAttempt: ReturnType<typeof setTimeout>
+
+      const end = <V>(settle: (value: V) => void, value: V) => {
+        ended = true
+        clearTimeout(nextAttempt)
+        clearTimeout(deadlineTimer)
+        signal?.removeEventListener('abort', onAbort)
+        if (pending > 0) attempts.abort()
+        settle(value)
+      }
+      const onAbort = () => end(reject, signal?.reason)
+      const deadlineTimer = setTimeout(() => end(reject, lastError?.status ? lastError : new BatonError('deadline_exceeded',
+        `no response within ${timeoutMs} ms${lastError ? `; ${lastError.message}` : ''}`, { retryable: true, cause: lastError })), Math.min(timeoutMs, 2 ** 31 - 1))
+
+      const attempt = () => {
+        const node = this.node, number = ++started
+        pending++
+        nextAttempt = setTimeout(() => {
+          attemptTimeoutMs *= 2
+          this.avoid(node)
+          attempt()
+        }, attemptTimeoutMs)
+        // The node's deadline is a little earlier, so that its reason, such as no_app, arrives in time.
+        const leftMs = deadline - performance.now()
+        request.headers.set('baton-timeout-ms', String(Math.ceil(Math.min(Math.max(leftMs - Math.min(leftMs / 10, 250), 1), 60_000))))
+        fetchAnswer(node, path, { ...request, signal: attempts.signal } as RequestInit).then(answer => {
+          pending--
+          if (ended) return
+          this.#preferred = this.nodes.indexOf(node)
+          end(resolve, answer)
+        }, (error: BatonError) => {
+          pending--
+          if (ended) return
+          if (!error.retryable) return end(reject, error)
+          if (!lastError?.status || (error.status && error.code !== 'deadline_exceeded')) lastError = error
+          if (number < started) return // A later attempt has replaced this attempt.
+          this.avoid(node)
+          clearTimeout(nextAttempt)
+          nextAttempt = setTimeout(attempt, this.retryDelayMs(failures++))
+        })
+      }
+      signal?.addEventListener('abort', onAbort)
+      attempt()
+    })
+  }
+}
+
+async function fetchAnswer(node: string, path: string, request: RequestInit): Promise<Answer> {
+  try {
+    const response = await fetch(node + path, { ...request, redirect: 'manual' }) // a redirect could lead from https to http
+    if (!response.ok) throw await readError(response)
+    if (response.headers.get('content-type')?.startsWith('text/html')) throw new BatonError('bad_response', 'the response is a page: check the URLs of the nodes')
+    return { body: new Uint8Array(await response.arrayBuffer()), headers: response.headers, node }
+  } catch (error) {
+    throw toBatonError(error, node)
+  }
+}
+
+async function readError(response: Response): Promise<BatonError> {
+  const { status } = response
+  const text = await response.text()
+  try {
+    const { code, message, app_code, retryable } = JSON.parse(text)
+    if (typeof code === 'string') return new BatonError(code, message, { status, appCode: app_code, retryable: retryable === true })
+  } catch { /* The response is from a proxy. */ }
+  // Traefik sends 500 for requests that reached no node. A retry is safe in any case, because each write has a key.
+  const retryable = status === 429 || status >= 500
+  return new BatonError(retryable ? 'unavailable' : 'bad_response', `HTTP status ${status} from ${response.url}, which is not Baton's response`, { status, retryable })
+}
+
+function parseJSON(text: string): any {
+  try {
+    return JSON.parse(text)
+  } catch (cause) {
+    throw new BatonError('bad_response', 'the response is not JSON: check the URLs of the nodes', { cause })
+  }
+}
+
+// Every error that is not a BatonError comes from the network.
+function toBatonError(error: unknown, url: string): BatonError {
+  if (error instanceof BatonError) return error
+  const { message } = ((error as Error)?.cause ?? error ?? {}) as Error
+  return new BatonError('unavailable', `cannot reach ${url}: ${message}`, { retryable: true, cause: error })
+}
+
+// A node responds within three seconds, and then sends a heartbeat every four seconds. A stream that is silent for longer is dead.
+const streamOpenTimeoutMs = 5000
+const streamSilenceMs = 10_000
+
+// Reads one stream of server-sent events (WHATWG HTML, section 9.2), and advances `position`.
+async function* readPushes(sessionURL: string, headers: Headers, position: { after: string | 0 | undefined }, signal: AbortSignal | undefined): AsyncGenerator<PushEvent, void> {
+  const stream = new AbortController()
+  const abort = () => stream.abort()
+  const within = <V>(ms: number, promise: Promise<V>) => {
+    const timer = setTimeout(abort, ms)
+    return promise.finally(() => clearTimeout(timer))
+  }
+  signal?.throwIfAborted()
+  signal?.addEventListener('abort', abort)
+  try {
+    const query = position.after === undefined ? '' : `?after=${encodeURIComponent(position.after)}`
+    const response = await within(streamOpenTimeoutMs, fetch(`${sessionURL}/pushes${query}`, { headers, signal: stream.signal, cache: 'no-store', redirect: 'manual' }))
+    if (!response.ok) throw await within(streamOpenTimeoutMs, readError(response))
+    if (!response.body || !response.headers.get('content-type')?.startsWith('text/event-stream')) {
+      throw new BatonError('bad_response', 'the response is not an event stream: check the URLs of the nodes')
+    }
+    const reader = response.body.getReader(), decoder = new TextDecoder()
+    for (let rest = ''; ;) {
+      const chunk = await within(streamSilenceMs, reader.read())
+      if (chunk.done) return
+      const blocks = (rest + decoder.decode(chunk.value, { stream: true })).split(/\r?\n\r?\n/)
+      rest = blocks.pop()!
+      for (const block of blocks) {
+        const { id, event, data } = parseEvent(block)
+        if (event === 'end') {
+          const { code, message, retryable } = parseJSON(data)
+          throw new BatonError(code, message, { retryable: retryable === true })
+        }
+        if (id === undefined) continue
+        position.after = id
+        if (event === 'gap') yield { type: 'gap', id, missed: parseJSON(data).missed }
+        else if (data && !event) yield { ...parseJSON(data), type: 'push', id }
+      }
+    }
+  } catch (error) {
+    throw toBatonError(error, sessionURL)
+  } finally {
+    signal?.removeEventListener('abort', abort)
+    abort()
+  }
+}
+
+function parseEvent(block: string): { id?: string; event?: string; data: string } {
+  const fields: ReturnType<typeof parseEvent> = { data: '' }
+  for (const line of block.split(/\r?\n/)) {
+    if (line.startsWith('id:')) fields.id = line.slice(3).trim()
+    else if (line.startsWith('event:')) fields.event = line.slice(6).trim()
+    else if (line.startsWith('data:')) fields.data += line.slice(5) + '\n'
+  }
+  return fields
+}

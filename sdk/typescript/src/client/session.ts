@@ -1,0 +1,302 @@
+import type { State } from './attachment.js'
+import { noBytes, randomBytes, sha256, toBase64, toBytes, toHex, toText } from './bytes.js'
+import type { Connection } from './connection.js'
+import { BatonError, hasCode } from './errors.js'
+import type { Answer, HTTPTransport } from './http.js'
+import { Page } from './page.js'
+import type { Limit } from './time.js'
+import type { AnyType, Arguments, Calls, Queries, Reply } from './types.js'
+import { copyBytes, decodeReply, encodeJSON, isBinary, packFields, type PushEvent, readTicket, type Ticket, unpackValue, writeTicket } from './values.js'
+
+export interface RequestOptions {
+  /** The time limit, with all retries. The default is the client's. */
+  timeoutMs?: number
+  signal?: AbortSignal
+  /** The caller's span, as the header of W3C Trace Context. The spans of the request become its children. */
+  traceparent?: string
+}
+
+export interface WriteOptions extends RequestOptions {
+  /**
+   * Requests with the same key take effect once within ten minutes, also across reloads and processes. They go over
+   * HTTP. The client's own retries need no key.
+   */
+  idempotencyKey?: string
+  /** Opens the session first if it does not exist. Only for back ends. */
+  open?: boolean
+}
+
+export interface OpenOptions extends RequestOptions {
+  /** The session expires after it has been unused for so long: 90 days at most, or 'never'. The default is an hour. */
+  ttlSeconds?: number | 'never'
+  /** Lets all users with the ticket in, not only the user who opens the session. */
+  shared?: boolean
+  /**
+   * Lets a quota delete the session while nobody uses it, to make room for another session of its user. By default, that
+   * holds for a session that a page opens without `shared` and `ttlSeconds`.
+   */
+  disposable?: boolean
+  /** The user to whom the session belongs. Only for back ends. */
+  identity?: string
+  /** 32 bytes in base64. The default is random. Repeating `open` with the same secret returns the ticket again. */
+  secret?: string
+}
+
+/** What the handles of one client share. */
+export interface Shared {
+  http: HTTPTransport
+  connection: Connection
+  timeoutMs: number
+  credentials?: string | ((session: string) => string | Promise<string>)
+}
+
+/** A request in its two forms: as a method for the WebSocket, and as a route of the HTTP API. */
+interface Operation {
+  writes: boolean
+  method: string
+  payload: Uint8Array
+  /** Decodes the reply of the method. The default is that of `route`. */
+  decode?(reply: Uint8Array): any
+  route: Route
+}
+
+/** With `isRaw`, the body and the reply are bytes rather than JSON. */
+interface Route { verb: string; path: string; body?: Uint8Array; isRaw?: boolean }
+
+const methodBytesMax = 256, payloadBytesMax = 1008 << 10
+const ttlNeverUs = 7884e12
+
+/** A handle of one session. Its requests fail with a BatonError, or with the reason of their signal. */
+export class Session<T extends AnyType = AnyType> {
+  /** Is called after each change of `state`. */
+  onstate: ((state: State) => void) | null = null
+  readonly #shared: Shared
+  readonly #token: string | undefined
+  #id: string
+  #ticket: string | undefined
+  #page: Page | undefined
+  #state: State = { is: 'idle' }
+
+  /** With neither an API token nor a ticket, the handle can only open its session. */
+  constructor(shared: Shared, id: string, access: { token?: string; ticket?: string }) {
+    pathSegment(id)
+    this.#shared = shared
+    this.#id = id
+    this.#token = access.token
+    if (access.ticket) this.#useTicket(access.ticket)
+  }
+
+  /** Opens a session whose id is derived from a nonce. No other user can rely on such an id, so each may open it. */
+  static async openUnnamed<T extends AnyType>(shared: Shared, token: string | undefined, options: OpenOptions): Promise<Session<T>> {
+    const nonce = randomBytes(16)
+    const id = toHex(crypto.subtle ? (await sha256('id', nonce)).subarray(0, 16) : nonce) // only secure pages have SHA-256
+    const session = new Session<T>(shared, id, { token })
+    await session.#open(options, nonce, false)
+    return session
+  }
+
+  // Vue wraps untagged objects in proxies, which have no private fields.
+  get [Symbol.toStringTag](): string { return 'Session' }
+  get id(): string { return this.#id }
+  /** The ticket from `open` or `resume`. It gives access to the session: see `narrow`. */
+  get ticket(): string | undefined { return this.#ticket }
+  /** How a page is connected to the session. With an API token it is always idle. */
+  get state(): State { return this.#state }
+
+  /**
+   * Creates the session, and returns its ticket. It fails with `session_exists` if the id is in use. A handle
+   * without an API token uses the ticket from then on, and is attached: see `attach`.
+   */
+  open(options: OpenOptions = {}): Promise<string> { return this.#open(options, randomBytes(16), true) }
+
+  /**
+   * Makes the page a member of the session until `detach`: the session does not expire, and its hooks see the page join
+   * and leave. Without this, a page is a member from a call until ten seconds after its last request. It needs a ticket
+   * with the permission `call`, and fails with `too_many` if the session has 64 members.
+   */
+  async attach(options: RequestOptions = {}): Promise<void> {
+    if (!this.#page) throw new TypeError('only a handle with a ticket can attach: use client.resume(ticket)')
+    await this.#page.attach(this.#limit(options))
+  }
+
+  /** Waits for the outcome of all earlier requests, and then leaves the session. `pushes` goes on, and so may later requests. */
+  async detach(): Promise<void> { await this.#page?.detach() }
+
+  /** Deletes the session, and succeeds if there is none. Its retries never delete a later session with the same id. */
+  async close(options: RequestOptions = {}): Promise<void> {
+    await this.#page?.settled()
+    try {
+      await this.#send({ verb: 'DELETE', path: '' }, options, randomKey())
+    } catch (error) {
+      if (!hasCode(error, 'unknown_session', 'session_closed', 'session_expired')) throw error
+    }
+    await this.detach()
+  }
+
+  /**
+   * Runs a handler. It takes effect once, however often the request is retried. Input and reply are JSON. If the input
+   * is an ArrayBuffer or a view of one, it is sent as it is, and the reply is a Uint8Array. So is a reply that is not JSON.
+   */
+  async call<Name extends keyof Calls<T> & string>(method: Name, ...[input, options = {}]: Arguments<Calls<T>[Name], WriteOptions>): Promise<Reply<Calls<T>[Name]>> {
+    return (await this.#run(handlerOperation(true, method, input), options)).value
+  }
+
+  /** Runs a read-only handler, which sees all acknowledged calls. */
+  async query<Name extends keyof Queries<T> & string>(method: Name, ...args: Arguments<Queries<T>[Name], RequestOptions>): Promise<Reply<Queries<T>[Name]>> {
+    return (await this.snapshot(method, ...args)).value
+  }
+
+  /** Like `query`, and also returns the last push that the state includes. Continue with `pushes({ after: lastPush })`. */
+  async snapshot<Name extends keyof Queries<T> & string>(method: Name, ...[input, options = {}]: Arguments<Queries<T>[Name], RequestOptions>): Promise<{ value: Reply<Queries<T>[Name]>; lastPush: string }> {
+    return this.#run(handlerOperation(false, method, input), options)
+  }
+
+  /** Returns a token that only listens, and the URL for an EventSource. It lasts 900 seconds by default, and at most 3,600. */
+  async listenToken(options: RequestOptions & { ttlSeconds?: number; open?: boolean } = {}): Promise<{ token: string; url: string; expiresInSeconds: number }> {
+    const { body, node } = await this.#send({ verb: 'POST', path: `/listen-tokens${options.open ? '?open' : ''}`, body: encodeJSON({ ttl_s: options.ttlSeconds }) }, options)
+    const { token, url, expires_in_s } = decodeReply(body)
+    return { token, url: node + url, expiresInSeconds: expires_in_s }
+  }
+
+  /**
+   * Yields the pushes after a position, each once and in order. `after` is an event's `id`, a snapshot's `lastPush`,
+   * or 0 for the session's beginning. The default is the start of the iteration.
+   * It reconnects at any node, without a time limit. It ends when the session is closed or the
+   * signal aborts, and throws a BatonError if the session expires or the access ends.
+   */
+  async *pushes({ after, signal }: { after?: string | 0; signal?: AbortSignal } = {}): AsyncGenerator<PushEvent, void> {
+    const rest = this.#page && !signal?.aborted ? yield* this.#page.pushes(after, signal) : { after }
+    if (rest) yield* this.#shared.http.pushes(this.#path, () => this.#headers(), rest.after, signal)
+  }
+
+  /** Returns the value of a key of the built-in key-value methods, or undefined. They never reach an app's state. */
+  async get<Value = unknown>(key: string, options: RequestOptions = {}): Promise<Value | undefined> {
+    try {
+      return (await this.#run({ ...keyOperation('get', key, [], 'GET'), writes: false, decode: unpackValue }, options)).value
+    } catch (error) {
+      if (hasCode(error, 'key_not_found')) return undefined
+      throw error
+    }
+  }
+
+  async put(key: string, value: unknown, options: WriteOptions = {}): Promise<void> {
+    const json = encodeJSON(value ?? null)
+    await this.#run(keyOperation('put', key, [json], 'PUT', '', json), options)
+  }
+
+  /** Deletes a key, and returns whether it existed. */
+  async delete(key: string, options: WriteOptions = {}): Promise<boolean> {
+    return (await this.#run({ ...keyOperation('delete', key, [], 'DELETE'), decode: isTrue }, options)).value
+  }
+
+  /** Adds an integer to a key, which starts at 0, and returns the sum. */
+  async incr(key: string, by = 1, options: WriteOptions = {}): Promise<number> {
+    return (await this.#run(keyOperation('incr', key, [String(by)], 'POST', '/incr', encodeJSON({ by })), options)).value
+  }
+
+  /** Sets a key if its value is `old`, and returns whether it did. If `old` is undefined, the key must not exist. */
+  async cas(key: string, old: unknown, value: unknown, options: WriteOptions = {}): Promise<boolean> {
+    const fields = [old === undefined ? '0' : '1', encodeJSON(old), encodeJSON(value ??= null)]
+    return (await this.#run({ ...keyOperation('cas', key, fields, 'POST', '/cas', encodeJSON({ old, value })), decode: isTrue }, options)).value
+  }
+
+  async #open(options: OpenOptions, nonce: Uint8Array, isNamed: boolean): Promise<string> {
+    const { ttlSeconds, shared, identity, secret, disposable = !this.#token && !shared && ttlSeconds === undefined } = options
+    if (ttlSeconds !== undefined && ttlSeconds !== 'never' && !(Number.isInteger(ttlSeconds) && ttlSeconds >= 0)) throw new TypeError("ttlSeconds is a whole number, or 'never'")
+    if (this.#token || this.#page || secret || identity) { // only HTTP has these options
+      const body = encodeJSON({ ttl_s: ttlSeconds, shared, identity, secret: secret ?? toBase64(randomBytes(32)), disposable: disposable || undefined })
+      const { ticket } = decodeReply((await this.#send({ verb: 'PUT', path: '', body }, options, randomKey())).body)
+      if (!ticket) throw new BatonError('session_exists', `the session ${this.id} exists: resume it with its ticket, or choose another id`, { status: 200 })
+      if (!this.#page) this.#useTicket(ticket)
+      await this.#page?.attach(this.#limit(options))
+      return ticket
+    }
+    const page = this.#newPage({ id: this.#id, secret: randomBytes(32) })
+    const ttlUs = ttlSeconds === 'never' ? ttlNeverUs : Math.min((ttlSeconds ?? 0) * 1e6, ttlNeverUs / 2)
+    await page.attach(this.#limit(options), { nonce, isNamed, fields: { ttlUs, shared, disposable } })
+    this.#page = page
+    this.#id = page.access.id
+    return this.#ticket = writeTicket(page.access)
+  }
+
+  #useTicket(ticket: string): void {
+    this.#ticket = ticket
+    if (!this.#token) this.#page = this.#newPage(readTicket(ticket))
+  }
+
+  #newPage(ticket: Ticket): Page {
+    const access = { ...ticket, connection: this.#shared.connection, credentials: () => this.#credentials(access.id) }
+    return new Page(access, state => {
+      this.#state = state
+      const { onstate } = this
+      queueMicrotask(() => onstate?.(state)) // so that the client goes on if it throws
+    })
+  }
+
+  async #run({ writes, method, payload, route, decode }: Operation, options: WriteOptions): Promise<{ value: any; lastPush: string }> {
+    const decodeRoute = route.isRaw ? copyBytes : decodeReply
+    if (this.#page && options.idempotencyKey === undefined && !options.open) {
+      // The node would end the channel at such a request, each time that it is sent.
+      if (toBytes(method).length > methodBytesMax) throw new BatonError('bad_request', `a method has at most ${methodBytesMax} bytes`)
+      if (payload.length > payloadBytesMax + 4096) throw new BatonError('request_too_large', `an input has at most ${payloadBytesMax} bytes`)
+      const response = await this.#page.request({ ...this.#limit(options), writes, method, payload, traceparent: options.traceparent?.slice(0, 55) })
+      if (response) return { value: (decode ?? decodeRoute)(response.payload), lastPush: response.lastPush }
+    }
+    const key = writes ? options.idempotencyKey ?? randomKey() : undefined
+    try {
+      const { body, headers } = await this.#send(writes && options.open ? { ...route, path: `${route.path}?open` } : route, options, key)
+      return { value: decodeRoute(body), lastPush: headers.get('baton-last-push')! }
+    } catch (error) {
+      if (error instanceof BatonError) error.idempotencyKey = key
+      throw error
+    }
+  }
+
+  async #send({ verb, path, body = noBytes, isRaw }: Route, options: RequestOptions, key?: string): Promise<Answer> {
+    const headers = await this.#headers()
+    if (key !== undefined) headers.set('idempotency-key', key)
+    if (options.traceparent) headers.set('traceparent', options.traceparent)
+    if (isRaw || body.length > 0) headers.set('content-type', isRaw ? 'application/octet-stream' : 'application/json')
+    return this.#shared.http.send(this.#path + path, { method: verb, headers, body: body.length > 0 ? body : undefined }, this.#limit(options))
+  }
+
+  async #headers(): Promise<Headers> {
+    const headers = new Headers(), bearer = this.#token ?? this.#ticket, credentials = await this.#credentials(this.#id)
+    if (bearer) headers.set('authorization', `Bearer ${bearer}`)
+    if (credentials) headers.set('baton-credentials', credentials)
+    return headers
+  }
+
+  async #credentials(id: string): Promise<string | undefined> {
+    const { credentials } = this.#shared, value = typeof credentials === 'function' ? await credentials(id) : credentials
+    if (value != null && typeof value !== 'string') throw new TypeError('credentials are a string')
+    return value ?? undefined
+  }
+
+  #limit({ timeoutMs = this.#shared.timeoutMs, signal }: RequestOptions): Limit {
+    if (typeof timeoutMs !== 'number' || !(timeoutMs >= 0)) throw new TypeError('timeoutMs is a number of milliseconds')
+    signal?.throwIfAborted()
+    return { timeoutMs, signal }
+  }
+
+  get #path(): string { return `/v1/sessions/${pathSegment(this.#id)}` }
+}
+
+function handlerOperation(writes: boolean, method: string, input: unknown): Operation {
+  const isRaw = isBinary(input), payload = isRaw ? copyBytes(input) : encodeJSON(input)
+  return { writes, method, payload, route: { verb: 'POST', path: `/${writes ? 'calls' : 'queries'}/${pathSegment(method)}`, body: payload, isRaw } }
+}
+
+function keyOperation(name: string, key: string, fields: (string | Uint8Array)[], verb: string, suffix = '', body?: Uint8Array): Operation {
+  const route = { verb, path: `/keys/${pathSegment(key)}${suffix}`, body }
+  return { writes: true, method: `kv.${name}`, payload: packFields(key, ...fields), route }
+}
+
+const isTrue = (reply: Uint8Array) => toText(reply) === '1'
+const randomKey = () => toHex(randomBytes(16))
+
+// fetch resolves the segments "." and "..", also if they are escaped, and would request another resource.
+function pathSegment(text: string): string {
+  if (typeof text !== 'string' || /^\.{0,2}$/.test(text)) throw new TypeError(`invalid id, method or key ${JSON.stringify(text)}`)
+  return encodeURIComponent(text)
+}

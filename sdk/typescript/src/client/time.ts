@@ -1,0 +1,60 @@
+export const now = (): number => performance.now()
+
+/** Returns the delay after some failures: it doubles from `leastMs` to `mostMs`, with jitter. */
+export const backoff = (failures: number, leastMs: number, mostMs: number): number => Math.min(mostMs, leastMs * 2 ** failures) * (1 + Math.random()) / 2
+
+/** A delay between rounds of reconnects, which slowly grows to five seconds. */
+export const roundDelayMs = (round: number): number => backoff(round, 10, Math.min(5000, 400 + 50 * round))
+
+// The timers of a hidden page run once a minute, but those of a worker run on time.
+const workerSource = 'onmessage=m=>setTimeout(()=>m.ports[0].postMessage(0),m.data)'
+let worker: Worker | undefined
+
+/** Calls `callback` after a delay, and returns a function that cancels that. */
+export function after(ms: number, callback: () => void): () => void {
+  let port: MessagePort | undefined
+  const cancel = () => {
+    clearTimeout(timer)
+    port?.close()
+  }
+  const fire = () => {
+    cancel()
+    callback()
+  }
+  const timer = setTimeout(fire, ms = Math.min(ms, 2 ** 31 - 1))
+  if (globalThis.document?.hidden && ms < 10_000) {
+    try {
+      const channel = new MessageChannel()
+      ;(worker ??= new Worker(URL.createObjectURL(new Blob([workerSource])))).postMessage(ms, [channel.port2])
+      ;(port = channel.port1).onmessage = fire
+    } catch { /* The Content-Security-Policy forbids the worker, so the timer has to do. */ }
+  }
+  return cancel
+}
+
+/** Lets one waiter sleep until a delay has passed, or until it is woken. */
+export class Pause {
+  wake = (): void => {}
+
+  wait(ms?: number): Promise<void> {
+    return new Promise(resolve => {
+      const cancel = ms === undefined ? undefined : after(ms, resolve)
+      this.wake = () => {
+        cancel?.()
+        resolve()
+      }
+    })
+  }
+}
+
+export interface Limit { timeoutMs: number; signal?: AbortSignal }
+
+/** Calls `giveUp` at the timeout, or with `aborted` when the signal aborts. It returns a function that cancels both. */
+export function watchLimit({ timeoutMs, signal }: Limit, giveUp: (aborted: boolean) => void): () => void {
+  const onAbort = () => giveUp(true), cancel = after(timeoutMs, () => giveUp(false))
+  signal?.addEventListener('abort', onAbort)
+  return () => {
+    cancel()
+    signal?.removeEventListener('abort', onAbort) // the signal may live as long as the page
+  }
+}

@@ -1,0 +1,89 @@
+// The encodings of inputs, replies, pushes and tickets.
+import { fromBase64, join, noBytes, Reader, sha256, toBase64, toBytes, toText, varint } from './bytes.js'
+
+/**
+ * A push, or the notice that `missed` pushes are lost. `missed` is 0 if their number is not known: the position was of
+ * another session with this id, or from before a restore. `id` is an opaque position for `after`.
+ */
+export type PushEvent =
+  | { type: 'push'; id: string; topic?: string; value?: any; text?: string; base64?: string }
+  | { type: 'gap'; id: string; missed: number }
+
+/** Returns the JSON of a value, or no bytes for undefined. */
+export function encodeJSON(input: unknown): Uint8Array {
+  return toBytes(JSON.stringify(input, (_key, value: unknown) => {
+    if (typeof value === 'number' && !Number.isFinite(value)) throw new TypeError(`the input contains ${value}, which is not JSON`)
+    if (isBinary(value) || isTagged(value, /^(Blob|File|Promise)$/)) throw new TypeError(`the input contains ${Object.prototype.toString.call(value)}, which is not JSON`)
+    return value
+  }) ?? '')
+}
+
+// Unlike instanceof, tags also match the values of other realms.
+const isTagged = (value: unknown, tag: RegExp) => tag.test((value as { [Symbol.toStringTag]?: string })?.[Symbol.toStringTag] ?? '')
+
+export function isBinary(value: unknown): value is ArrayBufferLike | ArrayBufferView {
+  return typeof value === 'object' && (ArrayBuffer.isView(value) || isTagged(value, /ArrayBuffer$/))
+}
+
+/** Returns a copy, because a call may be sent again after the application has reused its memory. */
+export function copyBytes(value: ArrayBufferLike | ArrayBufferView): Uint8Array {
+  return (ArrayBuffer.isView(value) ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength) : new Uint8Array(value)).slice()
+}
+
+function tryJSON(text: string | undefined): { value: any } | undefined {
+  try {
+    return { value: JSON.parse(text ?? '') }
+  } catch {
+    return undefined
+  }
+}
+
+/** Returns the value of a reply: null if it is empty, and its bytes if it is not JSON. */
+export function decodeReply(bytes: Uint8Array): any {
+  return bytes.length === 0 ? null : (tryJSON(toText(bytes)) ?? { value: bytes.slice() }).value
+}
+
+/** Decodes a push as the HTTP API does. */
+export function decodePush(bytes: Uint8Array): { topic?: string; value?: any; text?: string; base64?: string } {
+  const text = toText(bytes)
+  if (text === undefined) return { base64: toBase64(bytes) }
+  const [, topic, rest] = /^([\w.-]{1,64})\n(.*)$/s.exec(text) ?? []
+  const typed = topic && tryJSON(rest)
+  return typed ? { topic, ...typed } : tryJSON(text) ?? { text }
+}
+
+/** Packs the arguments of a built-in key-value method, each after its length. */
+export function packFields(...fields: (string | Uint8Array)[]): Uint8Array {
+  return join(fields.map(field => typeof field === 'string' ? toBytes(field) : field).flatMap(bytes => [varint(bytes.length), bytes]))
+}
+
+/** Returns the value in the reply of kv.get, or undefined. */
+export function unpackValue(reply: Uint8Array): any {
+  const reader = new Reader(reply)
+  return toText(reader.take()) === '1' ? decodeReply(reader.done ? noBytes : reader.take()) : undefined
+}
+
+export interface Ticket { id: string; secret: Uint8Array }
+
+export const writeTicket = ({ id, secret }: Ticket): string => toBase64(toBytes(JSON.stringify({ id, secret: toBase64(secret) })))
+
+export function readTicket(ticket: string): Ticket {
+  try {
+    const { id, secret } = JSON.parse(toText(fromBase64(ticket))!)
+    return { id: id.toString(), secret: fromBase64(secret) }
+  } catch (cause) {
+    throw new TypeError('invalid ticket: pass the result of session.open()', { cause })
+  }
+}
+
+/**
+ * Returns a ticket of the same session that gives at most this permission. No wider ticket can be derived from it.
+ * A page needs a secure origin for this.
+ */
+export async function narrow(ticket: string, permission: 'listen' | 'call' | 'close'): Promise<string> {
+  const want = ['listen', 'call', 'close'].indexOf(permission) + 1
+  if (want === 0) throw new TypeError('a permission is listen, call or close')
+  let { id, secret } = readTicket(ticket)
+  for (let has = secret.length > 32 ? secret[0]! : 3; has > want; has--) secret = join([[has - 1], await sha256('narrow', secret)])
+  return writeTicket({ id, secret })
+}

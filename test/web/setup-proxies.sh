@@ -1,0 +1,16 @@
+#!/bin/sh
+# Puts nginx, HAProxy, Caddy and Traefik below .proxies, unless they are on PATH. It unpacks Debian's packages without
+# installing them, so that no service starts. Debian has no Traefik, which comes from conda-forge.
+set -e
+mkdir -p "$(dirname "$0")/.proxies"
+cd "$(dirname "$0")/.proxies"
+PATH=$PWD/usr/bin:$PWD/usr/sbin:$PWD/conda/bin:$PATH:/usr/sbin
+for p in nginx haproxy caddy; do
+  command -v $p >/dev/null && continue
+  # The packages that are missing here, of those that the proxy needs.
+  apt-get download -qq $(apt-get install -s --no-install-recommends $p | sed -n 's/^Inst \([^ ]*\).*/\1/p')
+  for deb in *.deb; do dpkg -x "$deb" .; done
+  rm ./*.deb
+done
+command -v traefik >/dev/null || micromamba create -q -y -p "$PWD/conda" -c conda-forge traefik >/dev/null ||
+  { echo "setup-proxies.sh: put traefik on PATH" >&2; exit 1; }
