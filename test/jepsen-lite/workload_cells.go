@@ -228,11 +228,16 @@ func (p *cellProbes) checkEpochs(ctx context.Context) error {
 func (p *cellProbes) findWitnesses(ctx context.Context) (map[int]string, error) {
 	homes := map[int]string{}
 	for _, id := range slices.Backward(p.witnesses) {
-		owner, err := p.cluster.ownerSaidBy(ctx, p.cluster.admin, id)
+		s, err := p.cluster.admin.Session(ctx, id) // it may sleep, and then has no owner
 		if err != nil {
 			return nil, err
 		}
-		if homes[p.cluster.cellOf(owner)] = id; len(homes) == p.cluster.cells {
+		for k := range p.cluster.cells {
+			if cellName(k) == s.Cell {
+				homes[k] = id
+			}
+		}
+		if len(homes) == p.cluster.cells {
 			return homes, nil
 		}
 	}
