@@ -7,7 +7,7 @@
 // The strangers are a process of low priority: elsewhere they would have machines of their own.
 // Nodes slow them down, so the report has how many attempts were in fact made and refused.
 //
-// With --user, one user with credentials sends expensive requests instead.
+// With --user, one user with credentials sends expensive requests instead. With --http too, it sends them to the HTTP API.
 package main
 
 import (
@@ -26,7 +26,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/HdrHistogram/hdrhistogram-go"
 	"github.com/quic-go/quic-go"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
@@ -40,26 +39,29 @@ import (
 )
 
 var (
-	binary  = flag.String("baton", "bin/baton", "the program that runs the nodes")
-	rate    = flag.Int("rate", 10_000, "attempts a second, of all strangers together")
-	writers = flag.Int("writers", 32, "clients with a session each")
-	writes  = flag.Int("writes", 300, "writes a second, of all writers together")
-	phase   = flag.Duration("phase", 5*time.Second, "how long each measurement lasts")
-	rounds  = flag.Int("rounds", 4, "how often it is quiet, and then not")
-	attack  = flag.String("attack", "", "only be the strangers, of the nodes at these addresses, until standard input ends")
-	certs   = flag.String("pki", "", "with --attack: directory with the cluster's ca.crt")
-	sources = flag.Int("addresses", 50, "loopback addresses of the strangers, up to 250; each has a connection to each node")
-	waiting = flag.Int("waiting", 4, "attempts without an answer on each connection, at most")
-	resume  = flag.Bool("resume", false, "the strangers guess sessions and secrets, instead of opening sessions")
-	user    = flag.String("user", "", "instead of strangers, a user sends small-writes, large-writes, large-reads, attachments or opens")
-	limit   = flag.String("user-rate", "0", "the nodes' --user-rate")
-	mgmt    = flag.String("mgmt", "", "with --attack: the management addresses")
+	binary   = flag.String("baton", "bin/baton", "the program that runs the nodes")
+	rate     = flag.Int("rate", 10_000, "attempts a second, of all strangers together")
+	writers  = flag.Int("writers", 32, "clients with a session each")
+	writes   = flag.Int("writes", 300, "writes a second, of all writers together")
+	phase    = flag.Duration("phase", 5*time.Second, "how long each measurement lasts")
+	rounds   = flag.Int("rounds", 4, "how often it is quiet, and then not")
+	attack   = flag.String("attack", "", "only be the strangers, of the nodes at these addresses, until standard input ends")
+	certs    = flag.String("pki", "", "with --attack: directory with the cluster's ca.crt")
+	sources  = flag.Int("addresses", 50, "loopback addresses of the strangers, up to 250; each has a connection to each node")
+	waiting  = flag.Int("waiting", 4, "attempts without an answer on each connection, at most")
+	resume   = flag.Bool("resume", false, "the strangers guess sessions and secrets, instead of opening sessions")
+	user     = flag.String("user", "", "instead of strangers, a user sends small-writes, large-writes, large-reads, attachments or opens")
+	overHTTP = flag.String("http", "", "with --user: the requests go over HTTP, from a page, an anonymous page or a token with a rate")
+	limit    = flag.String("user-rate", "0", "the nodes' --user-rate")
+	mgmt     = flag.String("mgmt", "", "with --attack: the management addresses")
 )
 
 func main() {
 	flag.Parse()
 	do := run
 	switch {
+	case *attack != "" && *overHTTP != "":
+		do = beHTTPCaller
 	case *attack != "" && *user != "":
 		do = beUser
 	case *attack != "":
@@ -77,7 +79,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer nodes.Close()
-	nodes.AddFlags("--auth", "tokens", "--user-rate", *limit) // they refuse strangers, as nodes do by default
+	nodes.AddFlags("--auth", "tokens", "--user-rate", *limit, "--web") // they refuse strangers, as nodes do by default
 	if err := nodes.Run(ctx); err != nil {
 		return err
 	}
@@ -163,7 +165,7 @@ func (m *measurement) disturb(ctx context.Context, c *cluster) error {
 	}
 	cmd := exec.CommandContext(ctx, "nice", "-n", "19", self, "--attack", strings.Join(c.UserAddrs(0), ","), "--pki", c.PKI, "--rate", fmt.Sprint(*rate),
 		"--addresses", fmt.Sprint(*sources), "--waiting", fmt.Sprint(*waiting), fmt.Sprintf("--resume=%v", *resume),
-		"--user", *user, "--mgmt", strings.Join(c.MgmtAddrs(), ","))
+		"--user", *user, "--http", *overHTTP, "--mgmt", strings.Join(c.MgmtAddrs(), ","))
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -82,31 +83,39 @@ func (x *exchange) serveWithCredentials() (err error) {
 		x.paceStranger()
 		return err
 	}
-	x.admit()
-	work := admission.WorkListen
-	if x.route.label != labelPushes {
-		if err := x.reserve(admission.Usage{Count: 1}); err != nil {
-			return err
-		}
-		if work = admission.WorkQuery; x.route.needs > mayListen {
-			work = admission.WorkCall
-		}
-		// The wait comes first, so that a caller over its rate is slowed before its bodies are read and parsed.
-		announced := int(min(max(x.r.ContentLength, 0), bodyBytesMax))
-		if err := x.caller.Await(x.ctx, work+announced+len(x.r.URL.RawQuery)); err != nil {
-			return err
-		}
-		if err := x.readBody(bodyBytesMax, x.reserve); err != nil {
-			return err
-		}
-		work = len(x.body) - announced
+	if x.admit(); x.route.label == labelPushes {
+		err = x.caller.Await(x.ctx, admission.WorkListen)
+	} else {
+		err = x.receive()
 	}
-	if work > 0 {
-		if err := x.caller.Await(x.ctx, work); err != nil {
-			return err
-		}
+	if err != nil {
+		return err
 	}
 	return x.route.serve(x)
+}
+
+// receive reads the body, once the caller's share and rate allow the request. So a caller that is over its rate is
+// slowed before its bodies are parsed.
+func (x *exchange) receive() error {
+	if err := x.reserve(admission.Usage{Count: 1}); err != nil {
+		return err
+	}
+	work := admission.WorkCall
+	if x.route.needs == mayListen {
+		if err := x.caller.AwaitQuery(x.ctx); err != nil {
+			return err
+		}
+		work = admission.WorkQuery
+	}
+	announced := int(min(max(x.r.ContentLength, 0), bodyBytesMax))
+	if err := x.caller.Await(x.ctx, work+announced+len(x.r.URL.RawQuery)); err != nil {
+		return err
+	}
+	err := x.readBody(bodyBytesMax, x.reserve)
+	if unannounced := len(x.body) - announced; unannounced > 0 {
+		err = cmp.Or(x.caller.Await(x.ctx, unannounced), err)
+	}
+	return err
 }
 
 // admit makes the sender, whose credentials are accepted, a caller of the node.

@@ -20,7 +20,7 @@ const (
 type account struct {
 	key     wire.CallerKey
 	callers int
-	limiter *rate.Limiter
+	limiter *limiter
 	warning rate.Sometimes
 
 	// These describe only the callers that do not attach.

@@ -126,3 +126,23 @@ func TestTokenHasItsOwnRate(t *testing.T) {
 		}
 	})
 }
+
+// P9: a caller cannot start more queries than a burst pays for before their replies are charged.
+func TestQueriesAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, running := newGate(), make(chan *Caller, 20)
+		for range cap(running) {
+			go func() {
+				if c := g.Admit(Credentials{Port: HTTP, Grant: &wire.Grant{Identity: "eve"}}); c.AwaitQuery(t.Context()) == nil {
+					running <- c
+				}
+			}()
+		}
+		for range 2 {
+			if synctest.Wait(); len(running) != 8 {
+				t.Errorf("%d queries run at 1 MiB a second", len(running))
+			}
+			(<-running).Leave()
+		}
+	})
+}

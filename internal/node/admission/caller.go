@@ -1,13 +1,12 @@
 package admission
 
-import "golang.org/x/time/rate"
-
-// Caller is one request, stream or connection of a caller. Reserve, Add, Listen and Leave must not run concurrently.
+// Caller is one request, stream or connection of a caller. Only Await and Charge may run concurrently.
 type Caller struct {
 	Credentials
 	gate     *Gate
 	account  *account
-	limiter  *rate.Limiter // nil: no limit
+	limiter  *limiter // nil: no limit
+	queries  bool     // the caller has a place in limiter.queries
 	held     []holding
 	listener *listener
 }
@@ -49,6 +48,9 @@ func (c *Caller) hold(b *Budget, u Usage) {
 func (c *Caller) Leave() {
 	for _, h := range c.held {
 		h.budget.Release(c.account.key, h.Usage)
+	}
+	if c.queries {
+		<-c.limiter.queries
 	}
 	g := c.gate
 	g.mu.Lock()

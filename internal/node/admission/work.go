@@ -26,6 +26,8 @@ const (
 	readDivisor = 4
 	// burstSeconds is the work that an idle caller may do at once, in seconds of its rate.
 	burstSeconds = 2
+	// workOfQueryMax is the cost of the largest reply.
+	workOfQueryMax = wire.QueryReplyBytesMax / readDivisor
 )
 
 // WorkOfReading returns the cost of bytes that are sent but not logged: a response, or the state that an owner loads.
@@ -43,13 +45,22 @@ func (g *Gate) rateOf(who *Credentials) int64 {
 	return max(g.cfg.UserRate, 0)
 }
 
+// limiter limits the work of one account.
+type limiter struct {
+	*rate.Limiter
+	// queries has an element for each running query. The cost of a reply is known only afterwards, so only as many
+	// queries run at once as a burst could pay for.
+	queries chan struct{}
+}
+
 // limiterFor returns the account's limiter, or nil if perSecond is 0.
-func (a *account) limiterFor(perSecond int64) *rate.Limiter {
+func (a *account) limiterFor(perSecond int64) *limiter {
 	if perSecond == 0 {
 		return nil
 	}
 	if a.limiter == nil || a.limiter.Limit() != rate.Limit(perSecond) { // a token may have been created again
-		a.limiter = rate.NewLimiter(rate.Limit(perSecond), max(burstSeconds*int(perSecond), wire.FrameBytesMax+WorkCall))
+		burst := max(burstSeconds*int(perSecond), wire.FrameBytesMax+WorkCall)
+		a.limiter = &limiter{rate.NewLimiter(rate.Limit(perSecond), burst), make(chan struct{}, burst/workOfQueryMax)}
 	}
 	return a.limiter
 }
@@ -86,10 +97,28 @@ func (c *Caller) Await(ctx context.Context, work int) error {
 	})
 	if env.Sleep(ctx, clock, delay) != nil {
 		reservation.CancelAt(timeOf(clock.Now()))
-		c.gate.refusals[c.account.key.Kind].Add(1)
-		return wire.Errorf(wire.Code_TOO_MANY, "this caller is over its rate limit: retry later")
+		return c.refuseOverRate()
 	}
 	return nil
+}
+
+// AwaitQuery blocks until the caller may run one more query, which lasts until it leaves. It fails like Await.
+func (c *Caller) AwaitQuery(ctx context.Context) error {
+	if c.limiter == nil {
+		return nil
+	}
+	select {
+	case c.limiter.queries <- struct{}{}:
+		c.queries = true
+		return nil
+	case <-ctx.Done():
+		return c.refuseOverRate()
+	}
+}
+
+func (c *Caller) refuseOverRate() error {
+	c.gate.refusals[c.account.key.Kind].Add(1)
+	return wire.Errorf(wire.Code_TOO_MANY, "this caller is over its rate limit: retry later")
 }
 
 func describe(key wire.CallerKey) slog.Attr {
