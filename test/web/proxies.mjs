@@ -11,6 +11,8 @@ import { Cluster } from './cluster.mjs'
 import { proxyNames, ReverseProxy } from './proxy.mjs'
 import { say, sleep, table } from './watch.mjs'
 
+process.setMaxListeners(20) // each proxy ends with this process
+
 const total = 10_000, limitSeconds = 600
 // The pause of each back end spreads a step's pushes over the whole disturbance.
 const pauseMs = 20

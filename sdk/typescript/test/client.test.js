@@ -37,6 +37,12 @@ test('a call is retried at other nodes with the same key', async t => {
   assert.notEqual(requests[5].headers['idempotency-key'], requests[0].headers['idempotency-key'])
 })
 
+test("a proxy's 404 is retried once a node has responded", async t => {
+  const { session } = await script(t, [json(404, 'proxy'), json(200, 1), json(404, 'proxy'), json(200, 2)])
+  await assert.rejects(session.call('add'), { code: 'bad_response' })
+  assert.deepEqual([await session.call('add'), await session.call('add')], [1, 2])
+})
+
 test('a silent node is left, and a slow node may still respond', async t => {
   const silent = await script(t, [silence, json(200, 'second')], { attemptTimeoutMs: 20 })
   assert.equal(await silent.session.call('add'), 'second')

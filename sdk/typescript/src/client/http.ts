@@ -8,6 +8,7 @@ export interface Answer { body: Uint8Array; headers: Headers; node: string }
 /** Sends requests to the node that has last responded, and retries them at the others. */
 export class HTTPTransport {
   #preferred: number
+  #hasReachedNode = false
 
   constructor(private readonly nodes: string[], private readonly attemptTimeoutMs: number) {
     this.#preferred = Math.floor(Math.random() * nodes.length)
@@ -19,10 +20,16 @@ export class HTTPTransport {
   prefer(node: string): void {
     if (!this.nodes.includes(node)) this.nodes.push(node)
     this.#preferred = this.nodes.indexOf(node)
+    this.#hasReachedNode = true
   }
 
   avoid(node: string): void {
     if (node === this.node) this.#preferred = (this.#preferred + 1) % this.nodes.length
+  }
+
+  /** A proxy that is starting may have no routes yet. Its 404 means a wrong URL only if no node has ever responded. */
+  #mayPass(error: BatonError): boolean {
+    return error.retryable || this.#hasReachedNode && error.code === 'bad_response' && error.status === 404
   }
 
   /** Each node is tried at once. After that the delay grows from 20 to 500 ms, with jitter. */
@@ -39,12 +46,13 @@ export class HTTPTransport {
       try {
         for await (const event of readPushes(node + path, await headers(), position, signal)) {
           failures = 0
+          this.#hasReachedNode = true
           if (signal?.aborted) return
           yield event
         }
       } catch (error) {
         if (signal?.aborted || hasCode(error, 'session_closed')) return
-        if (!(error instanceof BatonError && error.retryable)) throw error
+        if (!(error instanceof BatonError && this.#mayPass(error))) throw error
       }
       this.avoid(node)
       await new Promise(resolve => setTimeout(resolve, this.retryDelayMs(failures)))
@@ -89,12 +97,12 @@ export class HTTPTransport {
         fetchAnswer(node, path, { ...request, signal: attempts.signal } as RequestInit).then(answer => {
           pending--
           if (ended) return
-          this.#preferred = this.nodes.indexOf(node)
+          this.prefer(node)
           end(resolve, answer)
         }, (error: BatonError) => {
           pending--
           if (ended) return
-          if (!error.retryable) return end(reject, error)
+          if (!this.#mayPass(error)) return end(reject, error)
           if (!lastError?.status || (error.status && error.code !== 'deadline_exceeded')) lastError = error
           if (number < started) return // A later attempt has replaced this attempt.
           this.avoid(node)
