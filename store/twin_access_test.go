@@ -56,7 +56,7 @@ func (w *twin) replaceSecret(c *wire.ReplaceSecret) *wire.Result {
 // whether it fits all quotas then. If not, nothing expires. Nor does it if their use must be checked first.
 func (w *twin) replaceIdle(c *wire.OpenSession) (fits bool, toCheck []string) {
 	since := func(r *wire.SessionRow) uint64 {
-		if len(r.Clients) == 0 {
+		if len(r.Clients) == 0 && r.AttachHigh == 0 {
 			return r.ExpiresUs - r.TtlUs + 10*second
 		}
 		return r.ExpiresUs - r.TtlUs

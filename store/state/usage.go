@@ -125,7 +125,7 @@ var idleSessions = &table.Index[Session]{ID: 35, Key: func(k table.Key, s *Sessi
 		return nil
 	}
 	since := TimeLeft(s.ExpiresUS, s.TTLUS)
-	if len(s.Windows) == 0 {
+	if len(s.Windows) == 0 && s.AttachHigh == 0 { // a guest that has left has no window
 		since = SaturatingAdd(since, FirstAttachUS)
 	}
 	return k.Uint(xxhash.Sum64String(s.Identity)).Uint(since).Tail(s.ID)

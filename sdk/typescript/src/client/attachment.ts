@@ -41,8 +41,8 @@ const strangerMs = 3000
 
 const deniedCodes = ['application_error', 'token_unknown', 'token_used', 'token_expired', 'token_wrong_session', 'not_authorised', 'permission_denied']
 const hopelessCodes = ['session_exists', 'open_too_late', 'bad_request', 'bad_session_id', 'frame_too_large', 'wrong_version']
-/** The session, or the connection, has no place for another client. */
-export const noPlaceCodes = ['too_many', 'connection_full']
+/** The session, the connection or the user has no place for another client. */
+export const noPlaceCodes = ['too_many', 'connection_full', 'quota_exceeded']
 
 /** A stream to the target of a move. */
 interface Warm { channel: Channel; pivot: Frame<'pivot'>; tries: number; accepted: boolean }
@@ -217,7 +217,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
       if (!attached || now() - this.#renewedAt < renewalMs) return this.end(error)
       this.#renewedAt = now()
       this.#credentials = undefined
-    } else if (hopelessCodes.includes(code) || !attached && !opening && noPlaceCodes.includes(code) || opening && hasCode(error, 'quota_exceeded', 'budget_exceeded', 'connection_full')) {
+    } else if (hopelessCodes.includes(code) || !attached && this.#givesUpAt(code)) {
       this.end(error)
     } else if (code === 'wrong_cluster') {
       this.#onStranger(socket, error, bye.clusterId)
@@ -229,6 +229,12 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
       this.#judgeNode(socket, error)
       if (!hasCode(error, 'retry', 'frozen', 'moved', 'not_owner')) this.unreachable(error)
     }
+  }
+
+  /** Requests can go over HTTP if there is no place for them. Pushes would meet the same quota there, so they wait for it. */
+  #givesUpAt(code: string): boolean {
+    if (code === 'quota_exceeded') return Boolean(this.role().guest)
+    return noPlaceCodes.includes(code) || this.opening !== undefined && code === 'budget_exceeded'
   }
 
   /** A cluster that was restored from a backup has the first half of its id in common with the former cluster. */
