@@ -25,9 +25,11 @@ type serverConn struct {
 	writer  connWriter
 	// heartbeat is the interval between heartbeats to the client; 0: none.
 	heartbeat time.Duration
-	slowed    atomic.Int64 // refusals beyond the rate limit; see throttle.go
-	trusted   atomic.Bool  // see Stream.MarkAuthenticated
-	level     attachLevel
+	// sessionsMax bounds len(sessions), unless the connection is a relay's.
+	sessionsMax int
+	slowed      atomic.Int64 // refusals beyond the rate limit; see throttle.go
+	trusted     atomic.Bool  // see Stream.MarkAuthenticated
+	level       attachLevel
 
 	secured atomic.Pointer[security] // set once the handshake is complete
 
@@ -109,7 +111,7 @@ func (s *Server) newConn(qc MuxConn) *serverConn {
 	return &serverConn{
 		qc: qc, alpn: cs.TLS.NegotiatedProtocol, relayed: cs.TLS.NegotiatedProtocol == ALPNRelay,
 		early: cs.Used0RTT, resumed: cs.TLS.DidResume, since: s.cfg.Clock.Now(), sessions: map[*Stream]connSession{},
-		writer: connWriter{workers: &s.workers},
+		writer: connWriter{workers: &s.workers}, sessionsMax: s.cfg.SessionsPerConnMax,
 	}
 }
 
@@ -216,19 +218,19 @@ func (st *Stream) SetIdentity(identity string) {
 }
 
 // addSession records a stream's session. If the connection has
-// SessionsPerConnMax sessions already, it ends the stream and reports false.
+// as many sessions as it may, it ends the stream and reports false.
 // Relay connections are shared by many clients, and only their streams are
 // limited.
 func (s *Server) addSession(st *Stream, session string) bool {
 	s.mu.Lock()
-	full := !st.conn.relayed && len(st.conn.sessions) >= s.cfg.SessionsPerConnMax
+	full := !st.conn.relayed && len(st.conn.sessions) >= st.conn.sessionsMax
 	if !full {
 		st.conn.sessions[st] = connSession{session: session}
 	}
 	s.mu.Unlock()
 	if full {
 		s.counts.crowded.Add(1)
-		st.Bye(wire.Code_CONNECTION_FULL, fmt.Sprintf("this connection carries %d sessions, which is the limit; use another for more", s.cfg.SessionsPerConnMax))
+		st.Bye(wire.Code_CONNECTION_FULL, fmt.Sprintf("this connection carries %d sessions, which is the limit; use another for more", st.conn.sessionsMax))
 	}
 	return !full
 }

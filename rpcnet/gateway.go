@@ -9,12 +9,19 @@ import (
 // This file supports gateways: packages that carry this package's streams over
 // other transports than baton/1 on QUIC.
 
+// StreamsPerPageSession scales the limits of a gateway's connection: a page has one stream for the requests of a
+// session, and one for its pushes.
+const StreamsPerPageSession = 2
+
 // ServeConn serves the streams of a connection that a gateway has accepted, and
 // returns when the connection has ended. Each stream carries the frames of a
 // baton/1 stream. heartbeat is the interval between heartbeats, or 0 for none.
 // A stream is reset if its client sends nothing for heartbeatsMissed intervals.
 func (s *Server) ServeConn(mc MuxConn, heartbeat time.Duration) {
-	s.serveGateway(mc, heartbeat, func(c *serverConn) { s.serveStreams(c, &s.shared) })
+	s.serveGateway(mc, heartbeat, func(c *serverConn) {
+		c.sessionsMax *= StreamsPerPageSession
+		s.serveStreams(c, &s.shared)
+	})
 }
 
 // ServeStream is ServeConn for a connection with a single stream, which it

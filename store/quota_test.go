@@ -19,6 +19,23 @@ func ofBackend(cmd *wire.Command, quota *wire.Quota) *wire.Command {
 	return cmd
 }
 
+// A new session waits for its first client before a quota may end it, but not once a page has come and gone.
+func TestClosedTabIsIdleAtOnce(t *testing.T) {
+	h := newHarness(t)
+	open := func(id string) *wire.Command {
+		return with(h.openCmd(id, "w1"), func(c *wire.Command) {
+			o := c.GetOpen()
+			o.Identity, o.Disposable, o.Checked, o.Unused = "ada", true, true, []string{"tab"}
+		})
+	}
+	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Sessions: 1}}))
+	h.ok(open("tab"))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, open("early"))
+	h.ok(with(h.attachCmd("tab", "page", 1), func(c *wire.Command) { c.GetAttach().Guest, c.GetAttach().Identity = true, "ada" }))
+	h.ok(with(h.detachCmd("tab", 1), func(c *wire.Command) { c.GetDetach().Forget = true }))
+	h.ok(open("next"))
+}
+
 func TestQuotaEndsOnlyWhatItMay(t *testing.T) {
 	h := newHarness(t)
 	open := func(id, token string, disposable bool, unused ...string) *wire.Command {

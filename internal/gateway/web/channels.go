@@ -34,7 +34,7 @@ const (
 	// sendWindow is the node's initial credit. It bounds how long one channel delays the others on a slow network.
 	sendWindow = 256 << 10
 	// channelsMax bounds the channels of a WebSocket, including those whose streams are still ending.
-	channelsMax = rpcnet.StreamsPerConnMaxDefault
+	channelsMax = rpcnet.StreamsPerPageSession * rpcnet.StreamsPerConnMaxDefault
 	// controlBytesMax bounds the records other than data that wait for a client that does not read.
 	controlBytesMax = 32 << 10
 	// silenceMax is the period in which a client must send something. Each stream's heartbeat makes it do so.

@@ -59,6 +59,7 @@ export class Page {
 
   #caller(role: 'guest' | 'reader', opening?: Opening): Caller {
     if (this.#callers[role]) return this.#callers[role]
+    if (role === 'guest') void this.#leave('reader') // the guest takes the queries too
     const isCurrent = () => this.#callers[role] === caller
     const caller: Caller = this.#callers[role] = new Caller(this.access, role === 'reader', () => isCurrent() && this.#leave(role), opening)
     this.#watch(caller, () => isCurrent() && delete this.#callers[role])
