@@ -26,7 +26,8 @@ type ClientConfig struct {
 	PKI string
 	TLS *tls.Config
 	// RelayOnly makes the client connect only to the nodes at Addrs, which relay
-	// to a session's owner.
+	// to a session's owner. Without it, a client behind a load balancer does so once
+	// it has found that it cannot reach the nodes themselves.
 	RelayOnly bool
 	// ConfirmedReads lets a majority of the voters confirm each query. Otherwise the
 	// owner answers alone, under its lease. Set it where this program's clock may stop

@@ -46,7 +46,8 @@ type ConnPool struct {
 	names  map[string]*nameLookup
 	turns  map[string]int // for each host name, the index of the address to dial next
 	stats  PoolStats
-	slow   map[string]int // by address: consecutive dials that timed out
+	slow   map[string]int  // by address: consecutive dials that timed out
+	failed map[string]bool // the addresses at which a dial or a connection has ever failed
 }
 
 // Dialer is the subset of Muxer that a pool uses.
@@ -64,6 +65,10 @@ type PoolConfig struct {
 	StormQUIC   *quic.Config // for reconnect storms; nil: use QUIC
 	DialTimeout time.Duration
 	Workers     *sync.WaitGroup // tracks the connections' writer goroutines
+	// Redialer, if set, returns the replacement of Transport for an address at
+	// which a dial or a connection has failed.
+	Redialer func(addr string) Dialer
+
 	// OnConn, if set, runs on the pool's goroutines for each new connection, with
 	// the options of its dial.
 	OnConn func(ctx context.Context, addr string, f DialOptions)
@@ -114,7 +119,7 @@ func NewConnPool(cfg PoolConfig) *ConnPool {
 	if cfg.resolve == nil {
 		cfg.resolve = resolveUDP
 	}
-	p := &ConnPool{cfg: cfg, conns: map[string][]*PooledConn{}, dials: map[string]*dialing{}, names: map[string]*nameLookup{}, slow: map[string]int{}, turns: map[string]int{}}
+	p := &ConnPool{cfg: cfg, conns: map[string][]*PooledConn{}, dials: map[string]*dialing{}, names: map[string]*nameLookup{}, slow: map[string]int{}, turns: map[string]int{}, failed: map[string]bool{}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	return p
 }
@@ -207,6 +212,9 @@ func (p *ConnPool) openLocked(addr string) (MuxStream, *PooledConn) {
 			alive = append(alive, pc)
 		}
 	}
+	if len(alive) < len(p.conns[addr]) {
+		p.failed[addr] = true
+	}
 	clear(p.conns[addr][len(alive):])
 	p.conns[addr] = alive
 	for _, pc := range alive {
@@ -239,6 +247,8 @@ func (p *ConnPool) dial(addr string, conf *tls.Config, d *dialing) {
 		p.turns[addr]++
 		if wire.CodeOf(err) == wire.Code_OVERLOADED {
 			p.stats.Refused++
+		} else {
+			p.failed[addr] = true
 		}
 		d.err = err
 		return
@@ -278,9 +288,9 @@ func (p *ConnPool) connect(addr string, conf *tls.Config, f DialOptions) (MuxCon
 	var qc MuxConn
 	var qs MuxStream
 	if f.Early != nil {
-		qc, qs, err = p.connectWith0RTT(ctx, to, conf, f.Early)
+		qc, qs, err = p.connectWith0RTT(ctx, p.dialer(addr), to, conf, f.Early)
 	} else {
-		qc, err = p.cfg.Transport.Dial(ctx, to, conf, p.quicConfig(f.Storm > 0))
+		qc, err = p.dialer(addr).Dial(ctx, to, conf, p.quicConfig(f.Storm > 0))
 	}
 	if err != nil {
 		tickets.handleFailedDial(err)
@@ -292,6 +302,16 @@ func (p *ConnPool) connect(addr string, conf *tls.Config, f DialOptions) (MuxCon
 		p.stats.Full++
 	}
 	return qc, qs, nil
+}
+
+// dialer returns the Dialer for the next connection to addr.
+func (p *ConnPool) dialer(addr string) Dialer {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.cfg.Redialer != nil && p.failed[addr] {
+		return p.cfg.Redialer(addr)
+	}
+	return p.cfg.Transport
 }
 
 // quicConfig returns the QUIC configuration for a dial.
@@ -357,7 +377,7 @@ func (p *ConnPool) MarkFull(pc *PooledConn) {
 func (p *ConnPool) Retire(pc *PooledConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	pc.retired = true
+	pc.retired, p.failed[pc.addr] = true, true
 	p.closeWhenIdle(pc)
 }
 
@@ -382,6 +402,9 @@ func (p *ConnPool) closeWhenIdle(pc *PooledConn) {
 		clear(p.conns[pc.addr][len(kept):])
 		if p.conns[pc.addr] = kept; len(kept) == 0 {
 			delete(p.conns, pc.addr)
+		}
+		if pc.qc.Context().Err() != nil {
+			p.failed[pc.addr] = true
 		}
 		_ = pc.qc.CloseWithError(0, "")
 	})

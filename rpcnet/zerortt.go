@@ -140,8 +140,8 @@ type PoolStats struct {
 // connectWith0RTT is like connect, but may send a first frame in 0-RTT. It returns
 // when the handshake is complete. The stream is nil unless the node accepted
 // the frame in 0-RTT.
-func (p *ConnPool) connectWith0RTT(ctx context.Context, to net.Addr, conf *tls.Config, early []byte) (MuxConn, MuxStream, error) {
-	qc, err := p.cfg.Transport.DialEarly(ctx, to, conf, p.cfg.QUIC)
+func (p *ConnPool) connectWith0RTT(ctx context.Context, d Dialer, to net.Addr, conf *tls.Config, early []byte) (MuxConn, MuxStream, error) {
+	qc, err := d.DialEarly(ctx, to, conf, p.cfg.QUIC)
 	if err != nil {
 		return nil, nil, err
 	}

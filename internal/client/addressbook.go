@@ -30,6 +30,7 @@ type addressBook struct {
 	listed time.Duration // when a node last listed the cluster's nodes; 0: none has
 	rtt    time.Duration // the latest round trip to any node, 0: not known
 	next   int           // where the next pick starts
+	direct bool          // a node has responded at its own address
 }
 
 func newAddressBook(seeds []string, start int) *addressBook {
@@ -80,6 +81,38 @@ func (b *addressBook) learnLocked(nodes ...*wire.NodeInfo) {
 	}
 }
 
+// markReached records that addr has responded.
+func (b *addressBook) markReached(addr string) {
+	b.health.trust(addr)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.direct = b.direct || slices.ContainsFunc(b.nodes, func(n *wire.NodeInfo) bool { return nodeAddr(n) == addr })
+}
+
+// isBehindBalancer reports whether the client seems to reach nothing but a load
+// balancer: no configured address is a node's own, no node has ever responded
+// at its own address, and one has failed to.
+func (b *addressBook) isBehindBalancer(now time.Duration) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.isBehindBalancerLocked(now)
+}
+
+func (b *addressBook) isBehindBalancerLocked(now time.Duration) bool {
+	if b.direct {
+		return false
+	}
+	failed := false
+	for _, n := range b.nodes {
+		addr := nodeAddr(n)
+		if slices.Contains(b.seeds, addr) {
+			return false
+		}
+		failed = failed || b.health.get(addr, now) != healthy
+	}
+	return failed
+}
+
 // find returns the address of a node by its id, name or address, or "".
 func (b *addressBook) find(name string) string {
 	b.mu.Lock()
@@ -98,15 +131,23 @@ func (b *addressBook) lastRTT() time.Duration {
 	return b.rtt
 }
 
-// nextHello returns an address to send a background Hello to, or "". That is
-// an unresponsive address whose retry is due, or picked if the list of nodes is
-// old.
+// nextHello returns an address to send a background Hello to, or "". That is,
+// behind a load balancer, a node that has not been tried; an unresponsive
+// address whose retry is due; or picked if the list of nodes is old.
 func (b *addressBook) nextHello(now time.Duration, picked string) string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.isBehindBalancerLocked(now) {
+		for _, n := range b.nodes {
+			if addr := nodeAddr(n); addr != picked && b.health.get(addr, now) == healthy {
+				b.health.suspect(addr, now) // unconfirmed, so that it is greeted once
+				return addr
+			}
+		}
+	}
 	if due := b.health.nextHello(now); due != "" {
 		return due
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
 	if b.listed > 0 && now-b.listed >= listAge {
 		b.listed = now
 		return picked

@@ -126,11 +126,13 @@ func (c ClientConfig) withDefaults() (ClientConfig, error) {
 }
 
 // Client reaches a cluster. One UDP socket and one connection per node serve
-// all its sessions. It is safe for concurrent use.
+// all its sessions; see redialer for the exception. It is safe for concurrent
+// use.
 type Client struct {
 	cfg    ClientConfig
 	log    *slog.Logger
 	socket *socket
+	ports  freshPorts
 	pool   *rpcnet.ConnPool
 	book   *addressBook
 	wg     sync.WaitGroup // sessions' goroutines
@@ -165,13 +167,14 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 		cfg: cfg, log: cfg.Log, socket: socket, rng: mrand.New(mrand.NewChaCha8(seed)), sessions: map[*Session]struct{}{},
 		onPushGrace: onPushGrace,
 	}
+	c.ports.network = cfg.Network
 	c.slot = c.rng.Float64()
 	qconf := rpcnet.QUICClientConfig(cfg.IdleTimeout)
 	qconf.TokenStore = quic.NewLRUTokenStore(tokenOriginsMax, tokensMax)
 	storm := rpcnet.QUICStormConfig(qconf)
 	c.book = newAddressBook(cfg.Addrs, int(binary.BigEndian.Uint16(seed[:])))
 	c.pool = rpcnet.NewConnPool(rpcnet.PoolConfig{
-		Transport: c.socket, Clock: cfg.Clock, DialTimeout: cfg.DialTimeout,
+		Transport: c.socket, Redialer: c.redialer, Clock: cfg.Clock, DialTimeout: cfg.DialTimeout,
 		QUIC: qconf, StormQUIC: storm, Workers: &c.wg,
 		OnConn: c.refreshNodes,
 	})
@@ -180,6 +183,16 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 		return nil, err
 	}
 	return c, nil
+}
+
+// redialer implements rpcnet.PoolConfig.Redialer. A configured address may be a
+// load balancer's, which sends all packets from one port to the same node, even
+// if that node is lost.
+func (c *Client) redialer(addr string) rpcnet.Dialer {
+	if slices.Contains(c.cfg.Addrs, addr) {
+		return &c.ports
+	}
+	return c.socket
 }
 
 // connect sends Hello to the configured nodes until one responds.
@@ -319,7 +332,7 @@ func (c *Client) handleHello(addr string, h *wire.HelloOK, rtt time.Duration) er
 		return wire.Errorf(wire.Code_WRONG_CLUSTER, "%s belongs to another cluster than the first node that answered; check the addresses", addr)
 	}
 	c.book.setNodes(c.cfg.Clock.Now(), rtt, h.GetSelf(), h.GetNodes())
-	c.book.health.trust(addr)
+	c.book.markReached(addr)
 	return nil
 }
 
@@ -467,6 +480,7 @@ func (c *Client) Close() error {
 	c.await(c.cfg.ResponseTimeout, waits...)
 	c.pool.Close()
 	c.wg.Wait()
+	c.ports.wait()
 	return c.socket.Close()
 }
 

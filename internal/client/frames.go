@@ -278,7 +278,7 @@ func (m *sessionMachine) handleRedirect(now time.Duration, r *route, d *wire.Red
 	}
 	// If the owner is suspected and a relay is not allowed yet, look it up again
 	// after a pause: it may have been replaced by then.
-	if !m.cfg.relay && m.isSuspected(now, nodeAddr(owner)) && !m.mayRelay(now, nodeAddr(owner)) {
+	if !m.relaysOnly(now) && m.isSuspected(now, nodeAddr(owner)) && !m.mayRelay(now, nodeAddr(owner)) {
 		m.pauseLookup(now, lookupMin, lookupMax)
 		return
 	}

@@ -133,13 +133,22 @@ func (m *sessionMachine) pauseLookup(now, least, most time.Duration) {
 	m.stepLookup(now)
 }
 
+// relaysOnly reports whether the session reaches its owner only through the
+// configured addresses. Behind a load balancer it does so by itself once it has
+// been attached, because calls would otherwise wait for dials that cannot
+// succeed. The first attachment does try the nodes: a session keeps its route,
+// and a relay is slower.
+func (m *sessionMachine) relaysOnly(now time.Duration) bool {
+	return m.cfg.relay || m.state.wasAttached() && m.book.isBehindBalancer(now)
+}
+
 // chooseNode returns the node for the next attempt: the owner, if a redirect
 // named it; a relay through the redirecting node, if the owner does not
 // respond; otherwise the successor or the next known node.
 func (m *sessionMachine) chooseNode(now time.Duration) (addr string, relay bool, relayTo string) {
 	l := &m.lookup
 	owner := nodeAddr(l.hint)
-	if m.cfg.relay {
+	if m.relaysOnly(now) {
 		if l.instead != "" {
 			l.via, l.instead = l.instead, ""
 		} else if owner == "" || l.via == "" {
@@ -247,7 +256,7 @@ func (m *sessionMachine) failUnanswered(now time.Duration, err error) {
 	direct := nodeAddr(l.hint) == r.addr
 	if r.relay {
 		m.pauseRelay(now)
-		if m.cfg.relay {
+		if m.relaysOnly(now) {
 			m.suspect(now, r.addr)
 		}
 		l.hint = nil

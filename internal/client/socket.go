@@ -96,3 +96,40 @@ func (s *socket) closeLocked() error {
 	}
 	return err
 }
+
+// freshPorts makes each connection from a socket of its own, which it closes
+// when the connection ends.
+type freshPorts struct {
+	network env.Network
+	open    sync.WaitGroup // the sockets
+}
+
+// Dial implements rpcnet.Dialer.
+func (f *freshPorts) Dial(ctx context.Context, to net.Addr, conf *tls.Config, q *quic.Config) (rpcnet.MuxConn, error) {
+	return f.dial(func(s *socket) (rpcnet.MuxConn, error) { return s.Dial(ctx, to, conf, q) })
+}
+
+// DialEarly implements rpcnet.Dialer.
+func (f *freshPorts) DialEarly(ctx context.Context, to net.Addr, conf *tls.Config, q *quic.Config) (rpcnet.MuxConn, error) {
+	return f.dial(func(s *socket) (rpcnet.MuxConn, error) { return s.DialEarly(ctx, to, conf, q) })
+}
+
+func (f *freshPorts) dial(with func(*socket) (rpcnet.MuxConn, error)) (rpcnet.MuxConn, error) {
+	s, err := newSocket(f.network)
+	if err != nil {
+		return nil, err
+	}
+	qc, err := with(s)
+	if err != nil {
+		_ = s.Close()
+		return nil, err
+	}
+	f.open.Go(func() {
+		<-qc.Context().Done()
+		_ = s.Close()
+	})
+	return qc, nil
+}
+
+// wait waits until all sockets are closed. Their connections must have ended.
+func (f *freshPorts) wait() { f.open.Wait() }

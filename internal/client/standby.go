@@ -95,7 +95,7 @@ func (m *sessionMachine) reconnectDelay() time.Duration {
 func (m *sessionMachine) awaitsSuccessor(now time.Duration) bool {
 	window := m.storm.window(now)
 	return window > 0 && m.standby.route != nil && (!m.standby.standing() || m.lookup.round > 0) &&
-		now < m.lookup.since+window+stormTimeouts*m.cfg.responseTimeout
+		now < m.lookup.since+window+stormTimeouts*m.cfg.responseTimeout && !m.relaysOnly(now)
 }
 
 // setSuccessor records the successor and reconnect window that the owner

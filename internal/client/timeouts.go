@@ -149,7 +149,7 @@ func (m *sessionMachine) keepSlowOwner(now time.Duration, owner *wire.NodeInfo, 
 // background. An attempt at a healthy owner, and any attempt in a storm, waits
 // for the whole dial.
 func (m *sessionMachine) planHedge(now time.Duration, r *route) {
-	r.anyNode = nodeAddr(m.lookup.hint) == "" || m.cfg.relay
+	r.anyNode = nodeAddr(m.lookup.hint) == "" || m.relaysOnly(now)
 	switch {
 	case m.storm.window(now) > 0:
 		return
@@ -157,7 +157,7 @@ func (m *sessionMachine) planHedge(now time.Duration, r *route) {
 		if addr := m.book.nextHello(now, r.addr); addr != "" {
 			m.out.add(action{kind: actHello, addr: addr})
 		}
-	case r.relay || m.book.health.get(r.addr, now) == healthy:
+	case r.relay || m.book.health.get(r.addr, now) == healthy && !m.book.isBehindBalancer(now):
 		return
 	}
 	if d := m.cfg.hedgeDelay(r.addr); d > 0 {
@@ -206,7 +206,7 @@ func (m *sessionMachine) hedgeAttempt(now time.Duration, r *route) {
 		m.failUnanswered(now, err)
 		return
 	}
-	others := m.book.others(now, r.addr, m.cfg.relay)
+	others := m.book.others(now, r.addr, m.relaysOnly(now))
 	if len(others) == 0 {
 		return
 	}

@@ -21,11 +21,11 @@ func (m *sessionMachine) handlePivot(now time.Duration, r *route, p *wire.Pivot)
 	}
 	m.dropWarm()
 	m.book.learn(p.GetTarget())
-	addr := nodeAddr(p.GetTarget())
-	if m.cfg.relay {
+	addr, relay := nodeAddr(p.GetTarget()), m.relaysOnly(now)
+	if relay {
 		addr = r.addr
 	}
-	m.openWarm(addr, m.cfg.relay, p)
+	m.openWarm(addr, relay, p)
 }
 
 // openWarm opens a stream through addr to the target of the move p.
@@ -65,7 +65,7 @@ func (m *sessionMachine) handleWarmLost(now time.Duration, final, suspect bool) 
 	if m.serving != nil {
 		owner = m.serving.addr
 	}
-	if final || w.relay && (w.addr == owner || m.cfg.relay) {
+	if final || w.relay && (w.addr == owner || m.relaysOnly(now)) {
 		return
 	}
 	if suspect {
