@@ -16,7 +16,7 @@ def begin_at_first_node(monkeypatch):
     monkeypatch.setattr(random, "choice", lambda nodes: nodes[0])
 
 
-@pytest.fixture(params=["disconnect", "502"])
+@pytest.fixture(params=["disconnect", 500, 502])
 def lossy_node(request, cluster):
     """The URL of a proxy that delivers each request to a node, and loses the response."""
 
@@ -24,8 +24,8 @@ def lossy_node(request, cluster):
         def do_POST(self):
             body = self.rfile.read(int(self.headers["Content-Length"]))
             node.request(self.command, self.path, headers=self.headers.items(), content=body)
-            if request.param == "502":
-                self.send_error(502)
+            if request.param != "disconnect":
+                self.send_error(request.param)
 
         do_PUT = do_POST
 
@@ -46,7 +46,7 @@ def test_lost_responses(cluster, connect, lossy_node, session_id):
 
 def test_retry_of_a_close_spares_the_next_session(cluster, session_id):
     with baton.Client(cluster.urls, cluster.token) as client:
-        session, http = client.session(session_id), client._connections.get()
+        session, http = client.session(session_id), client._connections.acquire()
         session.call("add", 5, open=True)
         retries = session._operations.close()
         http.send(next(retries).request)
@@ -66,6 +66,47 @@ def test_silent_node(cluster, connect, session_id):
     with socket.create_server(("127.0.0.1", 0)) as silent:  # the kernel accepts connections, and nothing reads them
         client = connect([f"http://127.0.0.1:{silent.getsockname()[1]}", *cluster.urls], attempt_timeout=0.2)
         assert client.session(session_id).call("add", 1, open=True) == 1
+
+
+@pytest.fixture
+def nat(cluster):
+    """A proxy that begins to forward when it has 8 connections, and ignores those whose `forgotten` is set."""
+
+    class Handler(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+        forgotten = False
+
+        def do_POST(self):
+            body = self.rfile.read(int(self.headers["Content-Length"]))
+            if self.forgotten:
+                proxy.dropped += 1
+                return
+            proxy.flows.add(self)
+            if len(proxy.flows) >= 8:
+                filled.set()
+            filled.wait()
+            response = node.request(self.command, self.path, headers=self.headers.items(), content=body)
+            self.send_response(response.status_code)
+            self.send_header("Content-Length", len(response.content))
+            self.end_headers()
+            self.wfile.write(response.content)
+
+    filled = threading.Event()
+    with httpx.Client(base_url=cluster.urls[0]) as node, ThreadingHTTPServer(("127.0.0.1", 0), Handler) as proxy:
+        proxy.flows, proxy.dropped = set(), 0
+        threading.Thread(target=proxy.serve_forever, args=[0.01]).start()
+        yield proxy
+        proxy.shutdown()
+
+
+def test_nat_forgets_all_connections(connect, nat, session, session_id):
+    behind = connect([f"http://127.0.0.1:{nat.server_port}"], attempt_timeout=0.5).session(session_id)
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda _: behind.call("add", 1), range(8)))
+    for flow in list(nat.flows):
+        flow.forgotten = True
+    assert behind.call("add", 1) == 9
+    assert nat.dropped <= 1
 
 
 def test_handler_slower_than_an_attempt(connect, session, session_id):

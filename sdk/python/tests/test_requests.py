@@ -97,7 +97,7 @@ def test_settings(cluster, monkeypatch, session_id):
 
 def test_forked_process_has_its_own_connections(cluster, session_id):
     def local_port(client):
-        response = client._connections.get().get(cluster.urls[0] + "/v1/openapi.json")
+        response = client._connections.acquire().get(cluster.urls[0] + "/v1/openapi.json")
         return response.extensions["network_stream"].get_extra_info("client_addr")[1]
 
     with baton.Client(cluster.urls[0], cluster.token) as client:

@@ -2,7 +2,6 @@
 
 import asyncio
 import functools
-import os
 import ssl
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Sequence
@@ -12,35 +11,13 @@ from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 import httpx
 
 from ._cluster import Cluster, Operation, Outcome
+from ._connections import HTTP, Connections, borrow, borrow_async
 from ._errors import BatonError, error_from_response
 from ._operations import SessionOperations
 from ._pushes import Gap, Position, Push, PushReader, is_event_stream
 
-HTTP = TypeVar("HTTP", httpx.Client, httpx.AsyncClient)
 P = ParamSpec("P")
 T = TypeVar("T")
-
-# The number of connections is not limited, so that streams cannot block calls. Nodes close an idle
-# connection after 30 seconds.
-_POOL_LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=64, keepalive_expiry=20)
-
-
-class _Connections(Generic[HTTP]):
-    """Holds the connections of the current process.
-
-    A forked child inherits its parent's sockets. If both used them, each could read the other's responses.
-    """
-
-    def __init__(self, create: Callable[[], HTTP]) -> None:
-        self._create: Callable[[], HTTP] = create
-        self._pool: tuple[int, HTTP] = os.getpid(), create()  # one attribute, so that threads need no lock
-
-    def get(self) -> HTTP:
-        pid, http = self._pool
-        if pid != os.getpid() and not http.is_closed:
-            http = self._create()  # closing the inherited pool could end the parent's connections
-            self._pool = os.getpid(), http
-        return http
 
 
 class _ClientBase(Generic[HTTP]):
@@ -59,13 +36,13 @@ class _ClientBase(Generic[HTTP]):
         verify: the TLS settings, as in httpx.
         """
         self._cluster = Cluster(nodes, token, timeout, attempt_timeout)
-        self._connections: _Connections[HTTP] = _Connections(functools.partial(self._http_class, verify=verify, limits=_POOL_LIMITS))
+        self._connections: Connections[HTTP] = Connections(self._http_class, verify)
 
 
 class _SessionBase(Generic[HTTP]):
-    def __init__(self, connections: _Connections[HTTP], cluster: Cluster, id: str) -> None:
+    def __init__(self, connections: Connections[HTTP], cluster: Cluster, id: str) -> None:
         self.id = id
-        self._connections: _Connections[HTTP] = connections
+        self._connections: Connections[HTTP] = connections
         self._operations = SessionOperations(cluster, id)
 
     def _new_reader(self, after: Position | None) -> PushReader:
@@ -84,7 +61,8 @@ def _blocking(begin: Callable[Concatenate[SessionOperations, P], Operation[T]]) 
                 if delay:
                     time.sleep(delay)
                 try:
-                    outcome: Outcome = session._connections.get().send(request)
+                    with borrow(session._connections) as http:
+                        outcome: Outcome = http.send(request)
                 except httpx.RequestError as error:
                     outcome = error
                 delay, request = operation.send(outcome)
@@ -109,7 +87,8 @@ def _awaitable(
                 if delay:
                     await asyncio.sleep(delay)
                 try:
-                    outcome: Outcome = await session._connections.get().send(request)
+                    async with borrow_async(session._connections) as http:
+                        outcome: Outcome = await http.send(request)
                 except httpx.RequestError as error:
                     outcome = error
                 delay, request = operation.send(outcome)
@@ -148,14 +127,13 @@ class Session(_SessionBase[httpx.Client]):
         while delay is not None:
             time.sleep(delay)
             try:
-                http = self._connections.get()
-                with closing(http.send(reader.begin_connection(), stream=True)) as response:
+                with borrow(self._connections) as http, closing(http.send(reader.begin_connection(), stream=True)) as response:
                     if not is_event_stream(response):
                         response.read()
                         raise error_from_response(response)
                     for chunk in response.iter_bytes():
                         yield from reader.feed(chunk)
-                        if self._connections.get() is not http:
+                        if not self._connections.has(http):
                             break  # the caller has forked, and this is the child
             except (BatonError, httpx.RequestError) as error:
                 delay = reader.end_connection(error)
@@ -185,7 +163,7 @@ class AsyncSession(_SessionBase[httpx.AsyncClient]):
         while delay is not None:
             await asyncio.sleep(delay)
             try:
-                async with aclosing(await self._connections.get().send(reader.begin_connection(), stream=True)) as response:
+                async with borrow_async(self._connections) as http, aclosing(await http.send(reader.begin_connection(), stream=True)) as response:
                     if not is_event_stream(response):
                         await response.aread()
                         raise error_from_response(response)
@@ -209,7 +187,8 @@ class Client(_ClientBase[httpx.Client]):
 
     def close(self) -> None:
         """Closes the connections. Sessions are not affected."""
-        self._connections.get().close()
+        for http in self._connections.all():
+            http.close()
 
     def __enter__(self) -> "Client":
         return self
@@ -229,7 +208,8 @@ class AsyncClient(_ClientBase[httpx.AsyncClient]):
 
     async def aclose(self) -> None:
         """Closes the connections. Sessions are not affected."""
-        await self._connections.get().aclose()
+        for http in self._connections.all():
+            await http.aclose()
 
     async def __aenter__(self) -> "AsyncClient":
         return self

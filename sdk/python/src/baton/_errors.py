@@ -99,7 +99,8 @@ def error_from_response(response: httpx.Response) -> BatonError:
         return error_from_body(response.json(), status)
     except (ValueError, KeyError, TypeError, AttributeError):
         message = f"HTTP status {status} from {response.url}, which is not Baton's response"
-    if status in (429, 502, 503, 504):
+    # Some proxies send 500 when they lose a node. A retry is safe: each request only reads, or has an idempotency key.
+    if status in (429, 500, 502, 503, 504):
         return RetryableError("unavailable", message)
     return BatonError("bad_response", f"{message}: check the URLs of the nodes")
 
