@@ -9,6 +9,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -150,6 +151,9 @@ func call[Req, Resp any](ctx context.Context, a *Client, m Method[Req, Resp], re
 	return resp, err
 }
 
+// ErrNoAnswer is part of the error, with the code UNAVAILABLE, of a request that reached no node.
+var ErrNoAnswer = errors.New("no answer")
+
 // tryNodes calls send with one address after the other, until it succeeds or fails in a way
 // that another node cannot help with. send reports whether the request may be repeated although
 // a node may have executed it.
@@ -172,7 +176,7 @@ func (a *Client) tryNodes(ctx context.Context, send func(addr string) (repeatabl
 		}
 	}
 	if nodeErr == nil {
-		return fmt.Errorf("no answer from %s; --addr and BATON_ADDR name the nodes to ask: %w", strings.Join(a.cfg.Addrs, ", "), err)
+		return fmt.Errorf("%w from %s; --addr and BATON_ADDR name the nodes to ask: %w", ErrNoAnswer, strings.Join(a.cfg.Addrs, ", "), err)
 	}
 	return NoLeader(nodeErr)
 }

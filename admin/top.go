@@ -51,8 +51,8 @@ type SessionLoad struct {
 
 // MethodStats describes the runs of one method's handler.
 type MethodStats struct {
-	// Method is the method's name. "(unknown)" stands for all names without a handler, and
-	// "(other)" for the methods beyond a node's limit.
+	// Method is the method's name, or TYPE:NAME for the handler of an app. "(unknown)" stands for
+	// all names without a handler, and "(other)" for the methods beyond a node's limit.
 	Method string `json:"method"`
 	// Kind is call (from a client), query, node_call (from a node or over HTTP), alarm, message,
 	// task, task_result or hook.

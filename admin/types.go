@@ -30,8 +30,10 @@ type Status struct {
 	BuildFeatureLevel uint32 `json:"build_feature_level"`
 	Epoch             uint64 `json:"epoch"` // the highest so far
 	Healthy           bool   `json:"healthy"`
-	Quorum            int    `json:"quorum"`
-	FailureTolerance  int    `json:"failure_tolerance"`
+	// NodesHealthy is Healthy without regard to apps. Wait for it before you start an app.
+	NodesHealthy     bool `json:"nodes_healthy"`
+	Quorum           int  `json:"quorum"`
+	FailureTolerance int  `json:"failure_tolerance"`
 	// VotesPending counts votes that are about to be given to a server, and VotesMissing votes for
 	// which no server is available. The cluster is healthy only if both are zero.
 	VotesPending int `json:"votes_pending"`
@@ -125,6 +127,8 @@ type NodeStatus struct {
 	Storage      Storage    `json:"storage"`
 	// Apps counts the apps that are connected to the node's web port.
 	Apps int `json:"apps,omitempty"`
+	// AppPrefixes lists the prefixes of the session ids that these apps serve, such as "cart:".
+	AppPrefixes []string `json:"app_prefixes,omitempty"`
 	// CertificateEnd is when the node's certificate expires, zero if the node is unreachable.
 	CertificateEnd time.Time `json:"certificate_end,omitzero"`
 	// ClockAheadUS is how far the node's wall clock is ahead of the clocks of most nodes, negative

@@ -196,7 +196,7 @@ func (u *clientFlags) dial(ctx context.Context, node string) (*baton.Client, err
 }
 
 // createOpenToken requests an open token for a session from the admin API, as an application's back
-// end would. If the API is unreachable it returns no token, which suffices for nodes that accept
+// end would. If it reaches no node's API it returns no token, which suffices for nodes that accept
 // all clients.
 func (u *clientFlags) createOpenToken(ctx context.Context, session string) (token []byte, err error) {
 	err = u.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
@@ -204,7 +204,7 @@ func (u *clientFlags) createOpenToken(ctx context.Context, session string) (toke
 		token = []byte(t.Token)
 		return err
 	})
-	if exitCode(err) == exitNoCluster {
+	if errors.Is(err, admin.ErrNoAnswer) {
 		return nil, nil
 	}
 	return token, err

@@ -3,8 +3,11 @@ package migrate
 import (
 	"cmp"
 	"math"
+	"slices"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // PlacementFactor is how far above its fair share a worker may be filled before
@@ -27,6 +30,40 @@ type Candidate struct {
 	Eligible bool
 	// Zone is the worker's zone, used by the zone spread policy.
 	Zone string
+	// Row has the worker's state version and its apps. Only Suited reads it.
+	Row *wire.WorkerRow
+}
+
+// Candidates returns the candidates for workers, without a load. The active workers are eligible.
+func Candidates(workers []*wire.WorkerRow) []Candidate {
+	list := make([]Candidate, len(workers))
+	for i, w := range workers {
+		list[i] = Candidate{
+			ID: w.GetId(), Incarnation: w.GetIncarnation(), Capacity: w.GetCapacity(), Zone: w.GetZone(), Row: w,
+			Eligible: w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE,
+		}
+	}
+	return list
+}
+
+// Owner names the worker's incarnation.
+func (c *Candidate) Owner() *wire.Owner { return &wire.Owner{Worker: c.ID, Incarnation: c.Incarnation} }
+
+// Suited returns workers, of which only those stay eligible that can serve a session: they read its state version, and they
+// have an app for it. If none of them has an app, the session may need none, so apps do not matter. The result may be workers
+// itself, which is never modified.
+func Suited(workers []Candidate, session string, stateVersion uint32) []Candidate {
+	reads := func(c Candidate) bool { return c.Eligible && c.Row.GetStateVersion() >= stateVersion }
+	needsApp := slices.ContainsFunc(workers, func(c Candidate) bool { return reads(c) && c.Row.HasApp(session) })
+	suits := func(c Candidate) bool { return reads(c) && (!needsApp || c.Row.HasApp(session)) }
+	if !slices.ContainsFunc(workers, func(c Candidate) bool { return c.Eligible && !suits(c) }) {
+		return workers
+	}
+	suited := slices.Clone(workers)
+	for i, c := range workers {
+		suited[i].Eligible = suits(c)
+	}
+	return suited
 }
 
 // Place chooses a worker for session. Among the eligible workers below their load

@@ -43,7 +43,7 @@ func (n *Node) openOperator(context.Context) error {
 			Leave:       n.leaveAndClose, Kill: n.cfg.OnKill,
 		},
 	})
-	n.dashboard = newDashboard(n.operator, n.cluster.FSM().View, n.gate, n.cfg.Log)
+	n.dashboard = newDashboard(n.operator, n.findAPIToken, n.gate, n.cfg.Log)
 	api := peer.NewHTTPServer(n.operator, n.cfg.Log)
 	n.afterClose.add(api.Close)
 	n.mgmt.Handle(rpcnet.ALPNAdmin, api.Serve)

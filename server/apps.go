@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/app"
@@ -20,12 +21,20 @@ func (n *Node) openApps() (handler.Application, task.Apps) {
 	if n.cfg.Web.CertFile != "" {
 		scheme = "https://"
 	}
-	n.apps = app.NewPool(app.Config{Self: n.cfg.Name, View: view, Gate: n.gate, Log: n.cfg.Log, Nodes: func() (nodes []app.Node) {
+	n.apps = app.NewPool(app.Config{Self: n.cfg.Name, View: view, Gate: n.gate, FindToken: n.findAPIToken, Log: n.cfg.Log, HandlerTimeout: n.cfg.HandlerTimeout, Nodes: func() (nodes []app.Node) {
 		view(func(st *store.Reader) { nodes = listWebPorts(st, scheme) })
 		return nodes
 	}})
 	n.onClose.add(n.apps.Close)
 	return app.Router{Application: application{n.cfg.Mux}, Pool: n.apps}, n.apps
+}
+
+// reportApps begins to report the node's apps to the log, if it has a web port.
+func (n *Node) reportApps(context.Context) error {
+	if n.apps != nil {
+		n.spawn(func() { n.apps.Report(n.ctx, n.workerAsOwner, n.cluster.ProposeWait) })
+	}
+	return nil
 }
 
 // listWebPorts returns the web ports of the workers of all cells. It includes fenced workers, so that an app

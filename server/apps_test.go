@@ -33,7 +33,7 @@ type appMessage struct {
 	Type, Kind, Name, Key, Version, Next, Request, Code  string
 	ID                                                   uint64
 	Attempt                                              int
-	Isolate                                              bool
+	Isolate, Suspect                                     bool
 	Input, State, Checkpoint, Tasks, Error, Lists, Items json.RawMessage
 
 	from *websocket.Conn
@@ -55,12 +55,23 @@ func connectApp(t *testing.T, c *testCluster, token, typ string) *scriptedApp {
 		must(t, err)
 		ws.SetReadLimit(-1)
 		a.conns = append(a.conns, ws)
-		a.write(ws, `{"type":"hello","types":{%q:{"calls":{"add":{},"reset":{"internal":true}},"queries":{"get":{}},"alarms":{"ring":{}},"tasks":{"work":{"backoff_ms":1}}}}}`, typ)
+		a.write(ws, `{"type":"hello","types":{%q:{"calls":{"add":{},"echo":{},"reset":{"internal":true}},"queries":{"get":{}},"alarms":{"ring":{}},"tasks":{"work":{"attempts":1,"backoff_ms":1}}}}}`, typ)
 		greeted := make(chan struct{})
 		go a.read(ws, sync.OnceFunc(func() { close(greeted) }))
 		<-greeted
 	}
 	return a
+}
+
+// awaitReports waits until each node's log says that n nodes have an app for a session type.
+func awaitReports(t *testing.T, c *testCluster, typ string, n int) {
+	t.Helper()
+	for _, node := range c.nodes {
+		eventually(t, "the apps are reported", func() bool {
+			lacks := func(ns admin.NodeStatus) bool { return !slices.Contains(ns.AppPrefixes, typ+":") }
+			return len(slices.DeleteFunc(statusAt(t, c, node).Nodes, lacks)) == n
+		})
+	}
 }
 
 // read passes on the messages of a connection. It calls greeted when the node has accepted the app.
@@ -189,13 +200,13 @@ func createAppToken(t *testing.T, c *testCluster, name, prefix string) string {
 // TestApps gives each subtest its own session type and token on one cluster.
 func TestApps(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Web = &server.Web{} })
+	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Web, cfg.HTTPAddr = &server.Web{}, "127.0.0.1:0" })
 	a := c.admin()
 	t.Cleanup(func() { // after the subtests
 		top, err := a.Top(context.Background(), admin.TopRequest{})
 		must(t, err)
-		for _, want := range []string{"call add", "query get", "task"} {
-			if !slices.ContainsFunc(top.Methods, func(m admin.MethodStats) bool { return m.Kind+" "+m.Method == want || m.Kind == want }) {
+		for _, want := range []string{"call labels:add", "query labels:get", "task task:work"} {
+			if !slices.ContainsFunc(top.Methods, func(m admin.MethodStats) bool { return m.Kind+" "+m.Method == want }) {
 				t.Errorf("top lacks the apps' %s: %+v", want, top.Methods)
 			}
 		}
@@ -203,7 +214,7 @@ func TestApps(t *testing.T) {
 	for typ, test := range map[string]func(*testing.T, *testCluster, *appSession, func() *scriptedApp){
 		"labels": testAppLabels, "refusals": testAppRefusals, "absent": testAppAbsent, "deploy": testAppDeploy, "killer": testAppKiller,
 		"move": testAppMove, "task": testAppTask, "nonsense": testAppNonsense, "revoked": testAppRevoked,
-		"waiting": testAppWaiting, "inactive": testAppInactive, "items": testAppItems,
+		"waiting": testAppWaiting, "inactive": testAppInactive, "items": testAppItems, "echo": testAppEcho, "placed": testAppPlaced,
 	} {
 		t.Run(typ, func(t *testing.T) {
 			t.Parallel()
@@ -299,6 +310,7 @@ func testAppAbsent(t *testing.T, c *testCluster, s *appSession, connect func() *
 	done("null")
 
 	waiting := []func(string){s.call("add", ""), s.clientCall("add", ""), s.query("get")}
+	awaitReports(t, c, "absent", 0)
 	moveAway(t, c, s)
 	a = connect()
 	kinds := ""
@@ -364,6 +376,7 @@ func testAppMove(t *testing.T, c *testCluster, s *appSession, connect func() *sc
 	a := connect()
 	done := s.clientCall("add", "")
 	before := a.expect("run")
+	awaitReports(t, c, "move", len(c.nodes))
 	moveAway(t, c, s)
 	after := <-a.inbox
 	if other := <-a.inbox; after.Type == "cancel" { // they come from different nodes
@@ -378,7 +391,7 @@ func testAppMove(t *testing.T, c *testCluster, s *appSession, connect func() *sc
 	s.expectState(a, `{"new":1}`)
 }
 
-// testAppTask: a task resumes from its checkpoint after its app was lost.
+// testAppTask: a task resumes from its checkpoint after its app was lost, which costs it no attempt.
 func testAppTask(t *testing.T, _ *testCluster, s *appSession, connect func() *scriptedApp) {
 	a, pushes := connect(), make(chan string, 10)
 	s.client.OnPush(func(p baton.Push) { pushes <- string(p.Payload) })
@@ -404,7 +417,7 @@ func testAppTask(t *testing.T, _ *testCluster, s *appSession, connect func() *sc
 	next := connect()
 	a.disconnect()
 	second := next.expect("task")
-	if second.Attempt != 2 || string(second.Checkpoint) != "1" || string(second.Input) != "5" || second.Request != first.Request {
+	if second.Attempt != 2 || !second.Suspect || string(second.Checkpoint) != "1" || string(second.Input) != "5" || second.Request != first.Request {
 		t.Errorf("the second attempt is %+v", second)
 	}
 	next.respond(second, "result", `"reply":6`)
@@ -490,6 +503,59 @@ func testAppInactive(t *testing.T, _ *testCluster, s *appSession, connect func()
 	}
 }
 
+// testAppEcho: an app's method hides the built-in one.
+func testAppEcho(_ *testing.T, _ *testCluster, s *appSession, connect func() *scriptedApp) {
+	a := connect()
+	done := s.clientCall("echo", "1")
+	a.respond(a.expect("run"), "result", `"reply":2`)
+	done("2")
+	s.id = "plain"
+	_, _, err := s.node.OpenSession(s.ctx, server.SessionOptions{ID: s.id})
+	must(s.t, err)
+	s.call("echo", "1")("1")
+}
+
+// testAppPlaced: an app reaches only the last node. That node gets the new sessions, and the status reports the others.
+func testAppPlaced(t *testing.T, c *testCluster, s *appSession, connect func() *scriptedApp) {
+	a, last := connect(), len(c.nodes)-1
+	for _, ws := range a.conns[:last] {
+		must(t, ws.CloseNow())
+	}
+	eventually(t, "the status reports the nodes without the app", func() bool {
+		st := statusAt(t, c, s.node)
+		isWell := func(n admin.NodeStatus) bool {
+			return !slices.ContainsFunc(n.Faults, func(f admin.Fault) bool { return f.Code == admin.FaultNoApp && strings.Contains(f.Message, "placed:") })
+		}
+		return !st.Healthy && len(slices.DeleteFunc(st.Nodes, isWell)) == last
+	})
+	awaitReports(t, c, "placed", 1)
+	for i := range 6 {
+		if s.id = fmt.Sprint("placed:new", i); i%2 == 0 {
+			_, _, err := s.node.OpenSession(s.ctx, server.SessionOptions{ID: s.id})
+			must(t, err)
+		} else {
+			_, err := c.client(c.user[0]).Open(s.ctx, baton.OpenOptions{ID: s.id})
+			must(t, err)
+		}
+		if info, err := c.admin().Session(s.ctx, s.id); err != nil || info.Owner != "n3" {
+			t.Errorf("%s is on %q: %v", s.id, info.Owner, err)
+		}
+	}
+	awaitHealth(t, s.node, "ready", well)
+}
+
+// TestUnknownTypeFailsPromptly: while apps are connected, a request for a type that none has ever served does not wait for its deadline.
+func TestUnknownTypeFailsPromptly(t *testing.T) {
+	t.Parallel()
+	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Web = &server.Web{} })
+	connectApp(t, c, createAppToken(t, c, "app", ""), "cart")
+	s := openAppSession(t, c, "crat")
+	s.call("add", "")("no_app")
+	if deadline, _ := s.ctx.Deadline(); time.Until(deadline) < time.Second {
+		t.Error("the call has waited for its deadline")
+	}
+}
+
 // TestQueryWaitsForApp: a node's query waits for an app beyond the time limit of handlers.
 func TestQueryWaitsForApp(t *testing.T) {
 	t.Parallel()
@@ -498,7 +564,7 @@ func TestQueryWaitsForApp(t *testing.T) {
 	s := openAppSession(t, c, "cart")
 	ctx, cancel := context.WithTimeout(s.ctx, 300*time.Millisecond)
 	defer cancel()
-	if _, err := s.node.Query(ctx, s.id, "get", nil); wire.CodeOf(err) != wire.Code_DEADLINE_EXCEEDED {
+	if _, err := s.node.Query(ctx, s.id, "get", nil); wire.CodeOf(err) != wire.Code_NO_APP {
 		t.Errorf("the query failed with %v", err)
 	}
 }
@@ -545,4 +611,15 @@ func testAppItems(t *testing.T, c *testCluster, s *appSession, connect func() *s
 	if page, err := c.admin().ReadItems(s.ctx, admin.ItemsRequest{ID: s.id, Collection: "l"}); err != nil || page.Collection.Name != "app:l" || len(page.Items) != 1 {
 		t.Errorf("the operator reads %+v, %v", page, err)
 	}
+}
+
+// statusAt returns the status as one node sees it.
+func statusAt(t *testing.T, c *testCluster, n *server.Node) admin.Status {
+	t.Helper()
+	a, err := admin.Dial(t.Context(), admin.Config{Addrs: []string{n.MgmtAddr()}, PKI: c.pki})
+	must(t, err)
+	defer a.Close()
+	st, err := a.Status(t.Context())
+	must(t, err)
+	return st
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/baton-cluster/baton/internal/leader/cells"
+	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/node/roster"
 )
 
 // openCellClient connects the node to the other cells of its cluster, if there are any.
@@ -14,4 +16,19 @@ func (n *Node) openCellClient(context.Context) error {
 	})
 	n.onClose.add(n.cells.Close)
 	return nil
+}
+
+var callRunningTasks = peer.Method[struct{}, int]{Name: "node.tasks", ServedBy: peer.AnyNode}
+
+// tasksOfCell lets the leader of this node's cell count the attempts that run in the cell.
+func (n *Node) tasksOfCell() cells.Tasks {
+	callRunningTasks.Register(n.services, func(context.Context, struct{}) (int, error) { return n.tasks.Stats().Running, nil })
+	return cells.Tasks{Grace: n.cfg.TaskGrace, Running: func(ctx context.Context) int {
+		counts, unreachable := roster.CallWorkers(ctx, n.roster, n.roster.UnfencedWorkers(), callRunningTasks, struct{}{})
+		sum := len(unreachable)
+		for _, count := range counts {
+			sum += count
+		}
+		return sum
+	}}
 }

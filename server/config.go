@@ -191,7 +191,8 @@ type Config struct {
 	// session waits until it returns. 0: 10 s; negative: no limit.
 	HandlerTimeout time.Duration
 	// TaskGrace is how long after its beginning Shutdown waits for this node's tasks. Their sessions
-	// move at once. 0: 90 s, which fits a stop timeout of 120 s; negative: not at all.
+	// move at once. Leave and the removal of a cell wait as long, from when the sessions have moved.
+	// 0: 90 s, which fits a stop timeout of 120 s; negative: not at all.
 	TaskGrace time.Duration
 	// TracerProvider, if set, gets an OpenTelemetry span for each run of a handler, its commit, and
 	// each attempt of a task. The contexts of handlers and tasks have their span.

@@ -15,12 +15,22 @@ import (
 // dashboardTimeout bounds the work for one request of the dashboard.
 const dashboardTimeout = 10 * time.Second
 
-// newDashboard returns the dashboard of the HTTP port. It checks tokens against the local state
-// only, so that a stranger causes no log entry.
-func newDashboard(o *operator.Operator, view func(func(*store.Reader)), gate *admission.Gate, log *slog.Logger) http.Handler {
-	findToken := func(hash []byte) (t *wire.APIToken, err error) {
-		view(func(st *store.Reader) { t, err = st.APITokenByHash(hash), st.Cells().CheckServing() })
+// newDashboard returns the dashboard of the HTTP port.
+func newDashboard(o *operator.Operator, findToken func(hash []byte) (*wire.APIToken, error), gate *admission.Gate, log *slog.Logger) http.Handler {
+	return dashboard.Handler(dashboard.RequireToken(dashboard.API(operator.NewViewer(o), dashboardTimeout), findToken, gate, log))
+}
+
+// findAPIToken returns the valid API token with a hash, or nil. While there is a leader it reads the
+// local state only, so that a stranger causes no log entry. A node without a leader may have missed
+// a token: before it denies one it waits for a quorum, and returns UNAVAILABLE if there is none.
+func (n *Node) findAPIToken(hash []byte) (t *wire.APIToken, err error) {
+	find := func(st *store.Reader) { t, err = st.APITokenByHash(hash), st.Cells().CheckServing() }
+	n.cluster.FSM().View(find)
+	if leader, _ := n.cluster.Leader(); t != nil || err != nil || leader != "" {
 		return t, err
 	}
-	return dashboard.Handler(dashboard.RequireToken(dashboard.API(operator.NewViewer(o), dashboardTimeout), findToken, gate, log))
+	if err = n.worker.Router().CatchUp(n.ctx); err == nil {
+		n.cluster.FSM().View(find)
+	}
+	return t, err
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -219,9 +220,26 @@ func TestReadyzTurnsRedWithoutQuorum(t *testing.T) {
 	if h := askHealth(t, c.nodes[0], "/livez"); !h.OK {
 		t.Errorf("starting it again would not help: %+v", h)
 	}
-	if e, err := op.Explain(ctx, "a"); wire.CodeOf(err) != wire.Code_UNAVAILABLE {
-		t.Errorf("explained %+v, %v", e, err)
-	}
+	var waits sync.WaitGroup // each waits for a quorum
+	waits.Go(func() {
+		if e, err := op.Explain(ctx, "a"); wire.CodeOf(err) != wire.Code_UNAVAILABLE {
+			t.Errorf("explained %+v, %v", e, err)
+		}
+	})
+	waits.Go(func() {
+		_, err := op.CreateOpenToken(ctx, admin.OpenTokenRequest{})
+		if wire.CodeOf(err) != wire.Code_UNAVAILABLE || errors.Is(err, admin.ErrNoAnswer) || !strings.Contains(err.Error(), "quorum") {
+			t.Errorf("an open token: %v", err)
+		}
+	})
+	waits.Go(func() {
+		w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "/dashboard/api/status", nil)
+		r.Header.Set("Authorization", "Bearer a token that this node has missed")
+		if c.nodes[0].HTTPHandler().ServeHTTP(w, r); w.Code != http.StatusServiceUnavailable {
+			t.Errorf("the dashboard: status %d, %s", w.Code, w.Body)
+		}
+	})
+	waits.Wait()
 	must(t, c.open(1))
 	awaitHealth(t, c.nodes[0], "well again", well)
 }

@@ -200,6 +200,7 @@ func (n *Node) start(ctx context.Context) error {
 		n.scheduleBackups, // needs the cluster's id
 		n.register,        // obtain an incarnation: sessions are served from here on
 		n.watchResources,  // it reports under that incarnation
+		n.reportApps,      // likewise
 		n.openRedis,       // last, because its clients are served at once
 	}
 	for _, step := range steps {
@@ -431,7 +432,7 @@ func (n *Node) openDirector(context.Context) error {
 	n.serveWorker(n.services) // the director also calls this node
 	callAssign.Register(n.services, n.serveAssign)
 	n.cluster.WhileLeader(n.director.Run)
-	n.cellLeader = cells.NewLeader(n.cells, n.director)
+	n.cellLeader = cells.NewLeader(n.cells, n.director, n.tasksOfCell())
 	n.cluster.WhileLeader(n.cellLeader.Run)
 	return nil
 }
@@ -448,6 +449,7 @@ func (n *Node) openKeeper(context.Context) error {
 	n.departure = departure.New(n.ctx, departure.Config{
 		ID: n.id, Name: n.cfg.Name, Cluster: n.cluster, Peers: n.peers, Incarnation: n.worker.Incarnation, RegisterAgain: n.keeper.NotifyFenced,
 		LeaveGossip: n.members.Leave, Alive: n.liveness.alive, Propose: n.proposeWithRetry, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		AwaitTasks: func(ctx context.Context) { awaitTasks(ctx, n.tasks, n.cfg.TaskGrace, n.cfg.Clock, n.cfg.Log) },
 	})
 	n.keeper.RegisterPeerCalls(n.services)
 	n.locator.RegisterPeerCalls(n.services, n.worker, n.members)

@@ -21,8 +21,7 @@ func (n *Node) watchResources(context.Context) error {
 	}
 	watch := &resources.DiskWatch{
 		Reserve: n.cfg.disk().Reserve(), Free: func() (uint64, error) { return raftlog.FreeBytes(n.cfg.Data) },
-		Self: func() *wire.Owner { return &wire.Owner{Worker: n.id, Incarnation: n.worker.Incarnation()} },
-		View: n.cluster.FSM().View, Propose: n.cluster.ProposeWait, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		Self: n.workerAsOwner, View: n.cluster.FSM().View, Propose: n.cluster.ProposeWait, Clock: n.cfg.Clock, Log: n.cfg.Log,
 	}
 	n.spawn(func() { watch.Run(n.ctx) })
 	return nil
@@ -36,4 +35,9 @@ func (n *Node) storage() admin.Storage {
 		s.DiskLow, s.MemoryNeededBytes = st.HasLowDisk(n.id), n.cfg.memory().Needed(st.Cluster().GetByteBudget())
 	})
 	return s
+}
+
+// workerAsOwner names the worker's present incarnation.
+func (n *Node) workerAsOwner() *wire.Owner {
+	return &wire.Owner{Worker: n.id, Incarnation: n.worker.Incarnation()}
 }

@@ -147,9 +147,9 @@ func awaitHandlers(w *worker.Worker, clock env.Clock, log *slog.Logger) {
 	}
 }
 
-// Leave removes the node from the cluster permanently. Its sessions move to other nodes, it
-// gives up its vote, and its data directory cannot be used again. The node keeps running,
-// without serving, until it is closed.
+// Leave removes the node from the cluster permanently. Its sessions move to other nodes, its
+// tasks get Config.TaskGrace to finish, it gives up its vote, and its data directory cannot be used again.
+// The node keeps running, without serving, until it is closed.
 //
 // If ctx ends first, the node remains in the cluster and is draining. After any other error
 // nothing has changed. Errors: NO_TARGET if there is no other node, QUORUM_AT_RISK if its vote

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"slices"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/leader/director"
@@ -23,19 +24,16 @@ func (n *Node) openSpreader(context.Context) error {
 	return nil
 }
 
-// excludedFromSpreading returns the ids of the nodes that have no app while other nodes have one: the
-// handlers of their sessions would wait. It returns an error if the cluster is not healthy.
+// excludedFromSpreading returns the ids of the nodes that lack an app: they cannot take their share of its sessions. It
+// returns an error if the cluster has any other fault.
 func excludedFromSpreading(st admin.Status) (ids []string, err error) {
-	if !st.Healthy {
+	if !st.NodesHealthy {
 		return nil, errors.New("the cluster is not healthy")
 	}
 	for _, n := range st.Nodes {
-		if n.Apps == 0 {
+		if slices.ContainsFunc(n.Faults, func(f admin.Fault) bool { return f.Code == admin.FaultNoApp }) {
 			ids = append(ids, n.ID)
 		}
-	}
-	if len(ids) == len(st.Nodes) {
-		return nil, nil
 	}
 	return ids, nil
 }

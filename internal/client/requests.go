@@ -321,9 +321,12 @@ func (m *sessionMachine) tickCalls(now time.Duration) {
 	m.flush(now)
 }
 
-// expiredErr returns the error of a call whose time is up: DEADLINE_EXCEEDED, with
-// cause.
+// expiredErr returns the error of a call whose time is up, with cause: NO_APP if its
+// last attempt has found no app, and otherwise DEADLINE_EXCEEDED.
 func expiredErr(p *call, cause error) error {
+	if wire.CodeOf(p.lastErr) == wire.Code_NO_APP && p.retryAt > 0 {
+		return wire.AsError(p.lastErr).WithCause(cause)
+	}
 	msg := "no response arrived in time"
 	switch {
 	case p.attempt == 0:

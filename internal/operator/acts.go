@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"crypto/subtle"
 	"strings"
@@ -85,8 +86,7 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 	return out, nil
 }
 
-// closeSession runs on the leader. A close needs the epoch of a valid owner, so a session
-// without an owner is assigned first. The owner learns of the close from the log.
+// closeSession runs on the leader. An owner learns of the close from the log.
 func (o *Operator) closeSession(ctx context.Context, req admin.SessionAct) (struct{}, error) {
 	life, err := CommitAuditRecord(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "close", By: req.By})
 	if err != nil {
@@ -94,31 +94,41 @@ func (o *Operator) closeSession(ctx context.Context, req admin.SessionAct) (stru
 	}
 	o.cfg.Log.Info("an operator closes a session", "session", req.ID, "by", req.By)
 	for {
-		loc, err := o.cfg.Director.AssignNow(ctx, req.ID)
-		code := wire.CodeOf(err)
-		if err == nil && !loc.Life().IsSameSession(life) {
-			return struct{}{}, nil // it has ended, and its id was opened again
-		}
-		if err == nil {
-			var res []*wire.Result
-			if res, err = o.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{
-				Session: req.ID, Epoch: loc.GetEpoch(), Owner: loc.GetOwner(),
-			}}}); err != nil {
-				return struct{}{}, err
-			}
-			code = res[0].GetCode()
+		code, err := o.closeLife(ctx, req.ID, life)
+		if err != nil {
+			return struct{}{}, err
 		}
 		switch code {
 		case wire.Code_OK, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED, wire.Code_UNKNOWN_SESSION:
 			return struct{}{}, nil // it existed when the act was recorded
-		case wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION, wire.Code_RETRY, wire.Code_NO_TARGET, wire.Code_OVERLOADED:
 		case wire.Code_OTHER_CELL:
 			return struct{}{}, wire.Errorf(code, "session %q has moved to another cell", req.ID)
-		default:
-			return struct{}{}, err
 		}
 		if env.Sleep(ctx, o.cfg.Clock, actRetry) != nil {
-			return struct{}{}, wire.Errorf(wire.Code_UNAVAILABLE, "session %q has no owner that could close it (%s): retry", req.ID, code.Label())
+			return struct{}{}, wire.Errorf(wire.Code_UNAVAILABLE, "session %q cannot be closed at the moment (%s): retry", req.ID, code.Label())
 		}
 	}
+}
+
+// closeLife tries once to close a life of a session, and returns the log's code.
+func (o *Operator) closeLife(ctx context.Context, id string, life wire.Life) (wire.Code, error) {
+	res, err := o.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: id}}})
+	if err != nil {
+		return 0, err
+	}
+	cmd := &wire.Command{}
+	switch loc := res[0].GetLocation(); {
+	case !loc.GetFound():
+		return cmp.Or(loc.GetGone(), wire.Code_RETRY), nil
+	case !loc.Life().IsSameSession(life):
+		return wire.Code_SESSION_CLOSED, nil // its id was opened again
+	case loc.GetValid():
+		cmd.Kind = &wire.Command_Close{Close: &wire.CloseSession{Session: id, Epoch: loc.GetEpoch(), Owner: loc.GetOwner()}}
+	default:
+		cmd.Kind = &wire.Command_CloseUnowned{CloseUnowned: &wire.CloseUnowned{Session: id, Epoch: loc.GetEpoch()}}
+	}
+	if res, err = o.cfg.Group.ProposeWait(ctx, cmd); err != nil {
+		return 0, err
+	}
+	return res[0].GetCode(), nil
 }

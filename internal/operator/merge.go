@@ -115,7 +115,7 @@ func (a allCells) status(ctx context.Context, req struct{}) (admin.Status, error
 	out := admin.Status{
 		ClusterID: own.ClusterID, Cell: own.Cell, Leader: own.Leader, LeaderAddr: own.LeaderAddr, Term: own.Term, AppliedIndex: own.AppliedIndex,
 		FeatureLevel: own.FeatureLevel, BuildFeatureLevel: own.BuildFeatureLevel, Quorum: own.Quorum, FailureTolerance: own.FailureTolerance,
-		Healthy: true, Cells: cells.Cells, HandoffsPaused: cells.Paused,
+		Healthy: true, NodesHealthy: true, Cells: cells.Cells, HandoffsPaused: cells.Paused,
 	}
 	for i := range out.Cells {
 		cell := &out.Cells[i]
@@ -123,7 +123,7 @@ func (a allCells) status(ctx context.Context, req struct{}) (admin.Status, error
 		if !responded {
 			st, cell.Trouble = a.describeSilentCell(cell), "none of its nodes responds"
 		} else if !st.Healthy || !cell.Reachable {
-			st.Healthy, cell.Trouble = false, st.WhyUnhealthy(0)
+			st.Healthy, st.NodesHealthy, cell.Trouble = false, st.NodesHealthy && cell.Reachable, st.WhyUnhealthy(0)
 		}
 		cell.PendingJumpUS = st.TimeJump.PendingUS
 		addCellStatus(&out, st)
@@ -147,7 +147,7 @@ func (a allCells) describeSilentCell(cell *admin.CellStatus) admin.Status {
 
 // addCellStatus adds the status of one cell to that of the cluster.
 func addCellStatus(sum *admin.Status, st admin.Status) {
-	sum.Healthy = sum.Healthy && st.Healthy
+	sum.Healthy, sum.NodesHealthy = sum.Healthy && st.Healthy, sum.NodesHealthy && st.NodesHealthy
 	sum.FeatureLevel = min(sum.FeatureLevel, cmp.Or(st.FeatureLevel, sum.FeatureLevel))
 	sum.FailureTolerance = min(sum.FailureTolerance, st.FailureTolerance)
 	sum.Epoch = max(sum.Epoch, st.Epoch)

@@ -59,7 +59,6 @@ type State interface {
 type Director interface {
 	Migrate(ctx context.Context, req migrate.Request) (migrate.Report, error)
 	ActiveMoves() []migrate.Report
-	AssignNow(ctx context.Context, session string) (*wire.Location, error)
 	Fence(ctx context.Context, worker string, incarnation uint64) error
 	PlanRebalance(director.RebalanceOptions) director.Rebalance
 	Jobs() []director.JobStatus

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"maps"
+	"strings"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
@@ -68,8 +69,10 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	out := admin.Status{
 		ClusterID: hex.EncodeToString(o.cfg.ClusterID()), Cell: o.cells.ownName(), LeaderAddr: leaderAddr, Term: stats.Term, AppliedIndex: stats.Applied,
 	}
+	var missingApps map[string][]string
 	o.cfg.State.View(func(st *store.Reader) {
 		counts, c := st.Counts(), st.Cluster()
+		missingApps = st.MissingApps()
 		out.FeatureLevel, out.BuildFeatureLevel, out.Epoch = c.GetFeatureLevel(), wire.FeatureLevel, st.Epochs()
 		out.Sessions = admin.SessionTotal{Total: counts.Sessions, Attached: counts.Attached, Migrating: counts.Migrating, Asleep: counts.Asleep, Unreadable: st.UnreadableSessions()}
 		out.Keys, _ = st.KeyCount()
@@ -125,7 +128,20 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	// Raft counts all configured voters, registered or not.
 	out.Quorum = len(voterIDs(voters))/2 + 1
 	out.FailureTolerance = failureTolerance(reachable, out.Quorum, out.Leader != "")
+	addAppFaults(&out, missingApps)
 	return out
+}
+
+// addAppFaults adds the faults of the nodes that lack apps, given the prefixes by worker id. Such a node still votes.
+func addAppFaults(st *admin.Status, missing map[string][]string) {
+	st.NodesHealthy = st.Healthy
+	for i := range st.Nodes {
+		if n := &st.Nodes[i]; len(missing[n.ID]) > 0 {
+			st.Healthy, n.Faults = false, append(n.Faults, admin.Fault{Code: admin.FaultNoApp, Message: fmt.Sprintf(
+				"no app is connected for the sessions %s (no_app): start the app, and let it reach the web port (--web) of each node",
+				wire.Clip(strings.Join(missing[n.ID], "*, ")+"*", 200))})
+		}
+	}
 }
 
 // LagMax is how many entries a healthy node may be behind the most advanced node. A busy
@@ -182,6 +198,7 @@ func nodeStatus(w *wire.WorkerRow, voter bool) admin.NodeStatus {
 	ns := admin.NodeStatus{
 		Name: w.GetName(), ID: w.GetId(), Incarnation: w.GetIncarnation(), Roles: roles, Voter: voter,
 		State: stateName(w.GetState()), Endpoint: endpointOf(w.GetEndpoint()), Version: w.GetVersion(), StateVersion: w.GetStateVersion(),
+		AppPrefixes: w.GetApps(),
 	}
 	if w.GetState() == wire.WorkerState_WORKER_STATE_DRAINING && !w.GetUntilRegister() {
 		ns.DrainedBy = cmp.Or(w.GetReason(), "an operator")

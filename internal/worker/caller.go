@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
@@ -18,8 +19,9 @@ import (
 type caller struct {
 	expires time.Duration // the request's deadline on the worker's clock; 0 if it has none
 	span    trace.Span    // the handler's span, or nil; set before the handler runs
-	// methodExists is set once the request's method has been found; see View.ConfirmMethod.
+	// methodExists is set once the node's own application is known to have the request's method.
 	methodExists bool
+	appHandler   atomic.Pointer[string] // see View.ConfirmMethod
 
 	mu       sync.Mutex
 	ctx      context.Context // nil until the handler requests it

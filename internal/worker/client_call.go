@@ -1,6 +1,8 @@
 package worker
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -22,11 +24,17 @@ func (clientSource) hasWork(s *session) bool {
 	return false
 }
 
+// offer begins with the client whose last write is longest ago, so that clients take turns.
 func (clientSource) offer(b *batch) {
-	for client := range b.act.numbers { // the map's random order lets all members take turns
-		if q, win := b.s.queues[client], b.act.windows[client]; q != nil && win != nil {
-			q.offer(b, win.last)
+	waiting := make([]*queue, 0, 8)
+	for client := range b.act.numbers {
+		if q := b.s.queues[client]; q != nil && len(q.waiting) > 0 && b.act.windows[client] != nil {
+			waiting = append(waiting, q)
 		}
+	}
+	slices.SortFunc(waiting, func(a, b *queue) int { return cmp.Compare(a.turn, b.turn) })
+	for _, q := range waiting {
+		q.offer(b, b.act.windows[q.att.name].last)
 	}
 }
 
@@ -83,6 +91,8 @@ func (q *queue) run(b *batch, r *request) (*wire.Write, error) {
 func (q *queue) finish(b *batch, r *request, res *wire.Result, err error) {
 	s, code := b.s, wire.CodeOf(err)
 	q.remove(r)
+	s.writesAnswered++
+	q.turn = s.writesAnswered
 	s.reportStreamCommit(r, res, err)
 	switch {
 	case s.queues[q.att.name] != q: // the client was disconnected, and sends the request again

@@ -75,7 +75,7 @@ func (c *committed) applyMemberChanges(changes []*wire.MemberChange, position ui
 	}
 }
 
-// version is an immutable copy of an activation's state, on which a query runs. It implements handler.State.
+// version is an immutable copy of an activation's state, on which a query or a batch runs. It implements handler.State.
 type version struct {
 	committed
 	contents
@@ -87,11 +87,4 @@ func (v *version) AttachedMembers() []handler.Member { return v.attached }
 // versionWith returns the activation's present state, given its contents. The session's mutex is held.
 func (a *activation) versionWith(c contents) version {
 	return version{a.committed, c, a.cachedMembers()}
-}
-
-// batchState is the state on which a batch runs. It implements handler.State, and needs no copy, because nothing changes
-// the activation while handlers run.
-type batchState struct {
-	*activation
-	contents
 }

@@ -34,6 +34,17 @@ func (w *Worker) mayCrashNode(r *request) bool {
 	return true
 }
 
+// runsInApp reports whether a request's handler, if it has one, runs in an app.
+func (w *Worker) runsInApp(r *request) bool {
+	switch r.origin {
+	case handler.FromClient, handler.FromNode, handler.FromMessage:
+		return w.app.Method(r.method).Remote && !wire.IsReservedMethod(r.method)
+	case handler.FromAlarm, handler.FromAlarmFailure, handler.FromTaskResult:
+		return r.event.timer.BelongsToApp()
+	}
+	return false
+}
+
 // dispatch runs a call. The worker's own methods do not reach the application.
 func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte, err error) {
 	defer w.app.RecoverPanic(r.method, &err)

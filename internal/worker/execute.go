@@ -29,7 +29,7 @@ type batch struct {
 	refusal *wire.Error
 
 	// The following fields are set while the handlers run.
-	state batchState
+	state version
 	over  *handler.Overlay
 	cmds  []*wire.Command // of the first requests
 	err   error           // if set, why the request after those has no command
@@ -41,6 +41,7 @@ type batch struct {
 	interrupted bool
 	current     atomic.Pointer[handlerRun] // nil unless a handler is running
 	spans       requestSpans
+	overtime    overtime
 }
 
 // takeNextBatch returns the next batch to run, or nil. The upgrade hook comes first, then join and leave hooks, so
@@ -104,18 +105,21 @@ func (b *batch) bindState() bool {
 		c.close()
 		b.settle(nil, errReplicaLags)
 	default:
-		b.state = batchState{b.act, c}
+		if b.act.allKeys != nil && len(b.reqs) > 1 { // the activation may advance during a handler; see overtime.go
+			c.Ordered = b.act.allKeys.snapshot()
+		}
+		b.state = b.act.versionWith(c)
 		return true
 	}
 	return false
 }
 
-// runHandlers runs the requests in order and builds their commands, until the batch is full or a request has no
-// command. The session's mutex is not held.
+// runHandlers runs the requests in order and builds their commands, until the batch is full, is in overtime, or a
+// request has no command. The session's mutex is not held.
 func (b *batch) runHandlers() {
 	b.over = handler.NewOverlay(b.s.w.app, &b.state, b.act.label)
 	for _, r := range b.reqs {
-		if b.bytes >= batchBytesMax || b.listBytes > listReplyBytes {
+		if b.bytes >= batchBytesMax || b.listBytes > listReplyBytes || len(b.cmds) > 0 && b.overtime.hasBegun.Load() {
 			return
 		}
 		if r.cancel {
@@ -156,24 +160,33 @@ func (b *batch) addWrite(r *request, w *wire.Write) {
 	b.cmds = append(b.cmds, &c.cmd)
 }
 
-// commitBatch proposes a batch's commands, and handles the results on the
-// worker's reply executor. s.mu is held.
+// commitBatch proposes a batch's commands, and continues the actor after their results. s.mu is held.
 func (s *session) commitBatch(b *batch) {
-	b.spans.startCommit(len(b.cmds))
 	s.enter(actorCommitting)
+	b.propose(func(res []*wire.Result, err error) {
+		s.enter(actorWorking)
+		if b.settle(res, err); b.overtime.hasBegun.Load() {
+			s.answerListsEarly(nil)
+		}
+		if !s.isIdle() {
+			s.w.spawn(s.runActor)
+			return
+		}
+		s.enter(actorResting)
+		s.removeIfIdle()
+	})
+}
+
+// propose proposes the batch's commands, and calls done under the session's mutex, on the worker's reply executor.
+func (b *batch) propose(done func([]*wire.Result, error)) {
+	s := b.s
+	b.spans.startCommit(len(b.cmds))
 	s.w.propose(b.cmds, func(res []*wire.Result, err error) {
 		b.spans.endCommit(res, err)
 		s.w.replies.add(s.w.spawn, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.enter(actorWorking)
-			b.settle(res, err)
-			if !s.isIdle() {
-				s.w.spawn(s.runActor)
-				return
-			}
-			s.enter(actorResting)
-			s.removeIfIdle()
+			done(res, err)
 		})
 	})
 }

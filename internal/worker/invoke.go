@@ -18,10 +18,12 @@ type handlerRun struct {
 	fence handler.Fence
 	began time.Duration
 	batch *batch // nil for a query
+	// before is set when the handler of a batch begins.
+	before batchPrefix
 }
 
-func (run *handlerRun) Context() context.Context { return run.req.caller.context(run.w) }
-func (run *handlerRun) ConfirmMethod()           { run.req.caller.methodExists = true }
+func (run *handlerRun) Context() context.Context  { return run.req.caller.context(run.w) }
+func (run *handlerRun) ConfirmMethod(name string) { run.req.caller.appHandler.Store(&name) }
 
 // handlerRequest returns the request as its handler sees it.
 func (run *handlerRun) handlerRequest() handler.Request {
@@ -98,12 +100,12 @@ func (run *handlerRun) runUnlessAbandoned(tx *handler.Tx) ([]byte, error) {
 	if w.ctx.Err() != nil {
 		return nil, errNotServed
 	}
-	run.began = now
+	run.began, run.before = now, batchPrefix{run.batch.cmds, run.batch.spans}
 	run.batch.current.Store(run)
 	limit := w.startTimeLimit(&run.fence, r, false)
 	// Pass a copy of the payload: the handler may modify it, and may run again.
 	payload, err := w.dispatch(tx, r, bytes.Clone(r.payload))
-	limit.stop()
+	limit.stop(err)
 	tx.End()
 	now = clock.Now()
 	why := r.caller.markHandlerReturned(now)

@@ -71,7 +71,7 @@ func (rd *read) handleMarkerResult(confirmed bool, res []*wire.Result) {
 	}
 	rd.removeFromPending()
 	if !confirmed {
-		rd.sendRetry()
+		rd.sendRetry(errRetry)
 		return
 	}
 	s.act.last = max(s.act.last, res[0].GetPosition())

@@ -10,6 +10,15 @@ import (
 
 // meterName returns the kind and the name under which a request's runs are counted.
 func (r *request) meterName() (meter.Kind, string) {
+	kind, name := r.ownMeterName()
+	if ofApp := r.caller.appHandler.Load(); ofApp != nil {
+		name = *ofApp
+	}
+	return kind, name
+}
+
+// ownMeterName is meterName for a handler on the node.
+func (r *request) ownMeterName() (meter.Kind, string) {
 	switch r.origin {
 	case handler.FromClient:
 		return meter.Call, r.method
@@ -36,7 +45,12 @@ func isKnownMethod(r *request) bool {
 	case wire.StreamCommitMethod, wire.PushMethod, wire.TaskReportMethod, wire.ResolveMethod, wire.ReadMethod:
 		return true
 	}
-	return r.origin >= handler.FromAlarm || r.caller.methodExists
+	return r.origin >= handler.FromAlarm || r.hasHandler()
+}
+
+// hasHandler reports whether the node or an app has turned out to have a request's method.
+func (r *request) hasHandler() bool {
+	return r.caller.methodExists || r.caller.appHandler.Load() != nil
 }
 
 // end counts a run whose handler has returned reply and err. abandoned is the reason why its caller
@@ -88,9 +102,13 @@ func recordCutOff(cfg *Config, f handler.Fence, method meter.Method, began time.
 
 // recordRun counts a query whose handler has returned.
 func (rd *read) recordRun(took time.Duration, reply []byte, code wire.Code) {
+	if code == wire.Code_NO_APP { // it has not run
+		return
+	}
 	r := rd.req
+	_, name := r.meterName()
 	rd.run.w.cfg.Meter.RecordRun(meter.Run{
-		Session: rd.run.fence.Session, Kind: meter.Query, Method: r.method, Known: r.caller.methodExists, Took: took, Bytes: len(r.payload) + len(reply), Code: code,
+		Session: rd.run.fence.Session, Kind: meter.Query, Method: name, Known: r.hasHandler(), Took: took, Bytes: len(r.payload) + len(reply), Code: code,
 	})
 }
 

@@ -97,6 +97,20 @@ func (s *session) refuseNodeCalls() {
 	s.dropEndedCallLists()
 }
 
+// answerListsEarly answers the lists that have a reply, and drops their calls that have not begun. Each node then sends
+// its next list, which queues behind those of the other nodes. running is the request whose handler runs, or nil. s.mu is held.
+func (s *session) answerListsEarly(running *request) {
+	for _, l := range s.calls {
+		if pending := l.pending(); len(pending) > 0 && len(l.resp.Replies) > 0 {
+			if l.resp.Dropped = uint32(len(pending)); pending[0] == running {
+				l.resp.Dropped--
+			}
+			l.end(nil)
+		}
+	}
+	s.dropEndedCallLists()
+}
+
 // dropEndedCallLists removes the answered lists from the queue. s.mu is held.
 func (s *session) dropEndedCallLists() {
 	s.calls = slices.DeleteFunc(s.calls, func(l *callList) bool { return l.ended })

@@ -39,16 +39,15 @@ type missingMembers struct {
 // invalidate notes that a client has attached or detached.
 func (p *presence) invalidate() { p.changed, p.attached = true, nil }
 
-// cachedMembers is AttachedMembers with a cache. The result is immutable. The session's mutex is held.
+// cachedMembers returns the attached members, sorted by id. The result is immutable. The session's mutex is held.
 func (a *activation) cachedMembers() []handler.Member {
 	if a.presence.attached == nil {
-		a.presence.attached = a.AttachedMembers()
+		a.presence.attached = a.listAttachedMembers()
 	}
 	return a.presence.attached
 }
 
-// AttachedMembers implements handler.State. It does not use the cache, which a query may fill while a handler runs.
-func (a *activation) AttachedMembers() []handler.Member {
+func (a *activation) listAttachedMembers() []handler.Member {
 	members := make([]handler.Member, 0, len(a.numbers))
 	for client := range a.numbers {
 		m := handler.Member{Identity: a.clientIdentity(client)}

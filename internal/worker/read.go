@@ -159,7 +159,11 @@ func (rd *read) runAndRespond() {
 	payload, err := rd.runHandler()
 	rd.req.caller.markHandlerReturned(0)
 	if rd.state.failure() != nil {
-		rd.askToRetry()
+		rd.askToRetry(errRetry)
+		return
+	}
+	if wire.CodeOf(err) == wire.Code_NO_APP && rd.s.w.runsInApp(rd.req) {
+		rd.askToRetry(wire.AsError(err))
 		return
 	}
 	rd.resp.Payload, rd.resp.Code, rd.resp.Message = rd.outcome(payload, err)
@@ -170,13 +174,15 @@ func (rd *read) runAndRespond() {
 	}
 }
 
+var errRetry = wire.Errorf(wire.Code_RETRY, "retry")
+
 // askToRetry ends a query that has no outcome.
-func (rd *read) askToRetry() {
+func (rd *read) askToRetry(why *wire.Error) {
 	rd.s.mu.Lock()
 	defer rd.s.mu.Unlock()
 	if rd.checkCurrentOrRelease() {
 		rd.removeFromPending()
-		rd.sendRetry()
+		rd.sendRetry(why)
 	}
 }
 
@@ -218,8 +224,8 @@ func (rd *read) runHandler() (_ []byte, err error) {
 	}
 	limit := w.startTimeLimit(&rd.run.fence, r, true)
 	payload, err := w.runQuery(&rd.view, r)
-	if limit.stop(); r.caller.err(0) == errTimeLimit && wire.CodeOf(err) != wire.Code_NO_APP {
-		return nil, errTimeLimit
+	if limit.stop(err); r.caller.err(0) == handler.ErrTimeLimit {
+		return nil, handler.ErrTimeLimit
 	}
 	return payload, err
 }
@@ -271,21 +277,21 @@ func (rd *read) checkCurrentOrRelease() bool {
 	}
 	rd.removeFromPending()
 	if q != nil && q.att == rd.att {
-		rd.sendRetry()
+		rd.sendRetry(errRetry)
 	}
 	return false
 }
 
-// sendRetry refuses a query with RETRY. The response names the current epoch,
+// sendRetry refuses a query for now. The response names the current epoch,
 // because a client ignores responses from epochs older than it has seen, and
 // would wait forever. s.mu is held.
-func (rd *read) sendRetry() {
+func (rd *read) sendRetry(why *wire.Error) {
 	epoch := rd.act.epoch
 	if rd.s.act != nil {
 		epoch = rd.s.act.epoch
 	}
 	rd.s.w.sendAndCountResponse(rd.att, &wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: &wire.Response{
-		Seq: rd.req.seq, Attempt: rd.req.attempt, Epoch: epoch, Code: wire.Code_RETRY, Message: "retry",
+		Seq: rd.req.seq, Attempt: rd.req.attempt, Epoch: epoch, Code: why.Code, Message: why.Message,
 	}}})
 }
 

@@ -31,8 +31,9 @@ type session struct {
 	freeze *freeze
 	// running is the batch whose handlers are running, or nil.
 	running        *batch
-	jointAckQueued bool // a joint acknowledgement is queued in ops
-	turn           int  // the source that was asked last; see takeNextBatch
+	jointAckQueued bool   // a joint acknowledgement is queued in ops
+	writesAnswered uint64 // counts the clients' writes; see queue.turn
+	turn           int    // the source that was asked last; see takeNextBatch
 	upgrade        upgrade
 	retries        map[lane]*retry
 	wakeup         wakeup
@@ -112,6 +113,7 @@ type queue struct {
 	bySeq   map[uint64]*request // the same, by seq
 	reads   []*request          // queries that wait for an earlier write of the same client
 
+	turn     uint64 // the value of session.writesAnswered after this client's last write
 	received uint64 // highest push that the client has acknowledged
 	acked    uint64 // lowest unanswered seq, as reported by the client
 	acking   bool   // an Ack is queued in ops
@@ -263,10 +265,12 @@ func (s *session) runNextBatch() {
 		return
 	}
 	s.running = b
+	b.startClock()
 	s.mu.Unlock()
-	b.runHandlers() // nothing changes the activation meanwhile, because this actor proposes nothing
+	b.runHandlers() // only an early commit changes the activation meanwhile
 	b.state.close()
 	s.mu.Lock()
+	b.stopClock()
 	if b.state.failure() == error(errReplicaIsAhead) && s.act == b.act {
 		s.stale = true
 	}

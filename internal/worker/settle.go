@@ -11,7 +11,7 @@ import (
 
 // settle is the one path for the results of all requests; work.go has its rules. res holds the results of the batch's
 // commands, unless the log has returned err. A request that does not finish stays with its source. s.mu is held.
-func (b *batch) settle(res []*wire.Result, err error) {
+func (b *batch) settle(res []*wire.Result, err error) (allTookEffect bool) {
 	s := b.s
 	for _, r := range b.reqs {
 		r.running = false
@@ -20,7 +20,7 @@ func (b *batch) settle(res []*wire.Result, err error) {
 	if stopping && s.act == b.act {
 		s.deactivate(wire.Code_SHUTTING_DOWN, shutdownMessage)
 	}
-	allTookEffect := true
+	allTookEffect = true
 	for i, r := range b.reqs {
 		var result *wire.Result
 		if i < len(res) {
@@ -54,6 +54,7 @@ func (b *batch) settle(res []*wire.Result, err error) {
 			s.startReadyQueries(q)
 		}
 	}
+	return allTookEffect
 }
 
 // applyResult applies the log's result of a command to the activation. It marks the activation as stale if the row has
@@ -111,7 +112,7 @@ func (b *batch) handleRunError(r *request, err error) {
 	switch notRun, ok := err.(handler.NotRunError); {
 	case !ok:
 		b.fail(r, err)
-	case r.policy.reportsNotRun:
+	case r.policy.reportsNotRun, r.policy.hasCaller && wire.CodeOf(notRun.Err) == wire.Code_NO_APP: // the caller should learn why it waits
 		b.fail(r, notRun.Err)
 	default:
 		b.s.backOff(r, workRetry)

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -61,17 +62,14 @@ func (u *successors) findSuccessor(session string) *wire.NodeInfo {
 	if !u.known {
 		u.known, u.workers, u.infos = true, nil, nil
 		u.w.cfg.View(func(st *store.Reader) {
-			for _, r := range st.Workers() {
-				u.workers = append(u.workers, migrate.Candidate{
-					ID: r.GetId(), Capacity: r.GetCapacity(),
-					// A session that is served here has this worker's state version.
-					Eligible: r.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE && r.GetStateVersion() >= u.w.stateVersion,
-				})
-				u.infos = append(u.infos, NodeInfo(r))
-			}
+			u.workers = migrate.Candidates(slices.DeleteFunc(st.Workers(), func(r *wire.WorkerRow) bool { return r.GetId() == u.w.cfg.ID }))
 		})
+		for _, c := range u.workers {
+			u.infos = append(u.infos, NodeInfo(c.Row))
+		}
 	}
-	if i, ok := migrate.Successor(session, u.w.cfg.ID, u.workers); ok {
+	// A session that is served here has this worker's state version.
+	if i, ok := migrate.Successor(session, u.w.cfg.ID, migrate.Suited(u.workers, session, u.w.stateVersion)); ok {
 		return u.infos[i]
 	}
 	return nil

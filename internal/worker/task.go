@@ -57,7 +57,7 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 			w.cfg.Logger.Warn("an attempt of a task timed out, or its node was lost", "session", b.s.id, "task", name, "key", key, "runner", run.alarm.GetAttempt().GetRunner().GetWorker())
 		}
 	}
-	if lost && state.GetAttempts() >= limits.Attempts {
+	if lost && state.GetAttempts()-state.GetLosses().GetExcused() >= limits.Attempts {
 		failure = handler.ErrorReply(wire.Errorf(wire.Code_TASK_LOST, "attempt %d, the last, timed out or its node was lost", state.GetAttempts()))
 	}
 	if failure != nil {
@@ -79,7 +79,7 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 		w.cfg.Tasks.Start(handler.TaskAttempt{
 			Session: b.s.id, Name: name, Key: key, Policy: *limits, Traceparent: state.GetTraceparent(), Identity: b.act.opener, Epoch: b.act.epoch, Cause: state.GetCause(), Number: state.GetAttempts(),
 			Ref: &wire.AttemptRef{Task: next.GetId(), Token: next.GetAttempt().GetToken()}, Runner: b.act.owner, Index: res.GetPosition() >> store.PositionBits,
-			Input: run.alarm.GetPayload(), Checkpoint: state.GetCheckpoint(), Outputs: state.GetCheckpointOutputs(),
+			Losses: state.GetLosses(), Input: run.alarm.GetPayload(), Checkpoint: state.GetCheckpoint(), Outputs: state.GetCheckpointOutputs(),
 		})
 	}
 	return write, nil

@@ -82,6 +82,16 @@ func (t *requestSpan) endQuery(err error) {
 // requestSpans are the spans of a batch's requests.
 type requestSpans []*requestSpan
 
+// after returns the spans of the batch that remains without its first n commands.
+func (spans requestSpans) after(n int) (rest requestSpans) {
+	for _, t := range spans {
+		if t.cmd >= n {
+			t.cmd, rest = t.cmd-n, append(rest, t)
+		}
+	}
+	return rest
+}
+
 func (spans requestSpans) startCommit(commands int) {
 	for _, t := range spans {
 		_, t.child = t.tracer.Start(t.ctx, "commit", trace.WithAttributes(attribute.Int("baton.commands", commands)))

@@ -12,7 +12,7 @@ import (
 // testBatch returns a batch of an empty session that the worker does not serve.
 func (w *Worker) testBatch() *batch {
 	b := &batch{s: newSession(w, "s"), act: newActivation(&wire.SessionRow{}, 0)}
-	b.over = handler.NewOverlay(w.app, &batchState{b.act, contents{Ordered: b.act.allKeys}}, 0)
+	b.over = handler.NewOverlay(w.app, new(b.act.versionWith(contents{Ordered: b.act.allKeys})), 0)
 	return b
 }
 

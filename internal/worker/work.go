@@ -49,7 +49,8 @@ type policy struct {
 	hasCaller bool
 	// comesFirst is set if the session's other work must wait while the log cannot take the request.
 	comesFirst bool
-	// reportsNotRun makes a handler.NotRunError the outcome. Otherwise the request runs again after a pause.
+	// reportsNotRun makes a handler.NotRunError the outcome. Otherwise the request runs again after a pause, unless
+	// it has a caller and no app.
 	reportsNotRun bool
 	// A request that the log refuses with one of roomCodes runs again after a pause, for at most roomWait.
 	roomCodes []wire.Code

@@ -213,7 +213,7 @@ func (c *cluster) healthy(ctx context.Context) error {
 		c.names[n.ID] = n.Name
 	}
 	c.mu.Unlock()
-	if !s.Healthy || len(s.Nodes) != c.started || s.Leader == "" {
+	if !s.NodesHealthy || len(s.Nodes) != c.started || s.Leader == "" {
 		return fmt.Errorf("the cluster is not healthy: leader %q, %d nodes", s.Leader, len(s.Nodes))
 	}
 	voters := 0

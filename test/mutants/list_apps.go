@@ -22,6 +22,34 @@ var apps = []Mutant{
 	},
 	{
 		Name: "app-bystander-blamed", Fault: "a request fails for the loss of an app that had not started it", Package: "server", Tests: "TestApps/killer",
-		Edits: []Edit{{"internal/worker/app/run.go", "!r.req.Isolate || x.started.Load() {", "true {"}},
+		Edits: []Edit{{"internal/worker/app/run.go", "mayHaveBegun := !r.req.Isolate || x.started.Load()", "mayHaveBegun := true"}},
+	},
+	{
+		Name: "app-placement-ignores-apps", Fault: "a session is placed on a node without its app", Package: "internal/leader/director", Tests: "TestSessionsGoWhereTheirAppIs",
+		Edits: []Edit{{"migrate/placement.go", "(!needsApp || c.Row.HasApp(session))", "(needsApp || true)"}},
+	},
+	{
+		Name: "app-deploy-moves-sessions", Fault: "sessions leave a node at once when its app restarts", Package: "internal/leader/director", Tests: "TestDeployOfAnAppMovesNothing",
+		Edits: []Edit{{"internal/leader/director/evacuate.go", "now-since >= AppGrace", "now-since >= 0"}},
+	},
+	{
+		Name: "app-report-of-former-process", Fault: "a late report gives a node the apps of its former process", Package: "store", Tests: "TestStoreEqualsTwin",
+		Edits: []Edit{{"store/worker.go", "case !tx.IsValidOwner(c.GetOwner()):\n\t\tres.Code = wire.Code_STALE_INCARNATION\n\tcase slices.Equal(apps", "case old == nil:\n\t\tres.Code = wire.Code_STALE_INCARNATION\n\tcase slices.Equal(apps"}},
+	},
+	{
+		Name: "app-silence-blames-handler", Fault: "a run at a silent app fails with the time limit of handlers", Package: "internal/worker/app", Tests: "TestRunThatBlocksAppsEnds",
+		Edits: []Edit{{"internal/worker/app/run.go", "err == handler.ErrTimeLimit && !x.conn.wasResponsive(silences):", "false:"}},
+	},
+	{
+		Name: "app-loss-costs-attempt", Fault: "a task loses an attempt with its app", Package: "server", Tests: "TestApps/task",
+		Edits: []Edit{{"internal/worker/app/losses.go", "Excused: l.GetExcused() + 1", "Excused: 0"}},
+	},
+	{
+		Name: "close-without-owner-ignores-lease", Fault: "a session is closed behind its owner, which still answers queries", Package: "store", Tests: "TestSessionWithoutOwnerIsClosed",
+		Edits: []Edit{{"store/close.go", "case tx.IsValid(s.Owner):\n\t\tres.Code = wire.Code_OWNER_VALID", "case false:\n\t\tres.Code = wire.Code_OWNER_VALID"}},
+	},
+	{
+		Name: "overtime-keeps-stale-run", Fault: "a handler's Write commits although the changes that it saw were refused", Package: "internal/worker", Tests: "TestEarlyCommitIsRefused",
+		Edits: []Edit{{"internal/worker/overtime.go", "case !early.tookEffect || s.act != b.act || s.stale:", "case s.act != b.act:"}},
 	},
 }

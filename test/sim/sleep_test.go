@@ -128,6 +128,7 @@ func TestSleepingSessionsWake(t *testing.T) {
 		p.expect(t, "message "+ids[2])
 		_, err = s.admin.Migrate(ctx, admin.MigrateRequest{Session: ids[3], To: "n2"})
 		must(t, errors.Join(err, node.CloseSession(ctx, ids[4])))
+		time.Sleep(time.Second) // until the followers know of the close
 		s.expectAsleep(3)
 
 		time.Sleep(time.Minute)

@@ -85,6 +85,26 @@ func TestCanaryIsRolledBack(t *testing.T) {
 	})
 }
 
+// TestUnreadableSessionIsClosed: that needs no owner, neither for an operator nor for a node.
+func TestUnreadableSessionIsClosed(t *testing.T) {
+	scene(t, func(s *stage) {
+		canary := s.followers()[0]
+		s.deploy(canary, secondVersion(new(atomic.Bool)))
+		s.openAt("a", canary, time.Hour)
+		s.openAt("b", canary, time.Hour)
+		s.deploy(canary, nil)
+		if n := s.status().Sessions.Unreadable; n != 2 {
+			t.Fatalf("%d sessions are unreadable", n)
+		}
+		must(t, s.admin.CloseSession(s.c.within(patience), admin.SessionAct{ID: "a"}))
+		must(t, canary.node.CloseSession(s.c.within(patience), "b"))
+		time.Sleep(time.Second)
+		if got := s.status().Sessions; got.Total != 0 || got.Unreadable != 0 {
+			t.Errorf("the sessions are %+v", got)
+		}
+	})
+}
+
 // TestFailedUpgradeIsRetried: until the hook succeeds no handler sees the old state.
 func TestFailedUpgradeIsRetried(t *testing.T) {
 	scene(t, func(s *stage) {

@@ -2,6 +2,7 @@ package demo
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/baton-cluster/baton"
@@ -76,15 +77,15 @@ func (t Target) dialClient(ctx context.Context) (*baton.Client, error) {
 	return c, err
 }
 
-// createOpenToken requests an open token for a session from the admin API. If the API is
-// unreachable it returns no token, which suffices for nodes that accept all clients.
+// createOpenToken requests an open token for a session from the admin API. If it reaches no
+// node's API it returns no token, which suffices for nodes that accept all clients.
 func (t Target) createOpenToken(ctx context.Context, session string) (token []byte, err error) {
 	err = t.CallAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 		created, err := a.CreateOpenToken(ctx, admin.OpenTokenRequest{Session: session, Identity: t.Identity})
 		token = []byte(created.Token)
 		return err
 	})
-	if localcluster.IsUnreachable(err) {
+	if errors.Is(err, admin.ErrNoAnswer) {
 		return nil, nil
 	}
 	return token, err

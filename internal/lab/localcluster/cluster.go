@@ -322,7 +322,7 @@ func (f *Cluster) WaitHealthy(ctx context.Context, limit time.Duration) error {
 		}
 		st, err := f.Status(ctx)
 		switch {
-		case err == nil && st.Healthy && len(st.Nodes) == size && countVoters(st) == size:
+		case err == nil && st.NodesHealthy && len(st.Nodes) == size && countVoters(st) == size:
 			return nil
 		case err == nil:
 			last = errors.New(st.WhyUnhealthy(size))

@@ -30,6 +30,7 @@ type testCell struct {
 	id    uint32
 	began time.Time
 	nodes []*testNode
+	tasks Tasks
 }
 
 // testNode has a real Client and real Peers, and no worker.
@@ -110,7 +111,7 @@ func (c *testCell) addNode(network pipeNetwork) {
 
 // lead runs a Leader on the cell's first node, until stop is called or the test ends.
 func (c *testCell) lead() (stop func()) {
-	l := NewLeader(c.nodes[0].Client, idleMover{c})
+	l := NewLeader(c.nodes[0].Client, idleMover{c}, c.tasks)
 	c.Subscribe(l.Observe)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup

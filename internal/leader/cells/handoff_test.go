@@ -161,8 +161,8 @@ func TestRecoveryCompletesNoHandoffThatLacksASession(t *testing.T) {
 		first.openSessions(1) // which has no parcel to send
 		h := &wire.Handoff{Generation: 1, Source: first.id, Target: second.id, Count: wire.Slots}
 		second.must(&wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: h}}})
-		NewLeader(second.nodes[0].Client, idleMover{second})
-		err := NewLeader(first.nodes[0].Client, idleMover{first}).reconciler.completeHandoff(t.Context(), h)
+		NewLeader(second.nodes[0].Client, idleMover{second}, Tasks{})
+		err := NewLeader(first.nodes[0].Client, idleMover{first}, Tasks{}).reconciler.completeHandoff(t.Context(), h)
 		if slots := second.record().SlotCount(); wire.CodeOf(err) != wire.Code_RETRY || slots != 0 {
 			t.Errorf("error %v, and the target has %d slots", err, slots)
 		}

@@ -21,9 +21,9 @@ type Leader struct {
 }
 
 // NewLeader returns a Leader, and serves the calls that the leaders of other cells make.
-func NewLeader(c *Client, director Director) *Leader {
+func NewLeader(c *Client, director Director, tasks Tasks) *Leader {
 	e := newExchange(c)
-	m, settings := newMover(c, e, director), newSettingsCopier(c)
+	m, settings := newMover(c, e, director, tasks), newSettingsCopier(c)
 	return &Leader{exchange: e, mover: m, reconciler: newReconciler(m, settings), courier: &courier{client: c, wake: newSignal()}, settings: settings}
 }
 

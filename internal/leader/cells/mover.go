@@ -25,14 +25,15 @@ type mover struct {
 	client   *Client
 	exchange *exchange
 	director Director
+	tasks    taskWait
 	wake     signal
 	copies   sync.WaitGroup // the goroutines of copiers
 	handoffs atomic.Uint64
 	obstacle atomic.Pointer[string]
 }
 
-func newMover(c *Client, e *exchange, d Director) *mover {
-	m := &mover{client: c, exchange: e, director: d, wake: newSignal()}
+func newMover(c *Client, e *exchange, d Director, tasks Tasks) *mover {
+	m := &mover{client: c, exchange: e, director: d, tasks: taskWait{Tasks: tasks, clock: c.cfg.Clock}, wake: newSignal()}
 	m.obstacle.Store(new(string))
 	methodMigration.Register(c.cfg.Services, m.serveMigration)
 	methodExport.Register(c.cfg.Services, m.serveExport)
@@ -46,6 +47,7 @@ var errIdle = errors.New("nothing to do")
 func (m *mover) run(ctx context.Context) {
 	defer m.obstacle.Store(new(string))
 	defer m.copies.Wait()
+	m.tasks.isWaiting = false
 	var current *handoff
 	for pause := retryMin; ctx.Err() == nil; {
 		var outgoing *wire.Handoff
@@ -104,6 +106,9 @@ func (m *mover) beginNext(ctx context.Context) error {
 			}
 		}
 	})
+	if err := m.tasks.check(ctx, cmd.GetRetireCell() != nil); err != nil {
+		return err
+	}
 	switch {
 	case cmd != nil:
 		_, err := m.client.commit(ctx, m.client.ID(), cmd)
@@ -138,6 +143,10 @@ func (m *mover) expect(ctx context.Context, h *wire.Handoff) error {
 	}
 	if version(&after); after != before {
 		return nil // plan again with the new record
+	}
+	var prefix string
+	if m.client.read(func(cells store.Cells) { prefix = cells.AppMissingIn(h.GetTarget()) }); prefix != "" {
+		return errNoApp(m.client.Name(h.GetTarget()), prefix+"*") // nobody could serve the sessions that are opened in the slots
 	}
 	cmd := &wire.ExpectSlots{Handoff: h}
 	m.client.cfg.View(func(st *store.Reader) { cmd.FeatureLevel = st.FeatureLevel() })

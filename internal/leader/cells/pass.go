@@ -27,7 +27,7 @@ type pass struct {
 	stop  context.CancelCauseFunc
 	slots chan struct{} // holds one element for each live move
 	moves sync.WaitGroup
-	idle  map[string]*idleBatch // by owner; "" has the sleeping sessions
+	idle  map[string]*idleBatch // by owner; "" has the sessions without one
 	// final is set if the pass forces all moves; see overdueAfter.
 	final bool
 	// blocked is set if the handoff cannot end because of some session. The pass then leaves new sessions here, because
@@ -63,15 +63,13 @@ func (p *pass) run() {
 		if p.ctx.Err() != nil {
 			return
 		}
-		switch to := p.chooseTarget(&sum); {
+		switch to, err := p.chooseTarget(&sum); {
 		case p.blocked && p.failureOf(sum.ID).count == 0:
-		case !sum.Valid && !sum.Asleep:
-			p.recordFailure(sum.ID, wire.Errorf(wire.Code_NO_OWNER, "it waits for an owner"))
-		case to == nil:
-			p.lacksTarget = true
-			p.recordFailure(sum.ID, wire.Errorf(wire.Code_NO_TARGET, "cell %s has no active node that reads state version %d", p.client.Name(p.id.GetTarget()), sum.StateVersion))
+		case err != nil:
+			p.lacksTarget = p.lacksTarget || wire.CodeOf(err) != wire.Code_NO_OWNER
+			p.recordFailure(sum.ID, err)
 		case p.awaitsCopy(&sum):
-		case !sum.Asleep && (sum.Attached > 0 || p.final || p.failureOf(sum.ID).count > 0):
+		case sum.Valid && (sum.Attached > 0 || p.final || p.failureOf(sum.ID).count > 0):
 			p.startMove(sum.ID, to)
 		default:
 			p.addIdle(sum, to)
@@ -93,28 +91,41 @@ func (p *pass) awaitsCopy(sum *store.Summary) bool {
 	return true
 }
 
-// chooseTarget returns a worker of the target's cell, or nil. After a failure it may return another one.
-func (p *pass) chooseTarget(sum *store.Summary) *wire.Owner {
-	var workers []*wire.WorkerRow
-	p.client.read(func(cells store.Cells) { workers = cells.Record(p.id.GetTarget()).GetWorkers() })
-	candidates := make([]migrate.Candidate, len(workers))
-	for i, w := range workers {
-		candidates[i] = migrate.Candidate{
-			ID: w.GetId(), Capacity: w.GetCapacity(),
-			Eligible: w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE && w.GetStateVersion() >= sum.StateVersion,
-		}
+// chooseTarget returns a worker of the target's cell, or why the session must stay for now. After a failure it may return
+// another worker. It returns nil for a session without an owner that this cell cannot read: no other cell is worse for it.
+func (p *pass) chooseTarget(sum *store.Summary) (*wire.Owner, error) {
+	var candidates []migrate.Candidate
+	var isUnreadable, hasAppHere bool
+	p.client.cfg.View(func(st *store.Reader) {
+		candidates = migrate.Candidates(st.Cells().Record(p.id.GetTarget()).GetWorkers())
+		isUnreadable, hasAppHere = sum.StateVersion > st.NewestReadableVersion(), st.LacksApp(nil, sum.ID)
+	})
+	i, ok := migrate.Place(sum.ID+strconv.Itoa(p.failureOf(sum.ID).count), migrate.Suited(candidates, sum.ID, sum.StateVersion), migrate.PlacementFactor)
+	switch {
+	case !sum.Valid && isUnreadable:
+		return nil, nil
+	case !sum.Valid && !sum.Asleep:
+		return nil, wire.Errorf(wire.Code_NO_OWNER, "it waits for an owner")
+	case !ok:
+		return nil, wire.Errorf(wire.Code_NO_TARGET, "cell %s has no active node that reads state version %d", p.client.Name(p.id.GetTarget()), sum.StateVersion)
+	case hasAppHere && !candidates[i].Row.HasApp(sum.ID):
+		return nil, errNoApp(p.client.Name(p.id.GetTarget()), sum.ID)
 	}
-	i, ok := migrate.Place(sum.ID+strconv.Itoa(p.failureOf(sum.ID).count), candidates, migrate.PlacementFactor)
-	if !ok {
-		return nil
-	}
-	return &wire.Owner{Worker: workers[i].GetId(), Incarnation: workers[i].GetIncarnation()}
+	return candidates[i].Owner(), nil
+}
+
+// errNoApp returns the error for a cell that has no app for some sessions.
+func errNoApp(cell, sessions string) error {
+	return wire.Errorf(wire.Code_NO_APP, "no app for %s is connected to cell %s: let the app reach the web ports (--web) of its nodes", sessions, cell)
 }
 
 func (p *pass) requester() string { return "handoff to cell " + p.client.Name(p.id.GetTarget()) }
 
 func (p *pass) addIdle(sum store.Summary, to *wire.Owner) {
-	owner := sum.Owner.GetWorker()
+	owner := ""
+	if sum.Valid {
+		owner = sum.Owner.GetWorker()
+	}
 	if p.idle[owner] == nil {
 		p.idle[owner] = &idleBatch{}
 	}
@@ -161,7 +172,7 @@ func (p *pass) moveIdle(owner string) {
 func (p *pass) exportIdle(b *idleBatch, ids []string) (notIdle []string, err error) {
 	ctx, cancel := context.WithTimeout(p.ctx, moveTimeout)
 	defer cancel()
-	if !b.sessions[0].Asleep {
+	if b.sessions[0].Valid {
 		return p.director.MoveIdle(ctx, b.sessions, b.targets, p.requester())
 	}
 	_, err = p.client.commit(ctx, p.id.GetSource(), &wire.Command{Kind: &wire.Command_ExportUnowned{ExportUnowned: &wire.ExportUnowned{Handoff: p.id, Sessions: ids}}})

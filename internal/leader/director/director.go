@@ -140,8 +140,8 @@ type DirectorConfig struct {
 
 // Director manages sessions while its node leads. It fences dead workers, assigns
 // ownerless sessions, expires sessions, advances log time, runs jobs and requested
-// moves, and finishes the migrations that an earlier director left. Its state is in
-// memory only; the next director needs none of it.
+// moves, moves sessions to their apps, and finishes the migrations that an earlier director left.
+// Its state is in memory only; the next director needs none of it.
 type Director struct {
 	cfg DirectorConfig
 
@@ -183,7 +183,10 @@ func (d *Director) Run(ctx context.Context) {
 	}
 	r := newRun(ctx, &d.cfg, &d.counts)
 	d.cur.Store(r)
+	var evacuation sync.WaitGroup
+	evacuation.Go(func() { (&evacuator{d: d}).run(ctx) })
 	r.loop(ctx)
+	evacuation.Wait()
 	d.cur.Store(nil)
 }
 
@@ -201,7 +204,7 @@ func (d *Director) RequestScan() {
 //
 // Errors are *wire.Error: BAD_REQUEST; NOT_LEADER, OVERLOADED; of the session
 // UNKNOWN_SESSION, SESSION_CLOSED, SESSION_EXPIRED, NO_OWNER, MIGRATION_ACTIVE;
-// of the target UNKNOWN_WORKER, WORKER_FENCED, TARGET_DRAINING, NO_TARGET; or
+// of the target UNKNOWN_WORKER, WORKER_FENCED, TARGET_DRAINING, NO_TARGET, NO_APP; or
 // the code of the call that failed (CLIENT_CANNOT_REACH, UNAVAILABLE, …), after
 // which the session stays where it is. UNAVAILABLE with a report that is not
 // final: this director stopped, and the next one ends the move.

@@ -57,6 +57,8 @@ func (d *idleDrain) startBatch(r *run, j *jobRun, now time.Duration, s *store.Re
 		}
 		if to := p.placeElsewhere(sum, source.GetId()); to != nil {
 			b.add(s, sum, to)
+		} else {
+			j.lastFailure = p.explainStay(sum, source.GetId()).Error()
 		}
 	}
 	if examined == len(page) && len(page) < limit {

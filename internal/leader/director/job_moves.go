@@ -54,7 +54,8 @@ func (r *run) planDrainMove(starts []*move, j *jobRun, now time.Duration, nowUS 
 	}
 	to := p.placeElsewhere(sum, j.row.GetWorker())
 	if to == nil {
-		return starts, p.eligible == 0 // otherwise no eligible worker can read this session
+		j.lastFailure = p.explainStay(sum, j.row.GetWorker()).Error()
+		return starts, p.eligible == 0 // otherwise no eligible worker can serve this session
 	}
 	return append(starts, r.newJobMove(j, nowUS, sum, to, wire.Reason_REASON_PLANNED_MAINTENANCE, -1)), false
 }
@@ -104,9 +105,9 @@ func (r *run) planRebalanceMove(j *jobRun, place int, now time.Duration, nowUS u
 	}
 	w := s.Worker(step.To.GetWorker())
 	switch {
-	case w.GetState() != wire.WorkerState_WORKER_STATE_ACTIVE, w.GetStateVersion() < sum.StateVersion:
+	case w.GetState() != wire.WorkerState_WORKER_STATE_ACTIVE, w.GetStateVersion() < sum.StateVersion, s.LacksApp(w, sum.ID):
 		j.abandoned++
-		j.lastFailure = fmt.Sprintf("%s: the planned target %s no longer accepts sessions, or cannot read this one", step.Session, step.To.GetWorker())
+		j.lastFailure = fmt.Sprintf("%s: the planned target %s no longer accepts sessions, or cannot serve this one", step.Session, step.To.GetWorker())
 		return nil
 	case sum.Migration != 0 || r.isMoving(sum.ID) || !p.isEligible(w.GetId()):
 		j.retryStep(place, now+backoffMin)

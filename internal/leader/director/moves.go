@@ -374,10 +374,7 @@ func (r *run) resolveTarget(m *move, s *store.Reader, sum *store.Summary) (*wire
 		if to := p.placeElsewhere(sum, sum.Owner.GetWorker()); to != nil {
 			return to, nil
 		}
-		if p.eligible > 1 || p.eligible == 1 && !p.isEligible(sum.Owner.GetWorker()) {
-			return nil, errStateTooNew(sum)
-		}
-		return nil, wire.Errorf(wire.Code_NO_TARGET, "no other worker is active and alive; start one, or end a drain")
+		return nil, p.explainStay(sum, sum.Owner.GetWorker())
 	}
 	w := s.Cells().AnyWorker(m.req.Target) // only a handoff names a worker of another cell
 	if w == nil {
@@ -398,6 +395,8 @@ func (r *run) resolveTarget(m *move, s *store.Reader, sum *store.Summary) (*wire
 		return nil, wire.Errorf(wire.Code_TARGET_DRAINING, "worker %q is being drained; choose another, or end the drain", m.req.Target)
 	case w.GetStateVersion() < sum.StateVersion:
 		return nil, wire.Errorf(wire.Code_STATE_TOO_NEW, "session %q has state version %d, worker %q only %d; choose another", sum.ID, sum.StateVersion, m.req.Target, w.GetStateVersion())
+	case s.LacksApp(w, sum.ID):
+		return nil, errNoApp(sum.ID, w.GetName())
 	}
 	return &wire.Owner{Worker: w.GetId(), Incarnation: w.GetIncarnation()}, nil
 }

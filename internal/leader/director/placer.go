@@ -15,7 +15,6 @@ import (
 // emptiest at the start.
 type placer struct {
 	workers   []migrate.Candidate
-	versions  []uint32 // the state version of each worker
 	index     map[string]int
 	active    int
 	policy    wire.Placement
@@ -46,25 +45,18 @@ func (p *placer) reconnectUS() uint64 {
 // active, gossip does not report it dead, and avoid does not exclude it.
 func newPlacer(s *store.Reader, alive func(string) (bool, bool), avoid func(id string) bool) *placer {
 	counts := s.Counts()
-	p := &placer{index: map[string]int{}, ownerless: counts.Ownerless, sessions: counts.Sessions - counts.Asleep}
-	owned := counts.Owned
-	for _, w := range s.Workers() {
-		ok := w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE
-		if ok {
-			p.active++
-			if up, known := alive(w.GetId()); known && !up || avoid != nil && avoid(w.GetId()) {
-				ok = false
-			}
+	p := &placer{workers: migrate.Candidates(s.Workers()), index: map[string]int{}, ownerless: counts.Ownerless, sessions: counts.Sessions - counts.Asleep}
+	for i := range p.workers {
+		w := &p.workers[i]
+		if p.index[w.ID], w.Load = i, counts.Owned[w.ID]; !w.Eligible {
+			continue
 		}
-		if ok {
+		p.active++
+		if up, known := alive(w.ID); known && !up || avoid != nil && avoid(w.ID) {
+			w.Eligible = false
+		} else {
 			p.eligible++
 		}
-		p.index[w.GetId()] = len(p.workers)
-		p.versions = append(p.versions, w.GetStateVersion())
-		p.workers = append(p.workers, migrate.Candidate{
-			ID: w.GetId(), Incarnation: w.GetIncarnation(), Load: owned[w.GetId()],
-			Capacity: w.GetCapacity(), Eligible: ok, Zone: w.GetZone(),
-		})
 	}
 	return p
 }
@@ -110,13 +102,13 @@ func newAssigner(s *store.Reader, alive func(string) (bool, bool), policy wire.P
 func (p *placer) chooseNextOwner(sum *store.Summary) *wire.Owner {
 	from := sum.Owner.GetWorker()
 	p.addLoad(from, -1)
-	i, ok, readers := -1, false, p.readersOf(sum)
+	i, ok, suited := -1, false, p.suitedFor(sum)
 	if sum.Attached > 0 {
-		i, ok = migrate.Successor(sum.ID, from, readers)
-		ok = ok && p.workers[i].Load < p.loadBound(i, readers)
+		i, ok = migrate.Successor(sum.ID, from, suited)
+		ok = ok && p.workers[i].Load < p.loadBound(i, suited)
 	}
 	if !ok {
-		i, ok = PlaceBy(p.policy, sum.ID, readers, migrate.PlacementFactor)
+		i, ok = PlaceBy(p.policy, sum.ID, suited, migrate.PlacementFactor)
 	}
 	if !ok {
 		p.addLoad(from, 1)
@@ -126,19 +118,17 @@ func (p *placer) chooseNextOwner(sum *store.Summary) *wire.Owner {
 	if !sum.Asleep {
 		p.ownerless--
 	}
-	return &wire.Owner{Worker: p.workers[i].ID, Incarnation: p.workers[i].Incarnation}
+	return p.workers[i].Owner()
 }
 
-// readersOf returns the workers, of which only the workers that can read the session are eligible.
-func (p *placer) readersOf(sum *store.Summary) []migrate.Candidate {
-	if !slices.ContainsFunc(p.versions, func(v uint32) bool { return v < sum.StateVersion }) {
-		return p.workers
-	}
-	readers := slices.Clone(p.workers)
-	for i, v := range p.versions {
-		readers[i].Eligible = readers[i].Eligible && v >= sum.StateVersion
-	}
-	return readers
+// suitedFor returns the workers, of which only those that can serve the session are eligible.
+func (p *placer) suitedFor(sum *store.Summary) []migrate.Candidate {
+	return migrate.Suited(p.workers, sum.ID, sum.StateVersion)
+}
+
+// errNoApp returns the error for a move that would take a session away from its apps.
+func errNoApp(session, target string) *wire.Error {
+	return wire.Errorf(wire.Code_NO_APP, "no app for session %q is connected to %s: let the app reach the web ports of all nodes", session, target)
 }
 
 // errStateTooNew returns the error for a session that no active worker can read.
@@ -159,21 +149,39 @@ func (p *placer) loadBound(i int, workers []migrate.Candidate) int {
 	return p.workers[i].LoadBound(total, capacity, migrate.PlacementFactor)
 }
 
-// placeElsewhere chooses a worker other than from, or returns nil if none is eligible and can read
-// the session.
+// placeElsewhere chooses a worker other than from, or returns nil if none is eligible and can serve
+// the session. A session stays with the last app for it, unless that worker is about to stop.
 func (p *placer) placeElsewhere(sum *store.Summary, from string) *wire.Owner {
 	if i, ok := p.index[from]; ok {
 		was := p.workers[i].Eligible
 		p.workers[i].Eligible = false
 		defer func() { p.workers[i].Eligible = was }()
 	}
-	i, ok := PlaceBy(p.policy, sum.ID, p.readersOf(sum), migrate.PlacementFactor)
-	if !ok {
+	i, ok := PlaceBy(p.policy, sum.ID, p.suitedFor(sum), migrate.PlacementFactor)
+	if !ok || p.holdsApp(from, sum.ID) && !p.workers[i].Row.HasApp(sum.ID) {
 		return nil
 	}
 	p.workers[i].Load++
 	p.addLoad(from, -1)
-	return &wire.Owner{Worker: p.workers[i].ID, Incarnation: p.workers[i].Incarnation}
+	return p.workers[i].Owner()
+}
+
+// holdsApp reports whether a worker has an app for a session, and is not shutting down.
+func (p *placer) holdsApp(worker, session string) bool {
+	i, ok := p.index[worker]
+	return ok && p.workers[i].Row.HasApp(session) && !p.workers[i].Row.GetUntilRegister()
+}
+
+// explainStay returns why placeElsewhere has found no worker for a session.
+func (p *placer) explainStay(sum *store.Summary, from string) *wire.Error {
+	isOther := func(c migrate.Candidate) bool { return c.Eligible && c.ID != from }
+	switch {
+	case !slices.ContainsFunc(p.workers, isOther):
+		return wire.Errorf(wire.Code_NO_TARGET, "no other worker is active and alive; start one, or end a drain")
+	case p.holdsApp(from, sum.ID) && !slices.ContainsFunc(p.workers, func(c migrate.Candidate) bool { return isOther(c) && c.Row.HasApp(sum.ID) }):
+		return errNoApp(sum.ID, "another node")
+	}
+	return errStateTooNew(sum)
 }
 
 // avoidIfPossible makes the worker with an id or a name ineligible, unless no other is eligible.

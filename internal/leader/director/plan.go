@@ -180,7 +180,7 @@ func (b *balancer) preferredWorker(session string) int {
 // chooseTarget chooses, by the policy, among the workers that are below their quota.
 func (b *balancer) chooseTarget(sum *store.Summary) (int, bool) {
 	open := make([]migrate.Candidate, len(b.p.workers))
-	copy(open, b.p.readersOf(sum))
+	copy(open, b.p.suitedFor(sum))
 	any := false
 	for i := range open {
 		open[i].Load = b.loads[i]

@@ -30,6 +30,8 @@ type Config struct {
 	// LeaveGossip tells the other nodes that this node has left. Alive is gossip's view of a node.
 	LeaveGossip func(context.Context) error
 	Alive       func(id string) (alive, known bool)
+	// AwaitTasks returns when the node's tasks have finished, or have had their time.
+	AwaitTasks func(context.Context)
 	// Propose commits a command, and retries while the log is overloaded.
 	Propose func(context.Context, *wire.Command) ([]*wire.Result, error)
 	Clock   env.Clock
@@ -80,7 +82,7 @@ const (
 	farewellTimeout = 5 * time.Second
 )
 
-// Leave drains the node, and returns when it has been removed from the cluster. After an error the node serves on.
+// Leave drains the node, lets its tasks finish, and returns when it has been removed from the cluster. After an error the node serves on.
 func (d *Departure) Leave(ctx context.Context) error {
 	if d.isSoleWorker() || len(d.cfg.Cluster.Servers()) < 2 {
 		return wire.Errorf(wire.Code_NO_TARGET, "node %s is the last of its cluster: stop it instead", d.cfg.Name)
@@ -119,6 +121,7 @@ func (d *Departure) drainAndRemove(ctx context.Context, by string) error {
 	if undrained != nil && (wire.CodeOf(undrained) != wire.Code_JOB_NOT_DONE || d.CountOwned() > 0) {
 		return undrained
 	}
+	d.cfg.AwaitTasks(ctx)
 	since := d.cfg.Clock.Now()
 	d.leaving.Store(true)
 	d.cfg.Cluster.DeclinePromotion(true)

@@ -13,15 +13,12 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 const (
 	// helloTimeout bounds the wait for an app's first message.
 	helloTimeout = 5 * time.Second
-	// pingEvery is the interval of pings, and of the checks of the token and the list of nodes.
-	pingEvery = 2 * time.Second
-	// pongTimeout is how long an app may be unresponsive.
-	pongTimeout = 10 * time.Second
 	// farewellTimeout bounds the attempt to tell an app why its connection ends.
 	farewellTimeout = time.Second
 	// queuedMax bounds the messages that wait to be written; further senders block.
@@ -38,6 +35,8 @@ type conn struct {
 	tokenHash []byte
 	prefix    string // of the sessions that the token covers
 	types     manifest
+	serves    []string // prefixes of session ids
+	since     time.Time
 	seed      uint64 // of the rendezvous hash
 	log       *slog.Logger
 
@@ -45,6 +44,7 @@ type conn struct {
 	end     context.CancelCauseFunc
 	out     chan []byte // encoded messages
 	leaving atomic.Bool // set under mu
+	pulse   pulse
 
 	mu      sync.Mutex
 	lastID  uint64
@@ -94,15 +94,23 @@ func (c *conn) send(ctx context.Context, data []byte) {
 // errInterrupted is the error of a run for which a move does not wait.
 var errInterrupted = wire.Errorf(wire.Code_RETRY, "the session moves: retry at its next owner")
 
-// receive returns the app's next message. It fails with errAppLost, errInterrupted, or the cause of ctx.
-func (x *exchange) receive(ctx context.Context, interrupted <-chan struct{}) (*message, error) {
+// limits end the wait for an app. Each may be nil.
+type limits struct {
+	interrupted <-chan struct{}
+	timeIsUp    <-chan time.Time
+}
+
+// receive returns the app's next message. It fails with errAppLost, errInterrupted, handler.ErrTimeLimit, or the cause of ctx.
+func (x *exchange) receive(ctx context.Context, l limits) (*message, error) {
 	select {
 	case m := <-x.in:
 		return m, nil
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
-	case <-interrupted:
+	case <-l.interrupted:
 		return nil, errInterrupted
+	case <-l.timeIsUp:
+		return nil, handler.ErrTimeLimit
 	case <-x.conn.ctx.Done():
 	}
 	select {
@@ -207,7 +215,7 @@ func (c *conn) readHello() error {
 	if c.types, err = parseManifest(hello.Types); err != nil {
 		return err
 	}
-	if !c.types.overlapsPrefix(c.prefix) {
+	if c.serves = c.types.prefixesWithin(c.prefix); len(c.serves) == 0 {
 		return wire.Errorf(wire.Code_PERMISSION_DENIED, "the token covers only ids with the prefix %q, and the app serves no such session type", c.prefix)
 	}
 	c.log = c.log.With("app", wire.Clip(hello.Name, labelBytesMax), "version", wire.Clip(hello.Version, labelBytesMax))
@@ -219,6 +227,7 @@ func (c *conn) readMessages() error {
 	for {
 		messages, err := c.readFrame(context.Background())
 		if err == nil {
+			c.pulse.hear()
 			err = c.handleMessages(messages)
 		}
 		if err != nil {
@@ -246,7 +255,7 @@ func (c *conn) handleMessage(m *message) error {
 			c.reportIfDrained()
 		}
 		return nil
-	case "started", "result", "miss", "emit", "checkpoint", "read":
+	case "started", "result", "miss", "busy", "emit", "checkpoint", "read":
 	default:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "unexpected message of type %q", wire.Clip(m.Type, labelBytesMax))
 	}
@@ -260,21 +269,12 @@ func (c *conn) handleMessage(m *message) error {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a task must wait for the ack, and a read for its page, before the next message with the same id")
 	default:
 		x.in <- m
-		if m.Type == "result" || m.Type == "miss" {
+		if m.Type == "result" || m.Type == "miss" || m.Type == "busy" {
 			delete(c.pending, m.ID)
 			c.reportIfDrained()
 		}
 	}
 	return nil
-}
-
-// ping ends the connection unless a pong arrives in time.
-func (c *conn) ping() {
-	ctx, cancel := context.WithTimeout(c.ctx, pongTimeout)
-	defer cancel()
-	if err := c.ws.Ping(ctx); err != nil {
-		c.end(fmt.Errorf("no response to a ping: %w", err))
-	}
 }
 
 // closeWithCause closes the WebSocket after c.ctx has ended. If the cause is a typed error, it first sends

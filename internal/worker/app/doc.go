@@ -5,6 +5,7 @@
 // ordinary transaction and commits it, so the log does not know about apps, and a run may be repeated or
 // dropped at any time.
 //
-// A [Pool] holds the connections. A [Router] passes each request either to the node's own
+// A [Pool] holds the connections, and reports to the log which sessions they serve.
+// A [Router] passes each request either to the node's own
 // application or to the pool.
 package app

@@ -3,10 +3,13 @@ package app
 import (
 	"cmp"
 	"encoding/json"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/internal/wire/topic"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
@@ -63,14 +66,31 @@ func parseManifest(types []byte) (m manifest, err error) {
 	return m, nil
 }
 
-// overlapsPrefix reports whether some session of a type in m has an id with the prefix.
-func (m manifest) overlapsPrefix(prefix string) bool {
+// prefixesWithin returns the prefixes of the ids that have a type in m, and begin with the prefix of a token.
+func (m manifest) prefixesWithin(prefix string) (prefixes []string) {
 	for name := range m {
-		if strings.HasPrefix(name+":", prefix) || strings.HasPrefix(prefix, name+":") {
+		if strings.HasPrefix(name+":", prefix) {
+			prefixes = append(prefixes, name+":")
+		} else if strings.HasPrefix(prefix, name+":") {
+			prefixes = append(prefixes, prefix)
+		}
+	}
+	return prefixes
+}
+
+// hasMethod reports whether any type has a call or a query of that name.
+func (m manifest) hasMethod(name string) bool {
+	for _, t := range m {
+		if _, _, ok := t.find(kindCall, name); ok {
 			return true
 		}
 	}
 	return false
+}
+
+// isReservedName reports whether the name of a call or a query belongs to Baton in all sessions.
+func isReservedName(name string) bool {
+	return strings.HasPrefix(name, kv.MethodPrefix) || strings.HasPrefix(name, wire.ReservedPrefix)
 }
 
 func errBadName(kind, name string) error {
@@ -87,6 +107,11 @@ func (t *sessionType) check() error {
 			case h.Attempts > 1000 || min(h.TimeoutMS, h.BackoffMS) < 0 || max(h.TimeoutMS, h.BackoffMS) > day:
 				return wire.Errorf(wire.Code_BAD_REQUEST, "the task %q may have up to 1000 attempts, and a timeout and a backoff of up to 24 hours", name)
 			}
+		}
+	}
+	for _, name := range slices.Concat(slices.Collect(maps.Keys(t.Calls)), slices.Collect(maps.Keys(t.Queries))) {
+		if isReservedName(name) {
+			return wire.Errorf(wire.Code_BAD_REQUEST, "rename %q: methods that begin with %s or %s are Baton's own", name, kv.MethodPrefix, wire.ReservedPrefix)
 		}
 	}
 	for name := range t.Calls {

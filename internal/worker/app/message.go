@@ -55,6 +55,7 @@ type request struct {
 	Lists   map[string]uint64          `json:"lists,omitempty"`
 	Isolate bool                       `json:"isolate,omitempty"`
 
+	Suspect    bool            `json:"suspect,omitempty"`
 	Attempt    uint32          `json:"attempt,omitempty"`
 	Checkpoint json.RawMessage `json:"checkpoint,omitempty"`
 }

@@ -1,6 +1,7 @@
 package app
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,6 +27,8 @@ import (
 const (
 	// ConnsMax bounds the apps that are connected to one node.
 	ConnsMax = 256
+	// tokenPrefixesMax bounds the session types that the apps of one token serve at a node.
+	tokenPrefixesMax = wire.AppPrefixesMax / 8
 	// warnEvery is the least interval between warnings that no app is connected.
 	warnEvery = 10 * time.Second
 )
@@ -39,6 +42,10 @@ type Config struct {
 	View  func(func(*store.Reader))
 	Gate  *admission.Gate
 	Log   *slog.Logger
+	// FindToken returns the valid API token with a hash, or nil, or an error if it cannot tell.
+	FindToken func(hash []byte) (*wire.APIToken, error)
+	// HandlerTimeout bounds each run at an app that responds; 0: no limit.
+	HandlerTimeout time.Duration
 }
 
 // Stats counts a node's apps and their runs.
@@ -58,18 +65,18 @@ type Pool struct {
 	serving  sync.WaitGroup
 	suspects suspects
 	places   admission.Budget // of connections, including those without a hello
+	changed  chan struct{}    // holds an element after an app has come or gone
 	warned   atomic.Int64     // Unix nanoseconds
 
 	ok, failed, missed, lost, crashed, postponed atomic.Uint64
 
 	mu    sync.Mutex
-	conns []*conn       // replaced, never modified
-	added chan struct{} // closed and replaced when an app connects
+	conns []*conn // replaced, never modified
 }
 
 // NewPool returns a Pool without apps.
 func NewPool(cfg Config) *Pool {
-	p := &Pool{cfg: cfg, added: make(chan struct{})}
+	p := &Pool{cfg: cfg, changed: make(chan struct{}, 1)}
 	p.places.Limits = admission.Limits{Token: admission.Usage{Count: ConnsMax}, All: admission.Usage{Count: ConnsMax}}
 	p.ctx, p.cancel = context.WithCancelCause(context.Background())
 	return p
@@ -85,15 +92,14 @@ func (p *Pool) Close() {
 
 // Stats returns the counts since the Pool was made.
 func (p *Pool) Stats() Stats {
-	conns, _ := p.connections()
-	return Stats{len(conns), p.ok.Load(), p.failed.Load(), p.missed.Load(), p.lost.Load(), p.crashed.Load(), p.postponed.Load()}
+	return Stats{len(p.connections()), p.ok.Load(), p.failed.Load(), p.missed.Load(), p.lost.Load(), p.crashed.Load(), p.postponed.Load()}
 }
 
-// connections returns the connected apps, and a channel that is closed when another connects.
-func (p *Pool) connections() ([]*conn, <-chan struct{}) {
+// connections returns the connected apps.
+func (p *Pool) connections() []*conn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.conns, p.added
+	return p.conns
 }
 
 // findToken returns the valid token of an app that has a hash, or nil.
@@ -109,14 +115,12 @@ func (p *Pool) findToken(hash []byte) (t *wire.APIToken) {
 func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	text, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	hash := wire.HashAPIToken(text)
-	var unavailable error
-	p.cfg.View(func(st *store.Reader) { unavailable = st.Cells().CheckServing() })
-	token := p.findToken(hash)
+	token, unavailable := p.cfg.FindToken(hash)
 	switch {
 	case unavailable != nil:
 		refuse(w, http.StatusServiceUnavailable, wire.Code_UNAVAILABLE, wire.AsError(unavailable).Message)
 		return
-	case token == nil:
+	case token.GetRole() != wire.TokenRole_TOKEN_ROLE_APP:
 		refuse(w, http.StatusUnauthorized, wire.Code_TOKEN_UNKNOWN, "the token is unknown, revoked or not of the role app: create one with `baton token create NAME --role app`")
 		return
 	case !strings.Contains(r.Header.Get("Sec-WebSocket-Protocol"), Subprotocol):
@@ -137,7 +141,7 @@ func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	ws.SetReadLimit(-1) // readFrame has the limit, and reports it as a typed error
 	c := &conn{
-		ws: ws, tokenHash: hash, prefix: token.GetPrefix(), seed: rand.Uint64(), out: make(chan []byte, queuedMax), pending: map[uint64]*exchange{},
+		ws: ws, tokenHash: hash, prefix: token.GetPrefix(), since: time.Now(), seed: rand.Uint64(), out: make(chan []byte, queuedMax), pending: map[uint64]*exchange{},
 		log: p.cfg.Log.With("token", token.GetName(), "remote", r.RemoteAddr),
 	}
 	c.ctx, c.end = context.WithCancelCause(p.ctx)
@@ -170,12 +174,15 @@ func (p *Pool) serve(c *conn) {
 		<-c.ctx.Done()
 		c.closeWithCause()
 	})
-	if err := c.readHello(); err != nil {
+	err := c.readHello()
+	if err == nil {
+		err = p.add(c)
+	}
+	if err != nil {
 		c.end(err)
 		c.log.Warn("an app was refused", "err", context.Cause(c.ctx))
 		return
 	}
-	p.add(c)
 	defer p.remove(c)
 	c.log.Info("an app has connected", "types", slices.Sorted(maps.Keys(c.types)))
 	running.Go(c.writeMessages)
@@ -188,18 +195,25 @@ func (p *Pool) serve(c *conn) {
 	}
 }
 
-func (p *Pool) add(c *conn) {
+// add adds an app, unless the node or the app's token would serve too many types.
+func (p *Pool) add(c *conn) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.conns = append(slices.Clip(p.conns), c)
-	close(p.added)
-	p.added = make(chan struct{})
+	conns := append(slices.Clip(p.conns), c)
+	ofToken := prefixesOf(conns, func(other *conn) bool { return bytes.Equal(other.tokenHash, c.tokenHash) })
+	if len(ofToken) > tokenPrefixesMax || len(prefixesOf(conns, func(*conn) bool { return true })) > wire.AppPrefixesMax {
+		return wire.Errorf(wire.Code_TOO_MANY, "the apps of one token serve at most %d session types, and all apps %d", tokenPrefixesMax, wire.AppPrefixesMax)
+	}
+	p.conns = conns
+	p.noteChange()
+	return nil
 }
 
 func (p *Pool) remove(c *conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.conns = slices.DeleteFunc(slices.Clone(p.conns), func(other *conn) bool { return other == c })
+	p.noteChange()
 }
 
 // watch sends an app the list of nodes after each change, and ends the connection when the app is
@@ -218,7 +232,7 @@ func (p *Pool) watch(c *conn) {
 		}
 		select {
 		case <-tick.C:
-			c.ping()
+			c.checkPulse()
 		case <-c.ctx.Done():
 			return
 		}
@@ -235,8 +249,8 @@ func (p *Pool) checkToken(c *conn) bool {
 }
 
 // receive is exchange.receive, except that an app whose token is no longer valid counts as lost (P7).
-func (p *Pool) receive(ctx context.Context, x *exchange, interrupted <-chan struct{}) (*message, error) {
-	m, err := x.receive(ctx, interrupted)
+func (p *Pool) receive(ctx context.Context, x *exchange, l limits) (*message, error) {
+	m, err := x.receive(ctx, l)
 	if err == nil && !p.checkToken(x.conn) {
 		return nil, errAppLost
 	}
@@ -254,12 +268,12 @@ var errNoHandler = errors.New("no app has the handler")
 
 // choose returns the app for a run. A session stays with one app while the set of apps is unchanged, so
 // that the app's cache has its state (rendezvous hashing: Thaler and Ravishankar, 1996). choose fails with
-// errNoHandler if apps serve the session but none has the handler, and with NO_APP if none serves it.
+// errNoHandler if apps serve the session but none has the handler, and with NO_APP if none serves it, or those
+// that have the handler are silent.
 func (p *Pool) choose(session, kind, name string) (best choice, err error) {
 	typ, _ := typeOf(session)
-	conns, _ := p.connections()
-	hash, highest := xxhash.Sum64String(session), uint64(0)
-	for _, c := range conns {
+	hash, highest, isSilent := xxhash.Sum64String(session), uint64(0), false
+	for _, c := range p.connections() {
 		t := c.types[typ]
 		if t == nil || !strings.HasPrefix(session, c.prefix) || c.leaving.Load() || c.ctx.Err() != nil {
 			continue
@@ -268,6 +282,8 @@ func (p *Pool) choose(session, kind, name string) (best choice, err error) {
 		hi, lo := bits.Mul64(hash^c.seed, 0x9e3779b97f4a7c15) // mixes the bits, so that each pair has its own weight
 		if weight := hi ^ lo; !ok {
 			err = errNoHandler
+		} else if c.pulse.isSilent() {
+			isSilent = true
 		} else if weight >= highest {
 			best, highest = choice{c, h, found}, weight
 		}
@@ -277,6 +293,8 @@ func (p *Pool) choose(session, kind, name string) (best choice, err error) {
 		return best, nil
 	case best.conn != nil:
 		return p.choose(session, kind, name)
+	case isSilent:
+		err = wire.Errorf(wire.Code_NO_APP, "the apps that serve the session type %q do not respond to node %s: see their logs", typ, p.cfg.Self)
 	case err == nil:
 		err = wire.Errorf(wire.Code_NO_APP, "no app that serves the session type %q is connected to node %s: check the id, and start the app", typ, p.cfg.Self)
 	}
@@ -289,22 +307,5 @@ func (p *Pool) recordPostponed(session, name string, why error) {
 	last, now := p.warned.Load(), time.Now().UnixNano()
 	if now-last >= int64(warnEvery) && p.warned.CompareAndSwap(last, now) {
 		p.cfg.Log.Warn("requests wait for an app", "session", session, "handler", name, "why", why)
-	}
-}
-
-// await is choose for a run that blocks no other request: it waits for an app until ctx ends.
-func (p *Pool) await(ctx context.Context, session, kind, name string) (choice, error) {
-	for {
-		_, added := p.connections()
-		ch, err := p.choose(session, kind, name)
-		if wire.CodeOf(err) != wire.Code_NO_APP {
-			return ch, err
-		}
-		p.recordPostponed(session, name, err)
-		select {
-		case <-added:
-		case <-ctx.Done():
-			return choice{}, err
-		}
 	}
 }

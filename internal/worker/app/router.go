@@ -1,6 +1,7 @@
 package app
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -10,7 +11,7 @@ import (
 )
 
 // Router is the node's own Application, extended by apps. Apps get the methods that the node does not
-// have, in the sessions TYPE:NAME that the token of an app covers. They also get their own alarms and tasks.
+// have, or has only built in, in the sessions TYPE:NAME that the token of an app covers. They also get their own alarms and tasks.
 type Router struct {
 	handler.Application
 	Pool *Pool
@@ -19,11 +20,15 @@ type Router struct {
 // Method implements handler.Application. The kind of an app's method depends on the session, so Method
 // admits both calls and queries.
 func (r Router) Method(name string) handler.Method {
-	if m := r.Application.Method(name); m.Kind != 0 {
+	m := r.Application.Method(name)
+	if m.Kind != 0 && !(yieldsToApps(name, m) && slices.ContainsFunc(r.Pool.connections(), func(c *conn) bool { return c.types.hasMethod(name) })) {
 		return m
 	}
 	return handler.Method{Kind: handler.MethodRead, Remote: true}
 }
+
+// yieldsToApps reports whether a method of the node is built in, and has a name that an app may use too.
+func yieldsToApps(name string, m handler.Method) bool { return m.Builtin && !isReservedName(name) }
 
 // Hooks implements handler.Application.
 func (r Router) Hooks() handler.Hooks {
@@ -73,7 +78,11 @@ func (r Router) Query(v *handler.View, method string, payload []byte) ([]byte, e
 
 // routeMethod reports whether an app runs a call or query.
 func (r Router) routeMethod(v *handler.View, method string) (toApp bool, err error) {
-	if r.Application.Method(method).Kind == 0 {
+	m := r.Application.Method(method)
+	if yieldsToApps(method, m) {
+		return r.mayBeOfApp(v.Session(), method), nil
+	}
+	if m.Kind == 0 {
 		if !r.isServedByApps(v.Session()) {
 			return false, wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no method %q; an app serves only sessions with an id TYPE:NAME that its token covers", method)
 		}
@@ -90,5 +99,17 @@ func (r Router) isServedByApps(session string) (ok bool) {
 	if _, ok = typeOf(session); ok {
 		r.Pool.cfg.View(func(st *store.Reader) { ok = st.HasAppToken(session) })
 	}
+	return ok
+}
+
+// mayBeOfApp reports whether a session's app has a method, or is away, so that the node cannot tell.
+func (r Router) mayBeOfApp(session, method string) (ok bool) {
+	if !r.isServedByApps(session) {
+		return false
+	}
+	if _, err := r.Pool.choose(session, kindCall, method); wire.CodeOf(err) != wire.Code_NO_APP {
+		return err == nil
+	}
+	r.Pool.cfg.View(func(st *store.Reader) { ok = st.HasHadApp(session) })
 	return ok
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"strings"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/observe/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -61,20 +62,15 @@ func (r *run) failAsCrashed() error {
 	r.pool.suspects.forget(r.req.Request)
 	r.pool.crashed.Add(1)
 	r.pool.cfg.Log.Error("a request does not run again: app after app was lost while it ran", "session", r.req.Session, "handler", r.req.Name)
-	return handler.PermanentError{Err: wire.Errorf(wire.Code_APP_CRASHED, "%d apps were lost while they ran %q, so it does not run again; nothing was changed", lossesMax, r.req.Name)}
+	return handler.PermanentError{Err: wire.Errorf(wire.Code_APP_CRASHED, "%d apps were lost or blocked while they ran %q, so it does not run again; nothing was changed", lossesMax, r.req.Name)}
 }
 
-// chooseApp returns the app for the request, if the caller may use its handler. A query waits for an app.
-// Other requests fail with a handler.NotRunError instead, because they would block their session.
+// chooseApp returns the app for the request, if the caller may use its handler. It does not wait for an app, because the
+// session may move to one. A request with a transaction fails with a handler.NotRunError then.
 func (r *run) chooseApp() (app choice, err error) {
 	req := r.req
-	if r.tx == nil {
-		app, err = r.pool.await(r.view.Context(), req.Session, req.Kind, req.Name)
-	} else {
-		app, err = r.pool.choose(req.Session, req.Kind, req.Name)
-	}
-	if err == nil {
-		r.view.ConfirmMethod()
+	if app, err = r.pool.choose(req.Session, req.Kind, req.Name); err == nil {
+		r.view.ConfirmMethod(req.meterName())
 	}
 	switch isMethod := req.Kind == kindCall || req.Kind == kindQuery; {
 	case err == errNoHandler && isMethod:
@@ -85,6 +81,7 @@ func (r *run) chooseApp() (app choice, err error) {
 		r.pool.recordPostponed(req.Session, req.Name, err)
 		return app, handler.NotRunError{Err: err}
 	case err != nil:
+		r.pool.recordPostponed(req.Session, req.Name, err)
 		return app, err
 	case isMethod && app.handler.Internal && !r.view.MayCallInternal():
 		return app, wire.Errorf(wire.Code_PERMISSION_DENIED, "method %q is internal: it needs the permission internal, which the tokens of back ends have", req.Name)
@@ -94,11 +91,21 @@ func (r *run) chooseApp() (app choice, err error) {
 	return app, nil
 }
 
-// send sends the request to an app, and returns the response. It returns nil if the app is gone.
+// meterName returns the name under which the request's runs are counted: TYPE:NAME, like that of a task.
+func (r *request) meterName() string {
+	typ, _ := typeOf(r.Session)
+	if r.Kind == kindFailure {
+		return typ + ":onFailure"
+	}
+	return typ + ":" + r.Name
+}
+
+// send sends the request to an app, and returns the response. It returns nil if the request must run again, because the app is
+// gone, or has used up the request's time.
 func (r *run) send(c *conn) (*message, error) {
-	var interrupted <-chan struct{}
+	var l limits
 	if r.req.Next = 0; r.tx != nil {
-		if interrupted = r.tx.Interrupted(); r.req.Kind != kindQuery {
+		if l.interrupted = r.tx.Interrupted(); r.req.Kind != kindQuery {
 			r.tx.DiscardItems() // an app that was lost may have sent edits
 			r.req.Next, r.req.Lists = r.tx.NextLabel(), lastNumbers(r.view)
 		}
@@ -106,24 +113,45 @@ func (r *run) send(c *conn) (*message, error) {
 	r.req.Tasks = listTasks(r.view, r.req.Kind == kindQuery)
 	ctx := r.view.Context()
 	r.req.Traceparent = tracing.FromContext(ctx)
+	silences := c.pulse.silences.Load()
 	x, err := c.begin(ctx, r.req)
 	if x == nil {
 		return nil, err
 	}
 	defer x.close()
-	m, err := r.pool.receive(ctx, x, interrupted)
+	if timeout := r.pool.cfg.HandlerTimeout; timeout > 0 {
+		timer := time.NewTimer(timeout)
+		defer timer.Stop()
+		l.timeIsUp = timer.C
+	}
+	m, err := r.pool.receive(ctx, x, l)
 	for err == nil && m.Type == "read" {
 		if err = r.serveRead(ctx, c, m); err == nil {
-			m, err = r.pool.receive(ctx, x, interrupted)
+			m, err = r.pool.receive(ctx, x, l)
 		}
 	}
-	if err != errAppLost {
-		return m, err
+	if err != nil {
+		return nil, r.judgeFailure(x, silences, err)
 	}
-	if r.pool.lost.Add(1); !r.req.Isolate || x.started.Load() {
+	return m, nil
+}
+
+// judgeFailure returns the error of a run that has ended with err, or nil if the request must run again. It counts a loss
+// against a request that may have killed or blocked its app, even if its caller has given up: the caller may repeat it.
+func (r *run) judgeFailure(x *exchange, silences uint32, err error) error {
+	mayHaveBegun := !r.req.Isolate || x.started.Load()
+	switch {
+	case err == handler.ErrTimeLimit && !mayHaveBegun: // it has waited for other isolated runs
+		return nil
+	case err == errAppLost, err == handler.ErrTimeLimit && !x.conn.wasResponsive(silences):
+		err = nil
+	case !x.conn.pulse.isSilent():
+		return err
+	}
+	if r.pool.lost.Add(1); mayHaveBegun {
 		r.pool.suspects.addLoss(r.req.Request)
 	}
-	return nil, nil
+	return err
 }
 
 // serveRead applies the edits of a message "read", and sends the page that it selects.

@@ -1,7 +1,11 @@
 package app
 
 import (
+	"cmp"
+	"errors"
+	"math/rand/v2"
 	"strings"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/observe/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -20,39 +24,54 @@ func (p *Pool) TaskPolicy(session, task string) *handler.TaskPolicy {
 	return app.handler.taskPolicy()
 }
 
-// RunTask implements task.Apps. The attempt fails with TASK_LOST if its app disconnects.
+// RunTask implements task.Apps.
 func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 	_, name, _ := strings.Cut(a.Name, ":")
+	losses := taskLosses{a.Losses, a.Fence().IdempotencyKey()}
 	req := &request{
 		Type: "task", Session: a.Session, Name: name, Key: a.Key, Input: orNull(a.Input), Identity: a.Identity, Epoch: a.Epoch,
-		Request: a.Fence().IdempotencyKey(), Attempt: a.Number, Checkpoint: a.Checkpoint, Traceparent: tracing.FromContext(a),
+		Request: losses.task, Attempt: a.Number, Checkpoint: a.Checkpoint, Traceparent: tracing.FromContext(a),
+		Suspect: losses.GetCount() > 0, Isolate: losses.needIsolation(),
 	}
-	for {
-		app, err := p.await(a, a.Session, kindTask, name)
-		if err != nil {
-			return nil, err
-		}
-		x, err := app.conn.begin(a, req)
-		if err != nil {
-			return nil, err
-		}
-		if x != nil {
-			return p.countResult(p.relayTask(a, req, x))
-		}
+	app, err := p.choose(a.Session, kindTask, name)
+	if err != nil {
+		return nil, task.PostponedError{After: time.Millisecond} // the owner waits for an app
 	}
+	if early := losses.stagger() - time.Since(app.conn.since); early > 0 { // else all would begin when an app returns
+		return nil, task.PostponedError{After: early}
+	}
+	x, err := app.conn.begin(a, req)
+	if x == nil {
+		return nil, cmp.Or(err, error(task.PostponedError{After: time.Millisecond}))
+	}
+	began := time.Now()
+	result, err := p.relayTask(a, req, x)
+	switch isLost := err == errAppLost || a.Err() != nil && err != nil && app.conn.pulse.isSilent(); {
+	case err == errBusy, isLost && req.Isolate && !x.started.Load():
+		return nil, task.PostponedError{After: busyRetry + rand.N(busyRetry)}
+	case isLost:
+		p.lost.Add(1)
+		next := losses.add(time.Since(began))
+		return nil, task.LostError{Err: wire.Errorf(wire.Code_TASK_LOST, "the app that ran attempt %d was lost", a.Number), Losses: next.TaskLosses, After: next.stagger()}
+	}
+	return p.countResult(result, err)
 }
+
+// busyRetry is the least time after which a task is offered again to an app that was busy.
+const busyRetry = time.Second
+
+var errBusy = errors.New("the app runs other tasks that were lost")
 
 // relayTask passes an app's outputs and checkpoints to the attempt, serves its reads, and returns the task's result.
 func (p *Pool) relayTask(a *task.Attempt, req *request, x *exchange) ([]byte, error) {
 	defer x.close()
 	for {
-		m, err := p.receive(a, x, nil)
+		m, err := p.receive(a, x, limits{})
 		switch {
-		case err == errAppLost:
-			p.lost.Add(1)
-			return nil, wire.Errorf(wire.Code_TASK_LOST, "the app that ran attempt %d was lost", a.Number)
 		case err != nil:
 			return nil, err
+		case m.Type == "busy" && req.Suspect:
+			return nil, errBusy
 		case m.Type == "read":
 			page, err := serveRead(a, m)
 			if err != nil {

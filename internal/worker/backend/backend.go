@@ -33,6 +33,8 @@ type Router interface {
 	Find(ctx context.Context, session string) (*wire.Location, error)
 	FindInLog(ctx context.Context, session string) (*wire.Location, error)
 	Forget(session string)
+	CloseUnowned(ctx context.Context, session string, epoch uint64) error
+	IsOfUnknownType(session string) bool
 	ChooseID(ctx context.Context, id string, nearby bool) string
 	AwaitOwnerLoss(ctx context.Context, session string, loc *wire.Location)
 }
@@ -56,7 +58,7 @@ type Config struct {
 }
 
 // Caller sends one node's requests to sessions. Its methods retry until their context ends
-// (DEADLINE_EXCEEDED) or the node stops (SHUTTING_DOWN).
+// (DEADLINE_EXCEEDED, or NO_APP if they wait for an app) or the node stops (SHUTTING_DOWN).
 type Caller struct {
 	cfg      Config
 	ctx      context.Context // ends when the node stops
@@ -98,7 +100,7 @@ func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
 	}
 	seq, again, owners := c.seq.Add(1), false, ownerCount{}
 	var resp *wire.CallResp
-	err := c.retry(ctx, session, func(ctx context.Context) error {
+	attempt := func(ctx context.Context) error {
 		loc, err := c.find(ctx, session)
 		if err != nil {
 			return err
@@ -106,13 +108,12 @@ func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
 		query := &wire.NodeCall{Seq: seq, Method: req.Method, Payload: req.Payload, TimeoutUs: timeoutUS(ctx), Again: again, Caller: req.Caller, Traceparent: tracing.FromContext(ctx)}
 		again, query.EarlierOwners = true, owners.countBefore(loc)
 		resp, err = c.send(ctx, loc, &wire.CallReq{Session: session, Incarnation: c.cfg.Worker.Incarnation(), Instance: c.instance, Query: query})
-		if err == nil && resp.GetReplies()[0].GetCode() == wire.Code_NO_APP {
-			_, err = outcome(resp.GetReplies()[0])
-		}
 		return err
-	})
-	if err != nil {
-		return Response{}, err
+	}
+	for wait := (appWait{}); resp == nil || resp.GetReplies()[0].GetCode() == wire.Code_NO_APP && c.awaitApp(ctx, session, &wait); {
+		if err := c.retry(ctx, session, attempt); err != nil {
+			return Response{}, err
+		}
 	}
 	payload, err := outcome(resp.GetReplies()[0])
 	return Response{Payload: payload, LastPush: resp.LastPush()}, err
@@ -185,7 +186,9 @@ func (c *Caller) CloseLife(ctx context.Context, session string, life wire.Life) 
 		case err != nil:
 			return err
 		}
-		life = loc.Life()
+		if life = loc.Life(); !loc.GetValid() {
+			return c.cfg.Router.CloseUnowned(ctx, session, loc.GetEpoch())
+		}
 		_, err = c.send(ctx, loc, &wire.CallReq{Session: session, Close: true, FirstEpoch: life.FirstEpoch, Recovery: life.Recovery})
 		return err
 	})

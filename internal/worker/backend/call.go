@@ -87,7 +87,7 @@ func (c *Caller) call(ctx context.Context, req Request) (Response, error) {
 	began := c.cfg.Clock.Now()
 	// A call waits for an app outside the queue, so that it does not block calls that need no app (P9).
 	// After NO_APP its seq can no longer take effect, so it may be queued again with a new seq.
-	for pause := pauseMin; ctx.Err() == nil && c.ctx.Err() == nil; pause = min(2*pause, pauseMax) {
+	for wait := (appWait{}); ctx.Err() == nil && c.ctx.Err() == nil; {
 		cl := &call{
 			ctx: ctx, incarnation: c.cfg.Worker.Incarnation(), firstSeq: firstSeq, method: req.Method, payload: payload,
 			key: req.Key, caller: req.Caller, done: make(chan struct{}),
@@ -103,11 +103,10 @@ func (c *Caller) call(ctx context.Context, req Request) (Response, error) {
 			c.recordPause(req, began)
 		}
 		result, err := outcome(reply)
-		if reply.GetCode() != wire.Code_NO_APP {
+		if reply.GetCode() != wire.Code_NO_APP || !c.awaitApp(ctx, session, &wait) {
 			return Response{Payload: result, Replayed: reply.GetReplayed(), MayHaveRun: err != nil && cl.life != wire.Life{}}, err
 		}
 		firstSeq, lastErr = cmp.Or(firstSeq, cl.seq), err
-		_ = env.Sleep(ctx, c.cfg.Clock, pause)
 	}
 	return Response{}, c.unfinishedError(session, lastErr)
 }
@@ -192,7 +191,11 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 			cl.sent = true
 		}
 		if resp, err = c.send(c.ctx, loc, req); !resp.GetUntouched() {
-			for _, cl := range calls[len(resp.GetReplies()):] {
+			kept := len(calls) - int(resp.GetDropped())
+			for i, cl := range calls[kept:] {
+				cl.sent = req.Calls[kept+i].GetAgain()
+			}
+			for _, cl := range calls[len(resp.GetReplies()):kept] {
 				if cl.key == "" {
 					cl.life = life
 				}

@@ -45,9 +45,6 @@ func (c *Caller) unfinishedError(session string, last error) error {
 	if c.ctx.Err() != nil {
 		return wire.Errorf(wire.Code_SHUTTING_DOWN, "this node has stopped; the request may still take effect%s", detail)
 	}
-	if wire.CodeOf(last) == wire.Code_NO_APP {
-		return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "%v; the request has waited until its deadline, and may still take effect", last)
-	}
 	return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "session %q did not answer in time; the request may still take effect%s", session, detail)
 }
 

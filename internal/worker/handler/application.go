@@ -45,7 +45,7 @@ type Method struct {
 	Quick bool
 	// Builtin methods are Baton's own, so they are never suspected of crashing the node.
 	Builtin bool
-	// Remote methods run in an app, so they cannot crash the node.
+	// Remote methods run in an app, so they cannot crash the node. The Application enforces their time limit.
 	Remote bool
 	// Resumable byte streams continue after a planned move.
 	Resumable bool

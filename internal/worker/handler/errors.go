@@ -19,6 +19,10 @@ var (
 
 var errEnded = wire.Errorf(wire.Code_BAD_REQUEST, "the handler has returned: it must not keep its transaction")
 
+// ErrTimeLimit is the outcome of a handler that has exceeded the server's time limit. The worker enforces that limit, except
+// for the handlers of apps.
+var ErrTimeLimit error = wire.Errorf(wire.Code_HANDLER_TIMEOUT, "the handler exceeded the server's time limit; nothing was changed")
+
 // ErrNoFailureHook is the outcome of a failure hook that the application does not have.
 var ErrNoFailureHook error = wire.Errorf(wire.Code_UNKNOWN_METHOD, "the application has no hook for this failure")
 

@@ -38,7 +38,7 @@ type Request struct {
 	Caller   Caller
 }
 
-// Caller connects a handler to whoever waits for it. Only the handler's goroutine calls ConfirmMethod.
+// Caller connects a handler to whoever waits for it.
 type Caller interface {
 	// Context ends when the handler's result is no longer wanted.
 	Context() context.Context
@@ -47,5 +47,5 @@ type Caller interface {
 	// Traceparent returns the parent for the spans of the handler's messages and tasks, or "".
 	Traceparent() string
 	// ConfirmMethod is called by View.ConfirmMethod.
-	ConfirmMethod()
+	ConfirmMethod(name string)
 }

@@ -2,6 +2,7 @@ package handler
 
 import (
 	"bytes"
+	"cmp"
 	"iter"
 	"slices"
 	"strings"
@@ -37,11 +38,12 @@ type TaskPolicy struct {
 type TaskAttempt struct {
 	Session, Name, Key string
 	Policy             TaskPolicy
-	Traceparent        string // of the handler that started the task, or empty
-	Identity           string // of the client that opened the session
-	Epoch              uint64 // in which the attempt began
-	Cause              uint64 // see wire.TimerState
-	Number             uint32 // from 1
+	Traceparent        string           // of the handler that started the task, or empty
+	Identity           string           // of the client that opened the session
+	Epoch              uint64           // in which the attempt began
+	Cause              uint64           // see wire.TimerState
+	Number             uint32           // from 1
+	Losses             *wire.TaskLosses // of the earlier attempts; may be nil
 	Ref                *wire.AttemptRef
 	Runner             *wire.Owner
 	Index              uint64 // of the log entry that began the attempt
@@ -127,7 +129,10 @@ func (tx *Tx) ApplyTaskReport(report *wire.TaskReport) error {
 	state, next := CloneState(a), &wire.TimerChange{Id: a.GetId(), KeepPayload: true}
 	switch {
 	case report.GetRetryUs() != 0:
-		next.AfterUs = report.GetRetryUs()
+		next.AfterUs, state.Losses = report.GetRetryUs(), cmp.Or(report.GetLosses(), state.GetLosses())
+		if report.GetPostponed() {
+			state.Attempts--
+		}
 	case report.GetResult() != nil:
 		state.Result, state.Checkpoint, state.CheckpointOutputs = report.GetResult(), nil, 0
 	case report.GetHasCheckpoint():

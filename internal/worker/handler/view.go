@@ -27,9 +27,8 @@ func (tx *Tx) View() *View { return &View{tx: tx, guard: tx.over.guard, req: tx.
 // MayCallInternal reports whether the caller may call internal methods.
 func (v *View) MayCallInternal() bool { return v.req.Internal }
 
-// ConfirmMethod records that a Remote method exists, so that metrics may use its name. Call it only
-// on the goroutine of Application.Invoke or Application.Query.
-func (v *View) ConfirmMethod() { v.req.Caller.ConfirmMethod() }
+// ConfirmMethod records that an app has the request's handler, and under which name metrics count it.
+func (v *View) ConfirmMethod(name string) { v.req.Caller.ConfirmMethod(name) }
 
 // Session is the session's id.
 func (v *View) Session() string { return v.req.Fence.Session }

@@ -33,16 +33,23 @@ func (r *Router) Find(ctx context.Context, session string) (*wire.Location, erro
 	if loc != nil && !r.hasEnded(loc.GetOwner()) {
 		return loc, nil
 	}
-	return r.findRemotely(ctx, &wire.LocateReq{Session: session, InLog: wrong})
+	loc, err := r.findRemotely(ctx, &wire.LocateReq{Session: session, InLog: wrong})
+	if err != nil {
+		return nil, err
+	}
+	if loc, err = r.EnsureOwner(ctx, session, loc); err == nil && loc.GetCell() != r.OwnCell() {
+		r.cache.put(r.cfg.Clock.Now(), session, loc)
+	}
+	return loc, err
 }
 
-// FindInLog is Find for a caller that must not get an earlier session of the same id.
+// FindInLog returns the present location of a session, which may have no owner. It never returns an earlier session of the
+// same id.
 func (r *Router) FindInLog(ctx context.Context, session string) (*wire.Location, error) {
 	return r.findRemotely(ctx, &wire.LocateReq{Session: session, InLog: true})
 }
 
 func (r *Router) findRemotely(ctx context.Context, req *wire.LocateReq) (*wire.Location, error) {
-	session := req.GetSession()
 	resp, err := r.Locate(ctx, req)
 	loc := resp.GetLocation()
 	switch {
@@ -51,13 +58,34 @@ func (r *Router) findRemotely(ctx context.Context, req *wire.LocateReq) (*wire.L
 	case err != nil:
 		return nil, wire.Errorf(wire.Code_RETRY, "the log does not answer: %v", err)
 	case !loc.GetFound():
-		r.cache.forget(session)
-		return nil, wire.Errorf(loc.GetGone(), "there is no session %q", session)
+		r.cache.forget(req.GetSession())
+		return nil, wire.Errorf(loc.GetGone(), "there is no session %q", req.GetSession())
 	}
-	if loc, err = r.EnsureOwner(ctx, session, loc); err == nil && loc.GetCell() != r.OwnCell() {
-		r.cache.put(r.cfg.Clock.Now(), session, loc)
+	return loc, nil
+}
+
+// CloseUnowned closes a session that has had no owner since an epoch. No worker needs to be able to serve it. After RETRY
+// the session may have an owner, or may have ended.
+func (r *Router) CloseUnowned(ctx context.Context, session string, epoch uint64) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	defer r.cache.forget(session)
+	cmd, res := &wire.Command{Kind: &wire.Command_CloseUnowned{CloseUnowned: &wire.CloseUnowned{Session: session, Epoch: epoch}}}, make([]*wire.Result, 1)
+	if r.cfg.Cells != nil {
+		res[0], err = r.cfg.Cells.ProposeForSession(ctx, cmd)
+	} else {
+		res, err = r.cfg.Propose(ctx, cmd)
 	}
-	return loc, err
+	if err == nil && res[0].GetCode() == wire.Code_OK {
+		return nil
+	}
+	return wire.Errorf(wire.Code_RETRY, "the session cannot be closed at the moment: retry")
+}
+
+// IsOfUnknownType is store.Reader.IsOfUnknownType in the local state machine.
+func (r *Router) IsOfUnknownType(session string) (unknown bool) {
+	r.cfg.View(func(st *store.Reader) { unknown = st.IsOfUnknownType(session) })
+	return unknown
 }
 
 // Forget makes the next Find of a session in another cell consult that cell's log. Call it when the owner that Find
@@ -103,14 +131,15 @@ func (r *Router) EnsureOwner(ctx context.Context, session string, loc *wire.Loca
 	return r.assignByLeader(ctx, session, loc)
 }
 
-// wakeHere proposes this worker as the owner of a session that fell asleep in an epoch, if the worker is active. It
-// returns the session's location afterwards, or nil.
+// wakeHere proposes this worker as the owner of a session that fell asleep in an epoch, if the worker is active, and
+// does not lack the session's app. It returns the session's location afterwards, or nil.
 func (r *Router) wakeHere(ctx context.Context, session string, epoch uint64) *wire.Location {
-	self, active := r.cfg.Self(), false
+	self, suited := r.cfg.Self(), false
 	r.cfg.View(func(st *store.Reader) {
-		active = st.Worker(self.GetWorker()).GetState() == wire.WorkerState_WORKER_STATE_ACTIVE
+		row := st.Worker(self.GetWorker())
+		suited = row.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE && !st.LacksApp(row, session)
 	})
-	if !active || !r.cfg.Serving() {
+	if !suited || !r.cfg.Serving() {
 		return nil
 	}
 	assign := &wire.Assign{Session: session, Replaces: epoch, Owner: self, Reason: store.ReasonWoken, By: "caller"}

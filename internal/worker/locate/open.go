@@ -101,25 +101,21 @@ func (r *Router) proposeOpen(ctx context.Context, o *wire.OpenSession, forwarded
 	}
 }
 
-// chooseFirstOwner returns the owner of a new session: this worker, or any worker
-// that seems alive if this one drains or another cell has forwarded the Open. (A client that
-// cannot reach that worker can use a relay.)
+// chooseFirstOwner returns the owner of a new session: this worker, or any suited worker that seems alive if this one
+// drains, lacks the session's app, or another cell has forwarded the Open. (A client that cannot reach that worker can use
+// a relay.)
 func (r *Router) chooseFirstOwner(session string, forwarded bool) *wire.Owner {
 	owner := r.cfg.Self()
 	r.cfg.View(func(st *store.Reader) {
-		if !forwarded && st.Worker(owner.GetWorker()).GetState() != wire.WorkerState_WORKER_STATE_DRAINING {
+		if self := st.Worker(owner.GetWorker()); !forwarded && self.GetState() != wire.WorkerState_WORKER_STATE_DRAINING && !st.LacksApp(self, session) {
 			return
 		}
-		workers := st.Workers()
-		candidates := make([]migrate.Candidate, len(workers))
-		for i, w := range workers {
-			candidates[i] = migrate.Candidate{
-				ID: w.GetId(), Incarnation: w.GetIncarnation(), Capacity: w.GetCapacity(),
-				Eligible: w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE && !r.seemsDead(w.GetId()),
-			}
+		candidates := migrate.Candidates(st.Workers())
+		for i, c := range candidates {
+			candidates[i].Eligible = c.Eligible && !r.seemsDead(c.ID)
 		}
-		if i, ok := migrate.Place(session, candidates, migrate.PlacementFactor); ok {
-			owner = &wire.Owner{Worker: workers[i].GetId(), Incarnation: workers[i].GetIncarnation()}
+		if i, ok := migrate.Place(session, migrate.Suited(candidates, session, 0), migrate.PlacementFactor); ok {
+			owner = candidates[i].Owner()
 		}
 	})
 	return owner

@@ -22,6 +22,7 @@ type Cells interface {
 	Follow(session string, try func(cell uint32) (next uint32, elsewhere bool, err error)) error
 	Locate(ctx context.Context, cell uint32, req *wire.LocateReq) (*wire.LocateResp, error)
 	Open(ctx context.Context, cell uint32, o *wire.OpenSession) (*wire.Result, error)
+	ProposeForSession(ctx context.Context, cmd *wire.Command) (*wire.Result, error)
 	Responds(ctx context.Context, cell uint32) bool
 	AwaitAnnounced(ctx context.Context, version uint64)
 }

@@ -153,17 +153,17 @@ func (r *reporter) sendAfterOutputs(report *wire.TaskReport) error {
 	return r.send(report)
 }
 
-// sendResult reports the end of the attempt. If retryAfter is not 0, another attempt follows. A result
-// that does not fit the session is replaced by an error.
-func (r *reporter) sendResult(result []byte, failure error, retryAfter time.Duration) error {
-	reply := &wire.Reply{Payload: result}
+// sendResult adds the attempt's outcome to its last report, and sends that. A result that does not fit the session is
+// replaced by an error.
+func (r *reporter) sendResult(report *wire.TaskReport, result []byte, failure error) error {
+	report.Result = &wire.Reply{Payload: result}
 	if failure == nil && len(result) > wire.ValueBytesMax {
 		failure = wire.Errorf(wire.Code_VALUE_TOO_LARGE, "the result of a task has at most %d bytes, not %d", wire.ValueBytesMax, len(result))
 	}
 	if failure != nil {
-		reply = handler.ErrorReply(failure)
+		report.Result = handler.ErrorReply(failure)
 	}
-	err := r.sendAfterOutputs(&wire.TaskReport{Result: reply, RetryUs: uint64(retryAfter.Microseconds())})
+	err := r.sendAfterOutputs(report)
 	if wire.CodeOf(err) == wire.Code_STATE_TOO_LARGE {
 		return r.sendAfterOutputs(&wire.TaskReport{Result: &wire.Reply{Code: wire.Code_STATE_TOO_LARGE, Message: "the result of the task does not fit the session's state"}})
 	}

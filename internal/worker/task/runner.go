@@ -4,6 +4,7 @@
 package task
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,9 +43,24 @@ type Definition struct {
 type Apps interface {
 	// TaskPolicy returns nil if no connected app has the task.
 	TaskPolicy(session, name string) *handler.TaskPolicy
-	// RunTask is the Run of a Definition.
+	// RunTask is the Run of a Definition. It may fail with a PostponedError or a LostError.
 	RunTask(*Attempt) ([]byte, error)
 }
+
+// PostponedError is the result of an attempt whose function has not begun. The attempt is repeated after a delay.
+type PostponedError struct{ After time.Duration }
+
+func (PostponedError) Error() string { return "the attempt is postponed" }
+
+// LostError is the result of an attempt whose app was lost.
+type LostError struct {
+	Err    error
+	Losses *wire.TaskLosses // including this one
+	After  time.Duration    // the delay before the next attempt; 0: the task's backoff
+}
+
+func (e LostError) Error() string { return e.Err.Error() }
+func (e LostError) Unwrap() error { return e.Err }
 
 // Config holds the dependencies of a Runner. All fields but Apps, Tracer, Meter and HasEnded are required.
 type Config struct {
@@ -188,32 +204,47 @@ func (r *Runner) runAttempt(info handler.TaskAttempt, def *Definition) {
 
 	endRun := r.beginRun(a)
 	result, err := r.callFunction(a, def)
-	if err != nil && context.Cause(timed) == error(errTimedOut) {
+	if err != nil && context.Cause(timed) == error(errTimedOut) && !errors.As(err, new(LostError)) && !isPostponed(err) {
 		err = errTimedOut
 	}
 	endSpan(err)
 	endRun(err)
 	stop()
 	stopWatch() // the result ends the attempt in the log, which must not cancel its report
-	var retryAfter time.Duration
-	if err != nil && info.Number < def.Attempts && !errors.As(err, new(handler.PermanentError)) {
-		retryAfter = max(handler.Backoff(def.Backoff, info.Number, info.Session), time.Microsecond)
-	}
-	reportErr := a.reporter.sendResult(result, err, retryAfter)
+	report := planRetry(&info, def.TaskPolicy, err)
+	reportErr := a.reporter.sendResult(report, result, err)
 	log := r.cfg.Log.With("session", info.Session, "task", info.Name, "key", info.Key, "attempt", info.Number)
 	switch {
 	case reportErr != nil:
 		r.superseded.Add(1)
 		log.Info("an attempt of a task has ended without a result", "why", reportErr)
-	case retryAfter != 0:
+	case report.GetPostponed():
+	case report.GetRetryUs() != 0:
 		r.retried.Add(1)
-		log.Warn("a task failed and will be retried", "err", err, "after", retryAfter)
+		log.Warn("a task failed and will be retried", "err", err, "after", time.Duration(report.GetRetryUs())*time.Microsecond)
 	case err != nil:
 		r.failed.Add(1)
 		log.Warn("a task failed and will not be retried", "err", err)
 	default:
 		r.ok.Add(1)
 	}
+}
+
+func isPostponed(err error) bool { return errors.As(err, new(PostponedError)) }
+
+// planRetry returns the report of an attempt that has ended with err, without the result.
+func planRetry(a *handler.TaskAttempt, policy handler.TaskPolicy, err error) *wire.TaskReport {
+	report, losses, after := &wire.TaskReport{}, a.Losses, time.Duration(0)
+	if postponed, ok := errors.AsType[PostponedError](err); ok {
+		return &wire.TaskReport{Postponed: true, RetryUs: uint64(max(postponed.After.Microseconds(), 1))}
+	}
+	if lost, ok := errors.AsType[LostError](err); ok {
+		report.Losses, losses, after = lost.Losses, lost.Losses, lost.After
+	}
+	if used := a.Number - losses.GetExcused(); err != nil && used < policy.Attempts && !errors.As(err, new(handler.PermanentError)) {
+		report.RetryUs = uint64(max(cmp.Or(after, handler.Backoff(policy.Backoff, used, a.Session)).Microseconds(), 1))
+	}
+	return report
 }
 
 // beginRun records that an attempt's function starts. Call end with the function's error.
@@ -226,6 +257,9 @@ func (r *Runner) beginRun(a *Attempt) (end func(error)) {
 		r.mu.Lock()
 		delete(r.began, a)
 		r.mu.Unlock()
+		if isPostponed(err) {
+			return
+		}
 		run := meter.Run{Session: a.Session, Kind: meter.Task, Method: a.Name, Known: true, Took: r.cfg.Clock.Now() - began}
 		if err != nil {
 			run.Code = handler.ErrorReply(err).GetCode()

@@ -23,7 +23,7 @@ def backend(cluster):
         yield client
 
 
-def test_chat(backend):
+def test_chat(backend, cluster):
     chat = "/chats/" + backend.post("/chats").raise_for_status().json()["id"]
 
     def send(key):
@@ -45,3 +45,4 @@ def test_chat(backend):
     assert answer == "May I send this?"
     assert [message["role"] for message in backend.get(chat).json()["chat"]["messages"]] == ["user", "assistant"]
     assert backend.get(chat, headers={"X-User": "eve"}).status_code == 404
+    cluster.run("session", "close", "chat:ada:" + chat.removeprefix("/chats/"))  # it would lack its app

@@ -203,6 +203,9 @@ export class SessionType<S = any, Calls = any, Queries = any, C = any> {
     this.tasks = indexHandlers('task', definition.tasks)
     this.onFailure = definition.onFailure
     if (this.onFailure !== undefined && typeof this.onFailure !== 'function') throw new TypeError('onFailure is not a function')
+    for (const name of [...this.calls.keys(), ...this.queries.keys()]) {
+      if (/^(kv|baton)\./.test(name)) throw new TypeError(`rename "${name}": methods that begin with kv. or baton. are Baton's own`)
+    }
     for (const name of this.queries.keys()) {
       if (this.calls.has(name)) throw new TypeError(`"${name}" is both a call and a query: rename one of them`)
     }

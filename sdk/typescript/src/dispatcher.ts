@@ -16,6 +16,8 @@ export interface Runtime {
   readonly log: Logger
   /** Resolves when the last of the queued isolated runs has ended. */
   isolated: Promise<void>
+  /** The running tasks that have been lost with an app before. An isolated one runs without the others. */
+  readonly suspects: Set<TaskMessage>
 }
 
 /** Executes the runs and tasks of one connection. */
@@ -44,13 +46,16 @@ export class Dispatcher {
   }
 
   startTask(message: TaskMessage): void {
-    const { id } = message
+    const { id } = message, { suspects } = this.runtime
+    const [other] = suspects
+    if (message.suspect && other && (message.isolate || other.isolate)) return this.outbox.send(`{"type":"busy","id":${id}}`)
     const cancellation = new Cancellation()
     this.#active.set(id, cancellation)
-    const report: Reporter = async (type, value) => void await this.#ask(id, `{"type":"${type}","id":${id},"value":${value}}`)
-    runAttempt(this.#typeOf(message), message, cancellation, report, this.#fetchFor(id, cancellation)).then(
-      reply => this.#succeed(message, `{"type":"result","id":${id},"reply":${reply ?? null}}`),
-      thrown => this.#fail(message, thrown))
+    if (!message.suspect) return void this.#attempt(message, cancellation)
+    suspects.add(message)
+    const release = () => suspects.delete(message)
+    cancellation.signal.addEventListener('abort', release)
+    void this.#attempt(message, cancellation).then(release)
   }
 
   acknowledge(id: number, failure: Failure | undefined): void {
@@ -71,6 +76,23 @@ export class Dispatcher {
     for (const id of this.#active.keys()) this.cancel(id, why)
   }
 
+  async #attempt(message: TaskMessage, cancellation: Cancellation): Promise<void> {
+    const { id } = message
+    if (message.isolate && !await this.#announceStart(id, cancellation)) return
+    const report: Reporter = async (type, value) => void await this.#ask(id, `{"type":"${type}","id":${id},"value":${value}}`)
+    await runAttempt(this.#typeOf(message), message, cancellation, report, this.#fetchFor(id, cancellation)).then(
+      reply => this.#succeed(message, `{"type":"result","id":${id},"reply":${reply ?? null}}`),
+      thrown => this.#fail(message, thrown))
+  }
+
+  // Tells the node that isolated work begins, and returns false if the work is cancelled.
+  async #announceStart(id: number, cancellation: Cancellation): Promise<boolean> {
+    if (cancellation.cancelled) return false
+    this.outbox.send(`{"type":"started","id":${id}}`)
+    await this.outbox.written()
+    return !cancellation.cancelled
+  }
+
   #execute(run: RunMessage, state: State, cancellation: Cancellation, onEnd?: () => void): void {
     const type = this.#typeOf(run)
     if (!type) {
@@ -89,10 +111,7 @@ export class Dispatcher {
   // If the process dies, the node blames the run that has started and has no result. So both messages are
   // written before the next isolated run begins.
   async #executeIsolated(run: RunMessage, state: State, cancellation: Cancellation): Promise<void> {
-    if (cancellation.cancelled) return
-    this.outbox.send(`{"type":"started","id":${run.id}}`)
-    await this.outbox.written()
-    if (cancellation.cancelled) return
+    if (!await this.#announceStart(run.id, cancellation)) return
     await new Promise<void>(resolve => {
       cancellation.signal.addEventListener('abort', () => resolve())
       this.#execute(run, state, cancellation, resolve)

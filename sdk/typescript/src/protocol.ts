@@ -22,7 +22,7 @@ export interface RunMessage extends Work {
   isolate?: boolean
 }
 
-export interface TaskMessage extends Work { type: 'task'; attempt: number; checkpoint?: unknown }
+export interface TaskMessage extends Work { type: 'task'; attempt: number; checkpoint?: unknown; suspect?: boolean; isolate?: boolean }
 
 export interface NodesMessage { type: 'nodes'; self: string; nodes?: { name: string; url: string }[] }
 

@@ -58,6 +58,7 @@ export async function serve(types: Record<string, SessionType>, options: ServeOp
     cache: new StateCache(options.cacheBytes ?? 128 << 20),
     log: options.log ?? console,
     isolated: Promise.resolve(),
+    suspects: new Set(),
   }
   const pool = new Pool(runtime, token, encodeHello(runtime.types, options))
   const onSignal = () => {

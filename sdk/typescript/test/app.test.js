@@ -103,6 +103,23 @@ test('isolated runs execute one at a time, after `started`, and a cancelled run 
   assert.deepEqual([await peer.receive(), await peer.receive()], [{ type: 'started', id: 2 }, { type: 'result', id: 2 }])
 })
 
+test('an isolated task runs without other suspect tasks', async t => {
+  const end = gate()
+  const { peer } = await connectApp(t, defineSession({ tasks: { wait: task(() => end), quick: task(() => 1) } }))
+  const start = (id, name, fields) => {
+    peer.send({ type: 'task', id, session: 's:1', name, attempt: 2, ...fields })
+    return peer.receive()
+  }
+  const suspect = { suspect: true }, isolated = { suspect: true, isolate: true }
+  assert.deepEqual(await start(1, 'wait', isolated), { type: 'started', id: 1 })
+  assert.deepEqual(await start(2, 'quick', suspect), { type: 'busy', id: 2 })
+  assert.deepEqual(await start(3, 'quick', isolated), { type: 'busy', id: 3 })
+  assert.deepEqual(await start(4, 'quick'), { type: 'result', id: 4, reply: 1 })
+  end.open()
+  assert.equal((await peer.receive()).id, 1)
+  assert.deepEqual(await start(5, 'quick', suspect), { type: 'result', id: 5, reply: 1 })
+})
+
 test('a lost connection aborts its runs, and the app reconnects with its cache', async t => {
   const waiting = gate(), aborted = gate()
   const { node, peer } = await connectApp(t, defineSession({
@@ -181,6 +198,7 @@ test('invalid arguments are refused', async () => {
   await assert.rejects(serve(s, options), /serve\(\{ cart \}\)/)
   await assert.rejects(serve({ 'a:b': s }, options), /invalid session type/)
   assert.throws(() => defineSession({ calls: { all }, queries: { all } }), /both a call and a query/)
+  assert.throws(() => defineSession({ queries: { 'kv.get': all } }), /Baton's own/)
 })
 
 test('the cache is bounded in versions and bytes', () => {

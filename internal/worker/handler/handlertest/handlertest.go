@@ -143,4 +143,4 @@ type patientCaller struct{}
 func (patientCaller) Context() context.Context     { return context.Background() }
 func (patientCaller) Interrupted() <-chan struct{} { return nil }
 func (patientCaller) Traceparent() string          { return "" }
-func (patientCaller) ConfirmMethod()               {}
+func (patientCaller) ConfirmMethod(string)         {}

@@ -1,0 +1,150 @@
+package director
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/migrate"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	// evacuateEvery is how often the workers' apps are compared.
+	evacuateEvery = 500 * time.Millisecond
+	// AppGrace is how long a worker may lack an app that another has, before its sessions leave. An app that starts or stops
+	// does so at all nodes within that time, so its deploy moves nothing.
+	AppGrace = 5 * time.Second
+	// evacuationsMax bounds the concurrent migrations of an evacuation, like the transfers of a drain.
+	evacuationsMax = 16
+)
+
+// lack is a worker's incarnation without an app for the sessions with a prefix, for which an active worker has one.
+type lack struct {
+	worker      string
+	incarnation uint64
+	prefix      string
+}
+
+// evacuator moves sessions from workers that lack their app to workers that have it. It needs no job, because the
+// remaining sessions follow from the state.
+type evacuator struct {
+	d     *Director
+	since map[lack]time.Duration // when each lack began, or its last pass has left a session behind
+}
+
+func (e *evacuator) run(ctx context.Context) {
+	clock := e.d.cfg.Clock
+	for env.Sleep(ctx, clock, evacuateEvery) == nil {
+		for _, l := range e.updateLacks(clock.Now()) {
+			if !e.evacuate(ctx, l) {
+				e.since[l] = clock.Now()
+			}
+		}
+	}
+}
+
+// updateLacks returns the lacks that have lasted for AppGrace.
+func (e *evacuator) updateLacks(now time.Duration) (due []lack) {
+	var workers []*wire.WorkerRow
+	e.d.cfg.View(func(s *store.Reader) { workers = s.Workers() })
+	before, prefixes := e.since, store.AppsOfActive(workers)
+	e.since = map[lack]time.Duration{}
+	for _, w := range workers {
+		for _, prefix := range prefixes {
+			if w.GetState() == wire.WorkerState_WORKER_STATE_FENCED || w.HasApp(prefix) {
+				continue
+			}
+			l := lack{w.GetId(), w.GetIncarnation(), prefix}
+			since, known := before[l]
+			if !known {
+				since = now
+			}
+			if e.since[l] = since; now-since >= AppGrace {
+				due = append(due, l)
+			}
+		}
+	}
+	return due
+}
+
+// evacuate tries once to move each session of a lack, and reports whether none has stayed.
+func (e *evacuator) evacuate(ctx context.Context, l lack) (isEmpty bool) {
+	for page := (store.Page{Prefix: l.prefix, Limit: e.d.cfg.AssignBatch}); ctx.Err() == nil; {
+		sessions, targets, last := e.placePage(l, page)
+		if page.After = last; last == "" {
+			break
+		}
+		if len(sessions) > 0 {
+			e.d.cfg.Log.Info("sessions leave a node that has no app for them", "worker", l.worker, "prefix", l.prefix, "sessions", len(sessions))
+			e.move(ctx, sessions, targets)
+		}
+	}
+	_, _, last := e.placePage(l, store.Page{Prefix: l.prefix, Limit: 1})
+	return last == ""
+}
+
+// placePage returns the sessions on a page that can move to an app now, and their targets. last is the page's last id, or "".
+func (e *evacuator) placePage(l lack, page store.Page) (sessions []store.Summary, targets []*wire.Owner, last string) {
+	e.d.cfg.View(func(s *store.Reader) {
+		list := s.SessionsOf(l.worker, page)
+		if len(list) == 0 {
+			return
+		}
+		last = list[len(list)-1].ID
+		p := newPlacer(s, e.d.cfg.Alive, nil)
+		p.policy = e.d.cfg.Placement
+		for _, sum := range list {
+			if !sum.Valid || sum.Migration != 0 || !s.LacksApp(s.Worker(l.worker), sum.ID) {
+				continue
+			}
+			if to := p.placeElsewhere(&sum, l.worker); s.Worker(to.GetWorker()).HasApp(sum.ID) {
+				sessions, targets = append(sessions, sum), append(targets, to)
+			}
+		}
+	})
+	return sessions, targets, last
+}
+
+// evacuationBy is the requester in the history of an evacuated session.
+const evacuationBy = "evacuation of a node without the app"
+
+// move moves the idle sessions in one command, and each other session by a migration.
+func (e *evacuator) move(ctx context.Context, sessions []store.Summary, targets []*wire.Owner) {
+	batch, cancel := context.WithTimeout(ctx, idleBatchTimeout)
+	defer cancel()
+	notIdle, err := e.d.MoveIdle(batch, sessions, targets, evacuationBy)
+	if err != nil {
+		e.d.cfg.Log.Warn("sessions cannot leave a node that has no app for them", "err", err)
+	}
+	var moves sync.WaitGroup
+	defer moves.Wait()
+	slots := make(chan struct{}, evacuationsMax)
+	for _, id := range notIdle {
+		slots <- struct{}{}
+		moves.Go(func() {
+			defer func() { <-slots }()
+			e.migrate(ctx, id)
+		})
+	}
+}
+
+// migrate moves a session, unless its owner has an app again. A client that cannot follow must not keep the session from
+// its app, so it is disconnected (P9).
+func (e *evacuator) migrate(ctx context.Context, session string) {
+	req := migrate.Request{Session: session, Reason: wire.Reason_REASON_PLANNED_MAINTENANCE, By: evacuationBy}
+	for lacks := false; ; req.Disconnect = true {
+		e.d.cfg.View(func(s *store.Reader) {
+			sum, _ := s.Session(session)
+			lacks = sum.Valid && s.LacksApp(s.Worker(sum.Owner.GetWorker()), session)
+		})
+		if !lacks {
+			return
+		}
+		if _, err := e.d.Migrate(ctx, req); req.Disconnect || wire.CodeOf(err) != wire.Code_CLIENT_CANNOT_REACH {
+			return // the director logs a failure, and the next pass retries
+		}
+	}
+}

@@ -1,0 +1,108 @@
+package director
+
+import (
+	"fmt"
+	"maps"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+func (w *world) reportApps(worker string, prefixes ...string) {
+	w.t.Helper()
+	w.must(&wire.Command{Kind: &wire.Command_ReportApps{ReportApps: &wire.ReportApps{Owner: w.owner(worker), Prefixes: prefixes}}})
+}
+
+// appWorld has 20 sessions of an app on n1, of which half are idle, and one session without an app. The app is connected to the given workers.
+func appWorld(t *testing.T, connected ...string) *world {
+	w := newWorld(t, "n1", "n2", "n3")
+	for i := range 20 {
+		w.open(fmt.Sprint("cart:", i), "n1", i%2 == 0)
+	}
+	w.open("plain", "n1", false)
+	w.idle = func(id string) bool { return len(w.clients(id)) == 0 }
+	for _, id := range connected {
+		w.reportApps(id, "cart:")
+	}
+	return w
+}
+
+func (w *world) wantCarts(worker string) {
+	w.t.Helper()
+	for i := range 20 {
+		if row := w.row(fmt.Sprint("cart:", i)); row.GetOwner().GetWorker() != worker {
+			w.t.Fatalf("%s is on %s, want %s", row.GetId(), row.GetOwner().GetWorker(), worker)
+		}
+	}
+}
+
+// TestSessionsGoWhereTheirAppIs: n2 has no app, and gets none of its sessions.
+func TestSessionsGoWhereTheirAppIs(t *testing.T) {
+	for name, cause := range map[string]func(*world){
+		"failover": func(w *world) { w.must(fenceCommand(w, "n1")) },
+		"drain":    func(w *world) { w.startDrain("n1") },
+		"lost app": func(w *world) { w.reportApps("n1") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := appWorld(t, "n1", "n3")
+				_, end := w.director()
+				defer end()
+				cause(w)
+				time.Sleep(2 * AppGrace)
+				w.quiet()
+				w.wantCarts("n3")
+				if stays := w.row("plain").GetOwner().GetWorker() == "n1"; stays != (name == "lost app") {
+					t.Errorf("the session without an app has stayed: %t", stays)
+				}
+			})
+		})
+	}
+}
+
+func TestNoMoveTakesASessionFromItsApp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := appWorld(t, "n1")
+		d, end := w.director()
+		defer end()
+		for _, target := range []string{"n2", ""} {
+			if _, err := d.Migrate(t.Context(), request("cart:0", target)); wire.CodeOf(err) != wire.Code_NO_APP {
+				t.Errorf("a move to %q: %v", target, err)
+			}
+		}
+		w.over(w.startRebalance(d.PlanRebalance(RebalanceOptions{})).GetId())
+		drain := w.startDrain("n1")
+		time.Sleep(2 * AppGrace)
+		w.wantCarts("n1")
+		w.reportApps("n2", "cart:")
+		if j := w.over(drain.GetId()); j.GetState() != jobDone {
+			t.Errorf("the drain has ended: %v", j)
+		}
+		w.wantCarts("n2")
+	})
+}
+
+// TestDeployOfAnAppMovesNothing: the app leaves the nodes one by one, is away for long, and returns in another order.
+func TestDeployOfAnAppMovesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := appWorld(t, "n1", "n2", "n3")
+		_, end := w.director()
+		defer end()
+		before := maps.Clone(w.owned())
+		for _, id := range []string{"n1", "n2", "n3"} {
+			w.reportApps(id)
+			time.Sleep(AppGrace / 3)
+		}
+		time.Sleep(time.Minute)
+		for _, id := range []string{"n3", "n2", "n1"} {
+			w.reportApps(id, "cart:")
+			time.Sleep(AppGrace / 3)
+		}
+		time.Sleep(time.Minute)
+		if after := w.owned(); !maps.Equal(before, after) {
+			t.Errorf("the owners were %v, and are %v", before, after)
+		}
+	})
+}

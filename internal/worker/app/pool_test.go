@@ -1,0 +1,232 @@
+package app
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/coder/websocket"
+
+	"github.com/baton-cluster/baton/internal/lab/memlog"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/handler/handlertest"
+	"github.com/baton-cluster/baton/store"
+)
+
+const testHandlerTimeout = 10 * time.Second
+
+// testPool is a Pool whose apps connect by pipes. It lives in a synctest bubble.
+type testPool struct {
+	*Pool
+	t     *testing.T
+	log   *memlog.Log
+	self  *wire.Owner
+	pipes pipeListener
+}
+
+type pipeListener chan net.Conn
+
+func (l pipeListener) Accept() (net.Conn, error) {
+	if c, ok := <-l; ok {
+		return c, nil
+	}
+	return nil, net.ErrClosed
+}
+func (l pipeListener) Close() error   { close(l); return nil }
+func (l pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
+
+func newTestPool(t *testing.T) *testPool {
+	p := &testPool{t: t, log: memlog.New(memlog.Config{}), pipes: make(pipeListener)}
+	token := &wire.APIToken{Name: "app", Hash: wire.HashAPIToken("secret"), Role: wire.TokenRole_TOKEN_ROLE_APP}
+	res := p.log.Commit(
+		&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c")}}},
+		&wire.Command{Kind: &wire.Command_CreateApiToken{CreateApiToken: &wire.CreateAPIToken{Token: token}}},
+		&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: "n1", Name: "n1", Nonce: []byte("n")}}})
+	p.self = &wire.Owner{Worker: "n1", Incarnation: res[2].GetEpoch()}
+	p.Pool = NewPool(Config{
+		Self: "n1", Nodes: func() []Node { return nil }, View: p.log.View, Log: slog.New(slog.DiscardHandler), HandlerTimeout: testHandlerTimeout,
+		FindToken: func([]byte) (*wire.APIToken, error) { return token, nil },
+	})
+	server := &http.Server{Handler: p.Pool}
+	var running sync.WaitGroup
+	running.Go(func() { _ = server.Serve(p.pipes) })
+	running.Go(func() { p.Report(t.Context(), func() *wire.Owner { return p.self }, p.log.ProposeWait) })
+	t.Cleanup(func() {
+		_ = server.Close()
+		p.Close()
+		running.Wait()
+		p.log.Close()
+	})
+	return p
+}
+
+// connect connects an app of the type "cart". It passes each run to handle, and reads nothing until that has returned, like a
+// blocked event loop. If handle returns true, the app responds.
+func (p *testPool) connect(handle func() bool) *websocket.Conn {
+	p.t.Helper()
+	ctx := p.t.Context()
+	ws, _, err := websocket.Dial(ctx, "ws://node"+Path, &websocket.DialOptions{
+		Subprotocols: []string{Subprotocol}, HTTPHeader: http.Header{"Authorization": {"Bearer secret"}},
+		HTTPClient: &http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+			near, far := net.Pipe()
+			p.pipes <- far
+			return newBufferedConn(near), nil
+		}}},
+	})
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	write := func(format string, args ...any) {
+		_ = ws.Write(ctx, websocket.MessageText, fmt.Appendf(nil, "["+format+"]", args...))
+	}
+	write(`{"type":"hello","types":{"cart":{"queries":{"get":{}}}}}`)
+	go func() {
+		defer ws.CloseNow()
+		for {
+			var messages []request
+			if _, frame, err := ws.Read(ctx); err != nil || json.Unmarshal(frame, &messages) != nil {
+				return
+			}
+			for _, m := range messages {
+				if m.Type == "run" && m.Isolate {
+					write(`{"type":"started","id":%d}`, m.ID)
+				}
+				if m.Type == "run" && handle() {
+					write(`{"type":"result","id":%d,"reply":1}`, m.ID)
+				}
+			}
+		}
+	}()
+	synctest.Wait()
+	return ws
+}
+
+// bufferedConn receives while nobody reads it, as a socket does.
+type bufferedConn struct {
+	net.Conn
+	received chan byte
+}
+
+func newBufferedConn(c net.Conn) net.Conn {
+	b := bufferedConn{c, make(chan byte, 1<<16)}
+	go func() {
+		defer close(b.received)
+		for one := make([]byte, 1); ; b.received <- one[0] {
+			if _, err := c.Read(one); err != nil {
+				return
+			}
+		}
+	}()
+	return b
+}
+
+func (b bufferedConn) Read(p []byte) (int, error) {
+	var ok bool
+	if p[0], ok = <-b.received; !ok {
+		return 0, net.ErrClosed
+	}
+	return 1, nil
+}
+
+func (p *testPool) query() error {
+	r := handlertest.Request()
+	r.Fence.Session = "cart:1"
+	view := handler.NewView(nil, new(handlertest.Session), 1, r)
+	_, err := (&run{pool: p.Pool, view: &view, req: &request{Kind: kindQuery, Name: "get"}}).execute()
+	return err
+}
+
+// block returns a handler that blocks its app until the test ends, in the first n runs of all apps that share it.
+func (p *testPool) block(n int32, runs *atomic.Int32) func() bool {
+	return func() bool {
+		if runs.Add(1) <= n {
+			<-p.t.Context().Done()
+		}
+		return true
+	}
+}
+
+func TestRunLeavesASilentApp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, runs := newTestPool(t), new(atomic.Int32)
+		p.connect(p.block(1, runs))
+		p.connect(p.block(1, runs))
+		if err := p.query(); err != nil || runs.Load() != 2 {
+			t.Errorf("after %d runs: %v", runs.Load(), err)
+		}
+	})
+}
+
+func TestSilentAppGetsNoWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, runs := newTestPool(t), new(atomic.Int32)
+		p.connect(p.block(1, runs))
+		first := make(chan error)
+		go func() { first <- p.query() }()
+		time.Sleep(3 * pingEvery)
+		began := time.Now()
+		if err := p.query(); wire.CodeOf(err) != wire.Code_NO_APP || time.Since(began) > 0 {
+			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+		p.connect(p.block(1, runs))
+		if err := <-first; err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestRunThatBlocksAppsEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, runs := newTestPool(t), new(atomic.Int32)
+		for range lossesMax + 2 {
+			p.connect(p.block(100, runs))
+		}
+		if err := p.query(); wire.CodeOf(err) != wire.Code_APP_CRASHED || runs.Load() != lossesMax {
+			t.Errorf("after %d runs: %v", runs.Load(), err)
+		}
+	})
+}
+
+// An app that responds to pings is not to blame for a handler that takes too long.
+func TestSlowRunIsNotRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, runs := newTestPool(t), new(atomic.Int32)
+		for range 2 {
+			p.connect(func() bool { return runs.Add(1) < 0 })
+		}
+		if err := p.query(); err != handler.ErrTimeLimit || runs.Load() != 1 {
+			t.Errorf("after %d runs: %v", runs.Load(), err)
+		}
+	})
+}
+
+func TestAppsAreReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestPool(t)
+		want := func(prefixes ...string) {
+			t.Helper()
+			time.Sleep(2 * reportEvery)
+			p.log.View(func(st *store.Reader) {
+				if got := st.Worker("n1").GetApps(); !slices.Equal(got, prefixes) {
+					t.Errorf("the log has the apps %q, want %q", got, prefixes)
+				}
+			})
+		}
+		ws := p.connect(nil)
+		want("cart:")
+		if err := ws.Write(t.Context(), websocket.MessageText, []byte(`[{"type":"leaving"}]`)); err != nil {
+			t.Fatal(err)
+		}
+		want()
+	})
+}

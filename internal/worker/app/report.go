@@ -1,0 +1,57 @@
+package app
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	// reportEvery is how often a node compares its apps with its row, also without a change. It is also the least
+	// time between two reports, so that an app that reconnects without end cannot fill the log.
+	reportEvery   = 250 * time.Millisecond
+	reportTimeout = 5 * time.Second
+)
+
+// prefixesOf returns the prefixes of the session ids that the selected apps serve, as in a wire.WorkerRow.
+func prefixesOf(conns []*conn, selects func(*conn) bool) (prefixes []string) {
+	for _, c := range conns {
+		if selects(c) {
+			prefixes = append(prefixes, c.serves...)
+		}
+	}
+	return wire.ReducePrefixes(prefixes)
+}
+
+func (p *Pool) noteChange() {
+	select {
+	case p.changed <- struct{}{}:
+	default:
+	}
+}
+
+// Report keeps the log informed of the sessions for which this node has an app, until ctx ends. self returns the
+// worker's present incarnation.
+func (p *Pool) Report(ctx context.Context, self func() *wire.Owner, propose func(context.Context, ...*wire.Command) ([]*wire.Result, error)) {
+	for changed := p.changed; ; {
+		select {
+		case <-changed:
+		case <-time.After(reportEvery):
+		case <-ctx.Done():
+			return
+		}
+		report, isCurrent := &wire.ReportApps{Owner: self(), Prefixes: prefixesOf(p.connections(), func(c *conn) bool { return !c.leaving.Load() })}, false
+		p.cfg.View(func(st *store.Reader) {
+			isCurrent = !st.IsValidOwner(report.Owner) || slices.Equal(st.Worker(report.Owner.GetWorker()).GetApps(), report.Prefixes)
+		})
+		if changed = p.changed; !isCurrent {
+			call, cancel := context.WithTimeout(ctx, reportTimeout)
+			_, _ = propose(call, &wire.Command{Kind: &wire.Command_ReportApps{ReportApps: report}}) // or in the next round
+			cancel()
+			changed = nil
+		}
+	}
+}

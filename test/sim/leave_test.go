@@ -1,0 +1,44 @@
+package sim
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton/server"
+)
+
+// TestLeaveLetsTasksFinish: a task stays on its node when its session moves, and the node waits for it.
+func TestLeaveLetsTasksFinish(t *testing.T) {
+	scene(t, func(s *stage) {
+		var attempts, results atomic.Int32
+		build := func(mux *server.Mux) {
+			slow := server.Task(mux, "slow", func(t *server.TaskCtx, _ string) (string, error) {
+				attempts.Add(1)
+				select {
+				case <-time.After(20 * time.Second):
+				case <-t.Done():
+				}
+				return "", t.Err()
+			}, func(_ *server.Tx, _ string, err error) error {
+				if err == nil {
+					results.Add(1)
+				}
+				return nil
+			})
+			mux.Handle("startSlow", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, slow.Start(tx, "") })
+		}
+		for _, m := range append(s.followers(), s.leader()) {
+			s.deploy(m, build)
+		}
+		leaver := s.followers()[0]
+		_, err := s.openAt("s", leaver, time.Hour).Call(s.c.within(patience), "startSlow", nil)
+		must(t, err)
+		time.Sleep(time.Second)
+		must(t, leaver.node.Leave(s.c.within(5*time.Minute)))
+		time.Sleep(time.Minute)
+		if attempts.Load() != 1 || results.Load() == 0 {
+			t.Errorf("%d attempts, %d results", attempts.Load(), results.Load())
+		}
+	})
+}
