@@ -102,8 +102,11 @@ func (s *session) refuseNodeCalls() {
 func (s *session) answerListsEarly(running *request) {
 	for _, l := range s.calls {
 		if pending := l.pending(); len(pending) > 0 && len(l.resp.Replies) > 0 {
-			if l.resp.Dropped = uint32(len(pending)); pending[0] == running {
-				l.resp.Dropped--
+			for _, r := range slices.Backward(pending) {
+				if r == running || r.proposed {
+					break
+				}
+				l.resp.Dropped++
 			}
 			l.end(nil)
 		}

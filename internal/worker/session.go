@@ -142,11 +142,12 @@ type request struct {
 	again   bool // the request is a retry, so a previous owner may have run it
 	old     bool // the two previous owners may both have run it
 	// resent is set if a node has sent this seq before, so that another copy of the call may be on its way.
-	resent  bool
-	cause   uint64 // if not 0, the Seq of the Fence instead of seq
-	cancel  bool
-	running bool // in the batch that is executing or in flight
-	giveUp  bool // cancelled while running: if it is refused, commit a Cancel instead
+	resent   bool
+	cause    uint64 // if not 0, the Seq of the Fence instead of seq
+	cancel   bool
+	running  bool // in the batch that is executing or in flight
+	proposed bool // the log has had a command of it
+	giveUp   bool // cancelled while running: if it is refused, commit a Cancel instead
 	// abandoned is set if the cancel arrived before the handler returned, so none
 	// of its writes will be committed.
 	abandoned bool

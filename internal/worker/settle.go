@@ -13,8 +13,8 @@ import (
 // commands, unless the log has returned err. A request that does not finish stays with its source. s.mu is held.
 func (b *batch) settle(res []*wire.Result, err error) (allTookEffect bool) {
 	s := b.s
-	for _, r := range b.reqs {
-		r.running = false
+	for i, r := range b.reqs {
+		r.running, r.proposed = false, r.proposed || i < len(b.cmds)
 	}
 	stopping := wire.CodeOf(err) == wire.Code_SHUTTING_DOWN || b.err == errNotServed && s.w.ctx.Err() != nil
 	if stopping && s.act == b.act {

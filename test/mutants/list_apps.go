@@ -49,6 +49,10 @@ var apps = []Mutant{
 		Edits: []Edit{{"store/close.go", "case tx.IsValid(s.Owner):\n\t\tres.Code = wire.Code_OWNER_VALID", "case false:\n\t\tres.Code = wire.Code_OWNER_VALID"}},
 	},
 	{
+		Name: "running-call-renumbered", Fault: "a call whose handler runs is sent again with a new seq", Package: "internal/worker", Tests: "TestReplyDoesNotWaitForLaterHandlers",
+		Edits: []Edit{{"internal/worker/node_call.go", "r == running || r.proposed", "r.proposed"}},
+	},
+	{
 		Name: "overtime-keeps-stale-run", Fault: "a handler's Write commits although the changes that it saw were refused", Package: "internal/worker", Tests: "TestEarlyCommitIsRefused",
 		Edits: []Edit{{"internal/worker/overtime.go", "case !early.tookEffect || s.act != b.act || s.stale:", "case s.act != b.act:"}},
 	},

@@ -16,7 +16,9 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/lab/memlog"
+	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/handler/handlertest"
@@ -55,6 +57,7 @@ func newTestPool(t *testing.T) *testPool {
 	p.self = &wire.Owner{Worker: "n1", Incarnation: res[2].GetEpoch()}
 	p.Pool = NewPool(Config{
 		Self: "n1", Nodes: func() []Node { return nil }, View: p.log.View, Log: slog.New(slog.DiscardHandler), HandlerTimeout: testHandlerTimeout,
+		Gate:      admission.NewGate(admission.Config{View: p.log.View, Clock: env.OSClock{}, Wall: time.Now}),
 		FindToken: func([]byte) (*wire.APIToken, error) { return token, nil },
 	})
 	server := &http.Server{Handler: p.Pool}

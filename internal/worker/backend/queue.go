@@ -1,6 +1,7 @@
 package backend
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -30,6 +31,12 @@ type lane struct {
 }
 
 func (q *callQueue) add(cl *call) {
+	l := q.laneOf(cl)
+	l.calls = append(l.calls, cl)
+}
+
+// laneOf returns the lane of a call's caller. A new lane has the last turn.
+func (q *callQueue) laneOf(cl *call) *lane {
 	key := cl.caller.Key()
 	l := q.byCaller[key]
 	if l == nil {
@@ -39,7 +46,28 @@ func (q *callQueue) add(cl *call) {
 		l = &lane{key: key}
 		q.byCaller[key], q.lanes = l, append(q.lanes, l)
 	}
-	l.calls = append(l.calls, cl)
+	return l
+}
+
+// unnumber returns the last calls that no owner has to their lanes, so that they take turns with the calls that have
+// arrived since. Their callers get their turns back, except those of the calls that were served.
+func (q *callQueue) unnumber(served []*call) {
+	for n := len(q.numbered); n > 0 && !q.numbered[n-1].sent; n-- {
+		cl := q.numbered[n-1]
+		cl.firstSeq, cl.seq = cmp.Or(cl.firstSeq, cl.seq), 0
+		l := q.laneOf(cl)
+		l.calls, q.numbered = slices.Insert(l.calls, 0, cl), slices.Delete(q.numbered, n-1, n)
+		q.lanes = slices.Insert(q.lanesWithout(l), 0, l)
+	}
+	for _, cl := range served {
+		if l := q.byCaller[cl.caller.Key()]; l != nil {
+			q.lanes = append(q.lanesWithout(l), l)
+		}
+	}
+}
+
+func (q *callQueue) lanesWithout(l *lane) []*lane {
+	return slices.DeleteFunc(q.lanes, func(other *lane) bool { return other == l })
 }
 
 // remove removes a call, if the queue has it. An empty lane stays until its turn.
@@ -112,6 +140,7 @@ func (qs *callQueues) finishCalls(q *callQueue, calls []*call, replies []*wire.R
 		}
 	case len(replies) < len(calls):
 		q.size = max(len(replies), 1)
+		q.unnumber(calls[:len(replies)])
 	case len(calls) >= q.size:
 		q.size = min(2*q.size, requestCallsMax)
 	}
