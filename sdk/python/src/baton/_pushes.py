@@ -11,8 +11,8 @@ import httpx
 from ._cluster import Cluster
 from ._errors import BatonError, RetryableError, error_from_body, error_from_network
 
-# A node sends a heartbeat every 10 seconds, so a stream that is silent for this long is dead.
-_SILENCE_TIMEOUT = 15.0
+# A node sends a heartbeat every 4 seconds, so a stream that is silent for this long is dead.
+_SILENCE_TIMEOUT = 10.0
 
 #: An opaque position in the pushes of one session, or 0 for the beginning of any session.
 Position = str | Literal[0]
