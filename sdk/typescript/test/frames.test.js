@@ -38,7 +38,7 @@ test('the frames of nodes are decoded', () => {
 })
 
 test('the frames of clients are encoded', () => {
-  const unused = ['close', 'standby', 'timeoutUs', 'nearby', 'request.pushAck', 'hello.clusterId', 'open.clusterId']
+  const unused = ['close', 'standby', 'nearby', 'request.pushAck', 'hello.clusterId', 'open.clusterId']
   let encoded = 0
   for (const vector of vectors.frames.filter(v => v.from === 'client')) {
     const [[kind, fields]] = Object.entries(named('ClientFrame', vector.fields))

@@ -255,7 +255,7 @@ test('a call that is given up is cancelled, and later calls name it', async () =
 test('requests that reach no node fail with the reason, and leave nothing behind', async () => {
   net.refusing = new Set('ab')
   const client = connect({ nodes, timeoutMs: 500 })
-  await assert.rejects(settled(client.open()), { code: 'unavailable', retryable: true })
+  await assert.rejects(settled(client.open()), { code: 'unavailable', message: /cannot reach http/, retryable: true })
   await assert.rejects(settled(client.resume(ticketOf('s')).call('m')), { code: 'unavailable', retryable: true })
   await assert.rejects(client.open({ signal: AbortSignal.abort() }), { name: 'AbortError' })
   await pass(5)
@@ -326,7 +326,7 @@ test('one session in trouble does not keep the others reconnecting', async () =>
 test('a page learns the other nodes, but not behind a proxy', async () => {
   const inner = n => ({ 1: n, 3: `10.0.0.${n}`, 4: 7400 })
   for (const [url, hello, want] of [
-    ['http://a:7400', { 3: node('a'), 4: [node('a'), node('c')] }, ['a', 'c']],
+    ['http://a:7400', { 3: node('a'), 4: [node('a'), node('c')] }, ['c']],
     ['http://a', { 3: node('b'), 4: [node('b'), node('c')] }, ['a']],
     ['https://a:7400', { 3: inner('1'), 4: [inner('1'), inner('2')] }, ['a']],
   ]) {
@@ -338,7 +338,7 @@ test('a page learns the other nodes, but not behind a proxy', async () => {
     await pass(500)
     net.refusing.clear()
     ;(await accept(ATTACH)).end(bye('revoked'))
-    assert.deepEqual([...new Set(net.sockets.slice(before).map(socket => socket.host))], want)
+    assert.deepEqual([...new Set(net.sockets.slice(before + 1).map(socket => socket.host))], want)
   }
 })
 

@@ -174,7 +174,8 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
         relayTo = last?.kind === 'redirect' ? last.owner.id : undefined
         if (relayTo) this.opening = undefined // the session is open
         if (last?.kind === 'bye') this.#onRefusal(socket, last)
-        if (this.isEnded || relayTo && round < 4) continue
+        // A node sends the first `retry` after a crash when it has learned of the fence, so the next owner is at hand.
+        if (this.isEnded || relayTo && round < 4 || round === 0 && last?.kind === 'bye' && errorOf(last).code === 'retry') continue
         await this.#pause.wait(Math.max(roundDelayMs(round), last?.kind === 'bye' ? last.retryAfterUs / 1000 : 0))
       }
     } catch (error) { // of the application's function for credentials

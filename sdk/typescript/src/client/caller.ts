@@ -20,6 +20,8 @@ interface Call extends Request {
   attempt: number
   /** When the call began, unless it was sent at once. */
   waitsSince?: number
+  /** The owner's deadline. It is a little earlier than the page's, so that its reason, such as no_app, arrives in time. */
+  dueAt: number
   refusals: number
   refusal?: BatonError
   isCancelled?: boolean
@@ -52,11 +54,10 @@ export class Caller extends Attachment {
   request(request: Request): Promise<Response> {
     let stopLimit: () => void, stopEarly: () => void
     return this.#track(new Promise<Response>((resolve, reject) => {
-      const call: Call = { ...request, seq: 0, prev: 0, attempt: 0, refusals: 0, resolve, reject }
-      const { timeoutMs, signal } = request
+      const { timeoutMs, signal } = request, ownerMs = Math.min(timeoutMs - Math.min(timeoutMs / 10, 250), 2 ** 31)
+      const call: Call = { ...request, seq: 0, prev: 0, attempt: 0, dueAt: now() + ownerMs, refusals: 0, resolve, reject }
       stopLimit = watchLimit(request, aborted => this.#giveUp(call, aborted ? signal!.reason : this.#timeoutError(timeoutMs, call)))
-      // A refusal that lasts, such as no_app, is reported a little earlier, because that needs the response to a cancel.
-      stopEarly = after(timeoutMs - Math.min(timeoutMs / 10, 250), () => call.refusal && !call.isCancelled && this.#refuse(call))
+      stopEarly = after(ownerMs, () => call.refusal && !call.isCancelled && this.#refuse(call))
       this.#queue.push(call)
       this.#number()
       call.waitsSince = now()
@@ -136,8 +137,9 @@ export class Caller extends Attachment {
     if (call.isCancelled) return outlet.send('cancel', { seq, prev, ack })
     const waitedUs = outlet !== this.#reportsPauseOn && waitsSince !== undefined && Math.round((now() - waitsSince) * 1000)
     this.#reportsPauseOn = outlet
+    const timeoutUs = Math.max(1, Math.round((call.dueAt - now()) * 1000))
     // The log confirms queries, because a page's clock may stop, and with it a lease.
-    outlet.send('request', { seq, attempt: call.attempt, prev, ack, readOnly: !writes, confirmed: !writes, method, payload, traceparent, waitedUs })
+    outlet.send('request', { seq, attempt: call.attempt, prev, ack, readOnly: !writes, confirmed: !writes, timeoutUs, method, payload, traceparent, waitedUs })
   }
 
   #settle(call: Call): void {
@@ -198,7 +200,7 @@ export class Caller extends Attachment {
     call.refusals++
     if (!call.isCancelled) {
       call.refusal = error
-      if (!againCodes.includes(error.code) || fullCodes.includes(error.code) && call.refusals > 3) return this.#refuse(call)
+      if (!againCodes.includes(error.code) || fullCodes.includes(error.code) && call.refusals > 3 || now() >= call.dueAt) return this.#refuse(call)
     }
     if (elsewhereCodes.includes(error.code)) return this.reattach(backoff(call.refusals, 2, 500))
     this.#stopRetry ??= after(backoff(call.refusals, 5, 500), () => {

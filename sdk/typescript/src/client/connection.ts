@@ -20,6 +20,10 @@ export class Connection {
   readonly #pause = new Pause()
   readonly #given: string[]
   #learned: string[] = []
+  /** The addresses that lead to one node each, rather than to a proxy. */
+  #direct: string[] = []
+  /** The address to dial after all others. */
+  #last: string | undefined
   #socket: Socket | undefined
   #dialing: Promise<void> | undefined
   #stopRace = (): void => {}
@@ -63,8 +67,8 @@ export class Connection {
     if (socket !== this.#socket || this.#dialing || since < this.#patienceMs) return
     this.#patienceMs = since > 2 * patienceMsMax ? patienceMsMin : Math.min(2 * this.#patienceMs, patienceMsMax)
     this.#doubtedAt = now()
-    this.#demote(socket.url)
-    void this.#startDial(socket.url)
+    this.#demote(this.#last = socket.url)
+    void this.#startDial()
   }
 
   // The network may be another one now, where the WebSocket leads nowhere.
@@ -75,19 +79,20 @@ export class Connection {
   }
 
   #demote(url: string): void {
+    if (this.#direct.includes(url)) this.#last = url
     for (const list of [this.#given, this.#learned]) if (list.includes(url)) list.push(...list.splice(list.indexOf(url), 1))
   }
 
-  #startDial(last?: string): Promise<void> {
-    return this.#dialing ??= this.#dial(last).finally(() => { this.#dialing = undefined })
+  #startDial(): Promise<void> {
+    return this.#dialing ??= this.#dial().finally(() => { this.#dialing = undefined })
   }
 
   /** The given addresses come first: they may be a proxy's, behind which the nodes are out of reach. */
-  async #dial(last: string | undefined): Promise<void> {
+  async #dial(): Promise<void> {
     const WebSocketClass = globalThis.WebSocket ?? await importWebSocket()
     for (let round = 0; this.#users.size > 0; round++) {
-      const urls = [...this.#given, ...this.#learned].sort((a, b) => Number(a === last) - Number(b === last))
-      if (await this.#race(WebSocketClass, urls, (this.#responseMs ?? firstDialMs) * 2 ** (round % 3)) || this.#users.size === 0) return
+      const urls = [...this.#given, ...this.#learned].sort((a, b) => Number(a === this.#last) - Number(b === this.#last))
+      if (await this.#race(WebSocketClass, [...urls], (this.#responseMs ?? firstDialMs) * 2 ** (round % 3)) || this.#users.size === 0) return
       const error = new BatonError('unavailable', `cannot reach ${urls[0]}: is it down, is its certificate wrong, or is this page missing in --web-origin?`, { retryable: true })
       if (!this.#socket) for (const user of [...this.#users]) user.unreachable(error)
       await this.#pause.wait(roundDelayMs(round))
@@ -140,6 +145,7 @@ export class Connection {
 
   #adopt(url: string, ws: WebSocket, tookMs: number): void {
     const former = this.#socket
+    this.#last = undefined
     const socket = this.#socket = new Socket(url, ws, this.#responseMs = Math.max(responseMsMin, 1.5 * tookMs), {
       cutOff: socket => this.doubt(socket),
       closed: socket => {
@@ -160,9 +166,9 @@ export class Connection {
   #learn(url: string, { self, nodes }: Frame<'hello'>): void {
     const { protocol, hostname, port, pathname } = new URL(url), isSecure = protocol === 'https:', ip = /^[\d.]+$|:/
     if (pathname !== '/' || Number(port || (isSecure ? 443 : 80)) !== self.port) return
-    const urls = nodes.filter(node => node.host && !(isSecure && ip.test(node.host) && !ip.test(hostname)))
+    this.#direct = nodes.filter(node => node.host && !(isSecure && ip.test(node.host) && !ip.test(hostname)))
       .map(({ host, port }) => `${protocol}//${host.includes(':') ? `[${host}]` : host}:${port}`)
-    this.#learned = shuffle(urls.filter(url => !this.#given.includes(url)))
+    this.#learned = shuffle(this.#direct.filter(url => !this.#given.includes(url)))
   }
 }
 

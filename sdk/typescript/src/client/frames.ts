@@ -9,7 +9,7 @@ const clientFrames = {
     version: 1, clusterId: 2, session: 3, instance: 4, secret: 5, token: 6, migration: 7, fresh: 8, epoch: 9, pushAck: 10,
     relay: 11, relayTo: 12, recovery: 16, credentials: 60, pass: 62, listen: 130, guest: 136,
   }],
-  request: [4, { seq: 1, attempt: 2, prev: 3, ack: 4, readOnly: 5, method: 7, payload: 8, confirmed: 10, traceparent: 11, waitedUs: 250 }],
+  request: [4, { seq: 1, attempt: 2, prev: 3, ack: 4, readOnly: 5, timeoutUs: 6, method: 7, payload: 8, confirmed: 10, traceparent: 11, waitedUs: 250 }],
   cancel: [5, { seq: 1, prev: 2, ack: 3 }],
   pushAck: [6, { seq: 1, ack: 30, query: 31 }],
   detach: [8, {}],
