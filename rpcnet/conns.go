@@ -25,8 +25,8 @@ type serverConn struct {
 	writer  connWriter
 	// heartbeat is the interval between heartbeats to the client; 0: none.
 	heartbeat time.Duration
-	// sessionsMax bounds len(sessions), unless the connection is a relay's.
-	sessionsMax int
+	// sessionsMax bounds len(sessions), unless the connection is a relay's. Warm streams may exceed it by warmMax.
+	sessionsMax, warmMax int
 	slowed      atomic.Int64 // refusals beyond the rate limit; see throttle.go
 	trusted     atomic.Bool  // see Stream.MarkAuthenticated
 	level       attachLevel
@@ -221,16 +221,20 @@ func (st *Stream) SetIdentity(identity string) {
 // as many sessions as it may, it ends the stream and reports false.
 // Relay connections are shared by many clients, and only their streams are
 // limited.
-func (s *Server) addSession(st *Stream, session string) bool {
+func (s *Server) addSession(st *Stream, session string, isWarm bool) bool {
+	limit := st.conn.sessionsMax
+	if isWarm {
+		limit += st.conn.warmMax
+	}
 	s.mu.Lock()
-	full := !st.conn.relayed && len(st.conn.sessions) >= st.conn.sessionsMax
+	full := !st.conn.relayed && len(st.conn.sessions) >= limit
 	if !full {
 		st.conn.sessions[st] = connSession{session: session}
 	}
 	s.mu.Unlock()
 	if full {
 		s.counts.crowded.Add(1)
-		st.Bye(wire.Code_CONNECTION_FULL, fmt.Sprintf("this connection carries %d sessions, which is the limit; use another for more", st.conn.sessionsMax))
+		st.Bye(wire.Code_CONNECTION_FULL, fmt.Sprintf("this connection carries %d sessions, which is the limit; use another for more", limit))
 	}
 	return !full
 }

@@ -9,9 +9,9 @@ import (
 // This file supports gateways: packages that carry this package's streams over
 // other transports than baton/1 on QUIC.
 
-// StreamsPerPageSession scales the limits of a gateway's connection: a page has one stream for the requests of a
-// session, and one for its pushes.
-const StreamsPerPageSession = 2
+// StreamsPerPageSession is how many streams a page has for one session at most: one for requests, one for pushes, and
+// one to the target of a move. It has no other connection for any of them.
+const StreamsPerPageSession = 3
 
 // ServeConn serves the streams of a connection that a gateway has accepted, and
 // returns when the connection has ended. Each stream carries the frames of a
@@ -19,7 +19,7 @@ const StreamsPerPageSession = 2
 // A stream is reset if its client sends nothing for heartbeatsMissed intervals.
 func (s *Server) ServeConn(mc MuxConn, heartbeat time.Duration) {
 	s.serveGateway(mc, heartbeat, func(c *serverConn) {
-		c.sessionsMax *= StreamsPerPageSession
+		c.sessionsMax, c.warmMax = (StreamsPerPageSession-1)*c.sessionsMax, c.sessionsMax
 		s.serveStreams(c, &s.shared)
 	})
 }

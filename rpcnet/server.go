@@ -239,16 +239,16 @@ func (s *Server) serveStream(st *Stream) {
 			_ = st.out.Send(helloFrame(s.cfg.Hello()), true)
 		}
 	case *wire.ClientFrame_Open:
-		if s.acceptPeerOrEndStream(st, k.Open.GetVersion(), k.Open.GetClusterId(), wire.Code_WRONG_CLUSTER) && s.addSession(st, k.Open.GetSession()) {
+		if s.acceptPeerOrEndStream(st, k.Open.GetVersion(), k.Open.GetClusterId(), wire.Code_WRONG_CLUSTER) && s.addSession(st, k.Open.GetSession(), false) {
 			s.cfg.Serve(st, f)
 		}
 	case *wire.ClientFrame_Attach:
 		st.listens = k.Attach.GetListen()
-		foreign := wire.Code_WRONG_CLUSTER
-		if len(k.Attach.GetToken()) > 0 {
+		foreign, isWarm := wire.Code_WRONG_CLUSTER, len(k.Attach.GetToken()) > 0
+		if isWarm {
 			foreign = wire.Code_TOKEN_WRONG_CLUSTER
 		}
-		if s.acceptPeerOrEndStream(st, k.Attach.GetVersion(), k.Attach.GetClusterId(), foreign) && s.addSession(st, k.Attach.GetSession()) {
+		if s.acceptPeerOrEndStream(st, k.Attach.GetVersion(), k.Attach.GetClusterId(), foreign) && s.addSession(st, k.Attach.GetSession(), isWarm) {
 			s.cfg.Serve(st, f)
 		}
 	case *wire.ClientFrame_Stream:

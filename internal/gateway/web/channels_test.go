@@ -196,3 +196,23 @@ func TestPingsAreBounded(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// TestFullPageFollowsMoves: a page has no second connection for a warm stream.
+func TestFullPageFollowsMoves(t *testing.T) {
+	p := dialPage(t, startNode(t, func(c *rpcnet.ServerConfig) { c.SessionsPerConnMax = 1 }).addr)
+	for range 2 { // for the requests and the pushes of one session
+		s, _ := p.open()
+		s.send(openFrame())
+		s.echo(1)
+	}
+	further, _ := p.open()
+	further.send(openFrame())
+	if f, err := further.recv(); f.GetBye().GetCode() != wire.Code_CONNECTION_FULL {
+		t.Errorf("a further session gets %v, %v", f, err)
+	}
+	warm, _ := p.open()
+	warm.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+		Version: wire.Version, Session: "s", Instance: make([]byte, wire.IDBytes), Token: []byte("token"), Migration: 1,
+	}}})
+	warm.echo(1)
+}
