@@ -105,6 +105,10 @@ func relayToOwner(st *Stream, up *SendQueue) {
 	var frame []byte
 	for {
 		b, err := st.recvRaw()
+		if err == nil && st.meter != nil {
+			f, _ := decodeClientFrame(b) // the owner refuses an invalid frame
+			err = st.meter.AwaitFrame(st.ctx, f)
+		}
 		if err == io.EOF {
 			up.Finish()
 			return
@@ -150,8 +154,11 @@ func relayToClient(ctx context.Context, qs MuxStream, st *Stream, retry bool) er
 		buf = b
 		frame = binary.BigEndian.AppendUint32(frame[:0], uint32(len(b)))
 		frame = append(frame, b...)
-		if frameKindField(b) == serverFieldAttached {
+		switch kind := frameKindField(b); {
+		case kind == serverFieldAttached:
 			st.markAttached()
+		case kind == serverFieldResponse && st.meter != nil:
+			st.meter.ChargeResponse(len(b))
 		}
 		// A client that does not read is dropped. Waiting for it would use up the
 		// flow control window of all clients that share the connection to the

@@ -36,6 +36,7 @@ type Stream struct {
 	begun bool
 	// listens is set if the first frame attaches the client as a listener.
 	listens bool
+	meter Meter // nil: none
 
 	received atomic.Bool // bytes have arrived since the last heartbeat
 
@@ -70,8 +71,23 @@ func (st *Stream) Recv() (*wire.ClientFrame, error) {
 		st.Bye(wire.CodeOf(err), wire.AsError(err).Message)
 		return nil, err
 	}
-	return f, nil
+	if st.meter != nil {
+		err = st.meter.AwaitFrame(st.ctx, f)
+	}
+	return f, err
 }
+
+// A Meter limits the work of a client, whether this node serves its stream or relays it.
+type Meter interface {
+	// AwaitFrame blocks until a frame of the client may be served. The stream is not read meanwhile, so flow control
+	// slows the client down. It fails only if ctx ends.
+	AwaitFrame(ctx context.Context, f *wire.ClientFrame) error
+	// ChargeResponse accounts for a response of some bytes. It must not block.
+	ChargeResponse(bytes int)
+}
+
+// SetMeter makes m see the further frames of the stream. It must be called before Recv, Send or Relay.
+func (st *Stream) SetMeter(m Meter) { st.meter = m }
 
 // recvRaw returns the next frame's body, valid until the next call.
 func (st *Stream) recvRaw() ([]byte, error) {
@@ -109,6 +125,9 @@ func (st *Stream) recvRaw() ([]byte, error) {
 func (st *Stream) Send(f *wire.ServerFrame) error {
 	if f.GetAttached() != nil {
 		st.markAttached()
+	}
+	if r := f.GetResponse(); r != nil && st.meter != nil {
+		st.meter.ChargeResponse(len(r.GetPayload()))
 	}
 	last := isLastFrame(f)
 	if last {

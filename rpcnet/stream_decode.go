@@ -31,6 +31,7 @@ const (
 	serverFieldHello    = 1
 	serverFieldAttached = 2
 	serverFieldRedirect = 3
+	serverFieldResponse = 4
 	serverFieldBounced  = 10
 	serverFieldBye      = 11
 )

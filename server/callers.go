@@ -38,9 +38,8 @@ func (n *Node) serveClient(st *rpcnet.Stream, first *wire.ClientFrame, who worke
 	if attach.GetListen() {
 		err = caller.Listen(attach.GetInstance())
 	}
-	var link worker.Link = st
 	if err == nil && caller.HasRate() {
-		if link = (&limitedLink{st, caller}); len(attach.GetToken()) == 0 { // a move waits for its clients
+		if st.SetMeter(clientMeter{caller}); len(attach.GetToken()) == 0 { // a move waits for its clients
 			err = caller.Await(st.Context(), attachWork(n.cluster.FSM().View, attach))
 		}
 	}
@@ -48,7 +47,7 @@ func (n *Node) serveClient(st *rpcnet.Stream, first *wire.ClientFrame, who worke
 		st.Bye(wire.CodeOf(err), wire.AsError(err).Message)
 		return
 	}
-	n.worker.Serve(link, first, who)
+	n.worker.Serve(st, first, who)
 }
 
 // attachWork returns the cost of an attach, or of an open if f is nil.
@@ -65,30 +64,18 @@ func attachWork(view func(func(*store.Reader)), f *wire.AttachReq) int {
 	return admission.WorkListen
 }
 
-// limitedLink is a client's stream whose frames count towards its caller's rate. A caller that is over the rate gets no
-// error: the node delays reading its next frames, and flow control slows the client down.
-type limitedLink struct {
-	*rpcnet.Stream
-	caller *admission.Caller
-}
+// clientMeter charges a client's frames to its caller's rate. Pushes are free, because other callers cause them.
+type clientMeter struct{ caller *admission.Caller }
 
-func (l *limitedLink) Recv() (*wire.ClientFrame, error) {
-	f, err := l.Stream.Recv()
-	if err != nil {
-		return nil, err
-	}
+func (m clientMeter) AwaitFrame(ctx context.Context, f *wire.ClientFrame) error {
 	work := admission.WorkQuery
 	if req := f.GetRequest(); f.GetCancel() != nil || req != nil && !req.GetReadOnly() {
 		work = admission.WorkCall
 	}
-	return f, l.caller.Await(l.Context(), work+len(f.GetRequest().GetPayload()))
+	return m.caller.Await(ctx, work+len(f.GetRequest().GetPayload()))
 }
 
-// Send sends f, and charges a response's payload to the caller. Pushes are free, because other callers cause them.
-func (l *limitedLink) Send(f *wire.ServerFrame) error {
-	l.caller.Charge(admission.WorkOfReading(len(f.GetResponse().GetPayload())))
-	return l.Stream.Send(f)
-}
+func (m clientMeter) ChargeResponse(bytes int) { m.caller.Charge(admission.WorkOfReading(bytes)) }
 
 // callInUse requests those of some sessions that are in use at a node.
 var callInUse = peer.Method[[]string, []string]{Name: "node.in-use", ServedBy: peer.AnyNode}

@@ -89,9 +89,6 @@ func (c workerCalls) SendToOwner(ctx context.Context, owner *wire.Location, req 
 }
 
 func (c workerCalls) Relay(link worker.Link, first *wire.ClientFrame, to *wire.NodeInfo) error {
-	if limited, ok := link.(*limitedLink); ok { // the owner applies the rate limit, not the relay
-		link = limited.Stream
-	}
 	st, ok := link.(*rpcnet.Stream)
 	if !ok {
 		return wire.Errorf(wire.Code_INTERNAL, "only streams can be relayed")

@@ -25,6 +25,10 @@ var callers = []Mutant{
 		Edits: []Edit{{"internal/node/admission/work.go", "return max(g.cfg.UserRate, 0)", "return 0"}},
 	},
 	{
+		Name: "relay-has-no-rate", Fault: "the frames of a relayed client do not count towards its rate", Package: "test/paths",
+		Edits: []Edit{{"rpcnet/relay.go", "if err == nil && st.meter != nil {", "if false {"}},
+	},
+	{
 		Name: "proxy-hides-pages", Fault: "all pages behind a trusted proxy have its address", Package: "test/paths", Scenario: "anonymous", Clients: "page HTTP",
 		Edits: []Edit{{"internal/node/admission/address.go", "if err != nil || !p.Has(client.Addr()) {", "if true {"}},
 	},

@@ -18,8 +18,8 @@ func dialGo(t *testing.T, c *cluster, l login) client {
 	return goClient{conn}
 }
 
-func (c goClient) open(ctx context.Context, id string, secret []byte) error {
-	_, err := c.Open(ctx, baton.OpenOptions{ID: id, Secret: secret})
+func (c goClient) open(ctx context.Context, id string) error {
+	_, err := c.Open(ctx, baton.OpenOptions{ID: id})
 	return err
 }
 

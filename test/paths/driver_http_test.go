@@ -80,8 +80,8 @@ func parseRefusal(text []byte) refusal {
 	return refusal{e.Code, e.Message}
 }
 
-func (c *httpClient) open(ctx context.Context, id string, secret []byte) error {
-	return c.repeat(ctx, http.MethodPut, url.PathEscape(id), http.Header{"Idempotency-Key": {rand.Text()}}, map[string]any{"secret": secret}, func(io.Reader) error { return nil })
+func (c *httpClient) open(ctx context.Context, id string) error {
+	return c.repeat(ctx, http.MethodPut, url.PathEscape(id), http.Header{"Idempotency-Key": {rand.Text()}}, struct{}{}, func(io.Reader) error { return nil })
 }
 
 func (c *httpClient) session(id string, secret []byte) session {

@@ -89,11 +89,7 @@ type pageClient struct {
 
 func dialPage(t *testing.T, c *cluster, l login) client {
 	client := pageClient{c.pages, t, c.pages.lastID.Add(1)}
-	var urls []string
-	for _, addr := range l.addrs() {
-		urls = append(urls, "http://"+addr)
-	}
-	_, err := client.run(t.Context(), "dial", pageRequest{"client": client.id, "nodes": urls, "credentials": l.credentials}, nil)
+	_, err := client.run(t.Context(), "dial", pageRequest{"client": client.id, "nodes": []string{"http://" + l.addr}, "credentials": l.credentials}, nil) // it learns of the others
 	must(t, err)
 	return client
 }
@@ -105,8 +101,8 @@ func (c pageClient) newSession() pageSession {
 	return s
 }
 
-func (c pageClient) open(ctx context.Context, id string, secret []byte) error {
-	_, err := c.run(ctx, "open", pageRequest{"client": c.id, "session": c.newSession().id, "name": id, "secret": secret}, nil)
+func (c pageClient) open(ctx context.Context, id string) error {
+	_, err := c.run(ctx, "open", pageRequest{"client": c.id, "session": c.newSession().id, "name": id}, nil)
 	return err
 }
 

@@ -7,9 +7,9 @@ const write = message => process.stdout.write(JSON.stringify(message) + '\n')
 
 const operations = {
   dial: ({ client, nodes, credentials }) => void clients.set(client, connect({ nodes, credentials: credentials || undefined, timeoutMs: 60_000 })),
-  async open({ client, session, name, secret }, signal) {
+  async open({ client, session, name }, signal) {
     sessions.set(session, clients.get(client).session(name))
-    await sessions.get(session).open({ secret, disposable: false, signal })
+    await sessions.get(session).open({ disposable: false, signal })
   },
   resume: ({ client, session, ticket }) => void sessions.set(session, clients.get(client).resume(ticket)),
   call: ({ session, name, input }, signal) => sessions.get(session).call(name, input, { signal }),
