@@ -55,12 +55,12 @@ func (s *Server) serveGateway(mc MuxConn, heartbeat time.Duration, serve func(*s
 
 // AdmitGatewayConn counts a gateway's connection against the server's limits. The caller
 // must call release when the connection has ended. If ok is false, a limit is
-// reached and the caller must close the connection.
-func (s *Server) AdmitGatewayConn(remote net.Addr) (release func(), ok bool) {
+// reached and the caller must close the connection. The limit of one address does not apply to a proxy.
+func (s *Server) AdmitGatewayConn(remote net.Addr, isProxy bool) (release func(), ok bool) {
 	ip := hostOf(remote)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closing || s.connCount >= s.cfg.ConnsMax || s.addresses[ip] >= s.cfg.ConnsPerIPMax || !s.handshakeRate.takeToken(s.cfg.Clock.Now()) {
+	if s.closing || s.connCount >= s.cfg.ConnsMax || !isProxy && s.addresses[ip] >= s.cfg.ConnsPerIPMax || !s.handshakeRate.takeToken(s.cfg.Clock.Now()) {
 		s.counts.refused.Add(1)
 		return nil, false
 	}

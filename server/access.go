@@ -380,7 +380,8 @@ func (l accessLog) ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*w
 func (a *Access) cellsServing(ctx context.Context, session string) func(cell uint32) bool {
 	if session != "" && a.cells.Enabled() {
 		if res, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: session}}}); err == nil {
-			return func(cell uint32) bool { return cell == res.GetCell() || a.cells.IsUp(cell) }
+			isUp := a.cells.UpCells()
+			return func(cell uint32) bool { return cell == res.GetCell() || isUp(cell) }
 		}
 	}
 	return func(uint32) bool { return true }

@@ -87,7 +87,7 @@ func (n *Node) serveInUse(_ context.Context, sessions []string) ([]string, error
 // findUnused returns those of some sessions that no caller uses at any node. The nodes of a cell that is down are not
 // asked, because they reach none of these sessions.
 func (n *Node) findUnused(ctx context.Context, sessions []string) ([]string, error) {
-	responses, unreachable := roster.CallWorkers(ctx, n.roster, n.roster.UnfencedWorkersOf(n.cells.IsUp), callInUse, sessions)
+	responses, unreachable := roster.CallWorkers(ctx, n.roster, n.roster.UnfencedWorkersOf(n.cells.UpCells()), callInUse, sessions)
 	if len(unreachable) > 0 {
 		return nil, wire.Errorf(wire.Code_RETRY, "the user is at the quota of sessions, and node %s does not tell which of them are in use: retry", unreachable[0])
 	}

@@ -164,7 +164,13 @@ type feed struct {
 
 func (p *path) listen(s session) *feed {
 	f := &feed{p: p, events: make(chan event, 1000), ended: make(chan error, 1)}
-	go func() { f.ended <- s.listen(p.ctx, func(e event) { f.events <- e }) }()
+	go func() {
+		f.ended <- s.listen(p.ctx, func(e event) {
+			if len(f.events) < cap(f.events) { // the clients of pages share a goroutine, which must not block
+				f.events <- e
+			}
+		})
+	}()
 	return f
 }
 

@@ -44,7 +44,7 @@ func TestHTTP2RequestMayWait(t *testing.T) {
 
 // TestHTTP2RequestsAreCounted: one connection gives an address no more requests than it may have connections.
 func TestHTTP2RequestsAreCounted(t *testing.T) {
-	counts, release := newHTTP2Requests(), make(chan struct{})
+	counts, release := newSharedConns(nil), make(chan struct{})
 	counts.perAddressMax = 7
 	client, url := startHTTP2(t, counts.limit(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_ = http.NewResponseController(w).Flush()

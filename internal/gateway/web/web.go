@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -97,7 +98,7 @@ func New(cfg Config) (*Gateway, error) {
 		}
 	}
 	g.http = &http.Server{
-		Handler: newHTTP2Requests().limit(g.withHandlers(g.handler())), HTTP2: http2Config(),
+		Handler: newSharedConns(cfg.Proxies).limit(g.withHandlers(g.handler())), HTTP2: http2Config(),
 		MaxHeaderBytes: headerBytesMax, ReadHeaderTimeout: headerTimeout, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
 		ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 	}
@@ -110,7 +111,7 @@ func (g *Gateway) hasPublicCert() bool { return g.cfg.CertFile != "" }
 // not block.
 func (g *Gateway) Serve(server *rpcnet.Server, l net.Listener) {
 	g.server = server
-	l = &listener{Listener: l, server: server, workers: &g.workers}
+	l = &listener{Listener: l, server: server, proxies: g.cfg.Proxies, workers: &g.workers}
 	if !g.hasPublicCert() && !httphost.IsLoopback(l.Addr().String()) {
 		g.cfg.Log.Warn("browsers connect without encryption: set --web-cert, or terminate TLS in front of the node", "addr", l.Addr())
 	}
@@ -161,7 +162,6 @@ func (g *Gateway) handler() http.Handler {
 // withHandlers returns a handler that passes a request to its entry in Config.Handlers, or else to next.
 func (g *Gateway) withHandlers(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r.RemoteAddr = g.cfg.Proxies.Client(r)
 		path := r.URL.Path
 		h := g.cfg.Handlers[path]
 		if h == nil && path != "" {
@@ -211,6 +211,7 @@ func offersSubprotocol(r *http.Request) bool {
 type listener struct {
 	net.Listener
 	server  *rpcnet.Server
+	proxies admission.Proxies
 	workers *sync.WaitGroup
 }
 
@@ -220,7 +221,8 @@ func (l *listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if release, ok := l.server.AdmitGatewayConn(c.RemoteAddr()); ok {
+		from, _ := netip.ParseAddrPort(c.RemoteAddr().String()) // no proxy has the zero address
+		if release, ok := l.server.AdmitGatewayConn(c.RemoteAddr(), l.proxies.Has(from.Addr())); ok {
 			return &socket{Conn: c, release: sync.OnceFunc(release), workers: l.workers}, nil
 		}
 		_ = c.Close()

@@ -59,6 +59,7 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	}
 	ws.SetReadLimit(-1) // a message is received in pieces, and may hold many frames
 	ctx, cancel := context.WithCancel(context.Background())
+	keepPlace(ctx, r)
 	c := &wsConn{ctx: ctx, cancel: cancel, remote: remoteAddr(r.RemoteAddr)}
 	if r.TLS != nil {
 		c.tls = *r.TLS

@@ -236,5 +236,14 @@ func (h *Health) FindNode(ctx context.Context, cell uint32) (addr string, leads 
 	return addr, leads, nil
 }
 
-// IsUp reports whether a cell is this node's own, or is not suspected.
-func (c *Client) IsUp(cell uint32) bool { return cell == c.ID() || !c.Health().isSuspected(cell) }
+// UpCells returns a function that reports whether a cell is this node's own, or was not suspected at the time of the
+// call. It takes no lock.
+func (c *Client) UpCells() func(cell uint32) bool {
+	own, h, suspected := c.ID(), c.health, map[uint32]bool{}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for cell, row := range h.cells {
+		suspected[cell] = row.suspicion != nil
+	}
+	return func(cell uint32) bool { return cell == own || !suspected[cell] }
+}

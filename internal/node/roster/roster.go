@@ -66,7 +66,8 @@ func (r *Roster) ClusterWorkers() []*wire.WorkerRow {
 	return r.workersOf(func(uint32) bool { return true })
 }
 
-// UnfencedWorkersOf returns the workers that are not fenced, in the cells that match selects.
+// UnfencedWorkersOf returns the workers that are not fenced, in the cells that match selects. match must not read the
+// state machine, whose lock is held.
 func (r *Roster) UnfencedWorkersOf(match func(cell uint32) bool) []*wire.WorkerRow {
 	return slices.DeleteFunc(r.workersOf(match), func(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED })
 }

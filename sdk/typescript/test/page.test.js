@@ -141,14 +141,14 @@ test('without a place in its session, and with a key of its own, a page calls ov
   await accept(ATTACH)
 })
 
-test('beyond a quota of listeners a page queries over HTTP, and its pushes wait', async t => {
+test('beyond a quota of listeners a page queries over HTTP, and its pushes are refused', async t => {
   t.mock.method(globalThis, 'fetch', async () => new Response('7'))
   const session = connect({ nodes }).resume(ticketOf('s')), query = session.query('q')
   ;(await accept(ATTACH)).end(bye('quota_exceeded'))
   assert.equal(await settled(query), 7)
-  const { events } = await following(session, {}, [bye('quota_exceeded')])
-  ;(await accept(ATTACH)).send(attached('a', 5), push(1))
-  await until(() => events.length === 1)
+  const next = session.pushes().next()
+  ;(await accept(ATTACH)).end(bye('quota_exceeded'))
+  await assert.rejects(next, { code: 'quota_exceeded' })
 })
 
 test('after the loss of its window a page repeats its queries, but no call that was sent', async () => {

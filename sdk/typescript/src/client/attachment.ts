@@ -232,10 +232,9 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     }
   }
 
-  /** Requests can go over HTTP if there is no place for them. Pushes would meet the same quota there, so they wait for it. */
+  /** Reports whether a refusal ends the first attempt to attach. */
   #givesUpAt(code: string): boolean {
-    if (code === 'quota_exceeded') return Boolean(this.role().guest)
-    return noPlaceCodes.includes(code) || this.opening !== undefined && code === 'budget_exceeded'
+    return code === 'quota_exceeded' || noPlaceCodes.includes(code) || this.opening !== undefined && code === 'budget_exceeded'
   }
 
   /** A cluster that was restored from a backup has the first half of its id in common with the former cluster. */
