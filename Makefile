@@ -80,7 +80,7 @@ check: build fmt-check vet $(LINT) generate-check test check-web test-sdk race #
 	$(MAKE) jepsen DURATION=40s JEPSEN='--nodes=4 --seed 1'
 
 # Each part also runs alone. A part that fails does not stop the others.
-SOAK = mutants test-long race-others explore sim fuzz-smoke jepsen-long jepsen-cells
+SOAK = mutants test-long test-paths race-others explore sim fuzz-smoke jepsen-long jepsen-cells
 
 .PHONY: soak
 soak: ## what takes too long for every change: mutants, long tests, new seeds; prints how long each part took
@@ -276,7 +276,7 @@ test-backup: build ## scheduled backups to SeaweedFS, a restore from there, and 
 
 .PHONY: mutants
 mutants: sdk ## the tests on the product with one rule taken out at a time: some layer must notice
-	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 3h -run TestCaught -v ./test/mutants
+	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 3h -run 'TestCaught(OnEveryPath)?$$' -v ./test/mutants
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestLedgerMutants -v ./test/explore
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestDemoFindsMutants -v ./internal/lab/demo
 	cd test/jepsen-lite && BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run 'Test(Cell)?Mutants' -v .

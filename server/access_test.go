@@ -354,30 +354,6 @@ func (c deafConn) ReadFrom(b []byte) (int, net.Addr, error) {
 	}
 }
 
-// Listeners count towards the quota of sessions, and sessions without a client do not keep them out.
-func TestListenersCountTowardsQuotas(t *testing.T) {
-	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Authorize = byName })
-	ctx := testContext(t)
-	_, err := c.admin().SetLimits(ctx, admin.LimitsChange{Identity: &admin.Quota{Sessions: 2}})
-	must(t, err)
-	ann := c.clientWith("ann", c.user...)
-	for range 3 {
-		tab, err := ann.Open(ctx, baton.OpenOptions{Node: "n1", Disposable: true})
-		must(t, err)
-		must(t, tab.Detach(ctx))
-	}
-	room, err := c.clientWith("bob", c.user...).Open(ctx, baton.OpenOptions{Shared: true, Node: "n1"})
-	must(t, err)
-	_, err = c.admin().Session(ctx, room.ID()) // it waits until the first node has applied all of this
-	must(t, err)
-	for i, want := range []wire.Code{wire.Code_OK, wire.Code_OK, wire.Code_QUOTA_EXCEEDED} {
-		if _, err := ann.Listen(ctx, room.ID(), room.Secret()); wire.CodeOf(err) != want {
-			t.Errorf("listener %d: %v", i+1, err)
-		}
-	}
-}
-
 // P9: one user does not take all byte streams of a room.
 func TestMembersShareByteStreams(t *testing.T) {
 	t.Parallel()

@@ -46,7 +46,7 @@ var callers = []Mutant{
 	},
 	{
 		Name: "anonymous-share-records", Fault: "all anonymous pages of a session share their idempotency records' limit", Package: "test/paths", Scenario: "many replies", Clients: "HTTP",
-		Edits: []Edit{{"internal/wire/idempotency.go", "		who.Name = \"\" // a retry may come from another address\n", "		who.Name = \"\"\n		share = who.Share()\n"}},
+		Edits: []Edit{{"internal/worker/external.go", "wire.NewKeyedCall(session, c), true\n", "wire.NewKeyedCall(session, c), true\n\t\tr.external.keyed.Share &= 3\n"}},
 	},
 	{
 		Name: "quota-ignores-prefix", Fault: "a back end's open ends a session outside its prefix", Package: "store", Tests: "TestQuotaEndsOnlyWhatItMay",

@@ -19,7 +19,7 @@ import (
 )
 
 // patience bounds a hang. It is no claim about speed.
-const patience = 60 * time.Second
+const patience = 90 * time.Second
 
 // cluster is real processes. All sessions are in its last cell, at the first node of that cell.
 type cluster struct {

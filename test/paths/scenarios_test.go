@@ -294,7 +294,7 @@ func crash(p *path) {
 		must(p, <-results)
 	}
 	p.add(ada, n+6, input{})
-	p.checkCount(p.joinWithSpare(p.name("bob"), id), n+6)
+	p.checkCount(p.driver.dial(p.T, c, login{addr: c.peer.User}).session(id, secretOf(id)), n+6)
 	f.expectUpTo(n + 6)
 	p.together(func() error {
 		return until(p.ctx, "the report has the failover", func() bool {

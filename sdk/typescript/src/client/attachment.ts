@@ -234,7 +234,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
 
   /** Reports whether a refusal ends the first attempt to attach. */
   #givesUpAt(code: string): boolean {
-    return code === 'quota_exceeded' || noPlaceCodes.includes(code) || this.opening !== undefined && code === 'budget_exceeded'
+    return noPlaceCodes.includes(code) || this.opening !== undefined && code === 'budget_exceeded'
   }
 
   /** A cluster that was restored from a backup has the first half of its id in common with the former cluster. */

@@ -49,7 +49,8 @@ export class Page {
       for (let event; (event = await follower.next()) && !signal?.aborted;) yield event
       const { state } = follower
       if (state.is !== 'ended' || signal?.aborted || hasCode(state.error, 'session_closed')) return undefined
-      if (hasCode(state.error, ...noPlaceCodes)) return { after: follower.position }
+      // An event stream would meet the same quota.
+      if (hasCode(state.error, ...noPlaceCodes) && !hasCode(state.error, 'quota_exceeded')) return { after: follower.position }
       throw state.error
     } finally {
       signal?.removeEventListener('abort', stop)
