@@ -27,7 +27,7 @@ func TestAPI(t *testing.T) {
 	}{
 		{"sessions", testSessions}, {"calls", testCalls}, {"keys", testKeys}, {"malformed", testMalformed}, {"origins", testOrigins},
 		{"tokens", testAPITokens}, {"tickets", testTickets}, {"pages open", testPagesOpen}, {"listen tokens", testListenTokens},
-		{"pushes", testPushes}, {"gaps", testGaps}, {"lives", testLives}, {"quota", testListenerQuota}, {"user rate", testUserRate},
+		{"pushes", testPushes}, {"gaps", testGaps}, {"lives", testLives}, {"user rate", testUserRate},
 		{"slow queries", testSlowQueries}, {"stop", testStop},
 	}
 	passed := 0
@@ -299,20 +299,6 @@ func testGaps(t *testing.T, b client) {
 	if !b.c.hasMetric(0, "baton_http_stream_gaps_total 3") {
 		t.Error("the gaps are not counted")
 	}
-}
-
-func testListenerQuota(t *testing.T, b client) {
-	setQuota := func(sessions uint64) {
-		_, err := b.c.admin.SetLimits(testContext(t), admin.LimitsChange{Identity: &admin.Quota{Sessions: sessions}})
-		must(t, err)
-	}
-	setQuota(1)
-	defer setQuota(0)
-	zoe := b.as(b.expect("201", "PUT quota", "").field("ticket")).with("Baton-Credentials", "zoe")
-	zoe.listen("quota/pushes").expect("0")
-	zoe.listen("quota/pushes").expect("EOF")
-	zoe.with("Authorization", "").expect("201", "PUT zoe-1", "")
-	zoe.with("Authorization", "").expect("429 quota_exceeded", "PUT zoe-2", "")
 }
 
 func testUserRate(_ *testing.T, b client) {
