@@ -59,7 +59,7 @@ const tests = {
     await Promise.all(Array.from({ length: 60 }, (_, i) => shop.call(`cart:${100 + i}`, 'add', 'tea')))
     await Promise.all(Array.from({ length: 50 }, () => shop.call('cart:hot', 'add', 'tea')))
     await Promise.all([shop.call('cart:100', 'quote'), shop.call('cart:101', 'redeem', 'expired'), shop.call('cart:stuck', 'export')])
-    await see('#methods tbody tr', /^export/)
+    await see('#methods tbody tr', /^cart:export/)
     await see('#methods', /redeem.*1 \(100 %\)\s+application_error/)
     await see('#hottest tbody tr', /^cart:hot/)
     await see('#events', /cut off\s+\S*export in cart:stuck .*time limit/)
