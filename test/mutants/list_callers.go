@@ -30,7 +30,7 @@ var callers = []Mutant{
 	},
 	{
 		Name: "proxy-hides-pages", Fault: "all pages behind a trusted proxy have its address", Package: "test/paths", Scenario: "anonymous", Clients: "page HTTP",
-		Edits: []Edit{{"internal/node/admission/address.go", "if err != nil || !p.Has(client.Addr()) {", "if true {"}},
+		Edits: []Edit{{"internal/node/admission/address.go", "if err != nil || !p.Has(client.Addr()) {", "if err != nil || true {"}},
 	},
 	{
 		Name: "share-unbounded", Fault: "one caller may have all pending requests of a node", Package: "internal/node/admission", Scenario: "many requests", Clients: "HTTP",
