@@ -22,12 +22,15 @@ const (
 	tallyQuota        = 2*padBytes + wire.SessionBytesFixed
 	// tallyRecent is how many of its last calls a tally remembers.
 	tallyRecent = 24
+	// A slow call takes longer than a batch may, so the calls before it commit without it.
+	slowCallTime = 40 * time.Millisecond
+	burstCalls   = 5
 )
 
 type tallyCall struct {
-	ID     int
-	Pad    bool
-	Pushes int
+	ID        int
+	Pad, Slow bool
+	Pushes    int
 }
 
 type tallyState struct {
@@ -45,6 +48,9 @@ func handleTally(tx *server.Tx, input []byte) ([]byte, error) {
 		if err := json.Unmarshal(stored, &state); err != nil {
 			return nil, err
 		}
+	}
+	if call.Slow {
+		time.Sleep(slowCallTime)
 	}
 	state.Count++
 	state.Recent = append(state.Recent[max(0, len(state.Recent)-tallyRecent):], call.ID)
@@ -102,8 +108,10 @@ func (w *world) loadTallies(a *admin.Client) (ids []string) {
 				break
 			}
 			t.drive(c, 600*time.Millisecond, 0, call)
+			t.driveBursts(c, 40*time.Second, call)
 		}
 		t.drive(w.clients[0], 2*time.Second, 0, t.callFromNode)
+		t.driveBursts(w.clients[0], 8*time.Second, t.callFromNode)
 		ids = append(ids, o.ID)
 	}
 	return ids
@@ -117,18 +125,40 @@ func (t *tally) callFromNode(ctx context.Context, rng *rand.Rand, input []byte) 
 	return node.Call(ctx, t.id, "tally", input)
 }
 
+type tallyCaller func(context.Context, *rand.Rand, []byte) ([]byte, error)
+
 // drive calls the tally until the client stops.
-func (t *tally) drive(c *client, pause time.Duration, pushes int, call func(context.Context, *rand.Rand, []byte) ([]byte, error)) {
+func (t *tally) drive(c *client, pause time.Duration, pushes int, call tallyCaller) {
 	c.run(func(rng *rand.Rand) {
 		for c.pause(rng, pause) {
-			id, floor := t.issue()
-			input, _ := json.Marshal(tallyCall{ID: id, Pad: rng.IntN(2) == 0, Pushes: pushes})
-			ctx, cancel := context.WithTimeout(c.ctx, callTime)
-			reply, err := call(ctx, rng, padded(input, rng))
-			cancel()
-			t.record(id, floor, reply, err)
+			t.callOnce(c, rng, tallyCall{Pad: rng.IntN(2) == 0, Pushes: pushes}, call)
 		}
 	})
+}
+
+// driveBursts is drive for several calls at once, of which some are slow. They go through the same node.
+func (t *tally) driveBursts(c *client, pause time.Duration, call tallyCaller) {
+	c.run(func(rng *rand.Rand) {
+		for c.pause(rng, pause) {
+			var burst sync.WaitGroup
+			seed := rng.Uint64()
+			for range burstCalls {
+				input := tallyCall{Pad: rng.IntN(2) == 0, Slow: rng.IntN(2) == 0}
+				burst.Go(func() { t.callOnce(c, rand.New(rand.NewPCG(seed, 0)), input, call) })
+			}
+			burst.Wait()
+		}
+	})
+}
+
+func (t *tally) callOnce(c *client, rng *rand.Rand, input tallyCall, call tallyCaller) {
+	var floor int
+	input.ID, floor = t.issue()
+	payload, _ := json.Marshal(input)
+	ctx, cancel := context.WithTimeout(c.ctx, callTime)
+	defer cancel()
+	reply, err := call(ctx, rng, padded(payload, rng))
+	t.record(input.ID, floor, reply, err)
 }
 
 // padded makes half of the inputs large enough for the fault late-copies, which then also meets calls between nodes.
