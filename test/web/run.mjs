@@ -10,7 +10,7 @@ import { readFileSync } from 'node:fs'
 import { Cluster } from './cluster.mjs'
 import { launch, Local, Page } from './clients.mjs'
 import { situations } from './situations.mjs'
-import { calling, gap, ms, say, silent, table } from './watch.mjs'
+import { calling, gap, ms, say, served, silent, table } from './watch.mjs'
 
 const short = process.argv[2] === 'short'
 const pauses = [] // of all moves
@@ -20,7 +20,7 @@ const moves = Number(process.env.MOVES ?? (short ? 5 : 50)), kills = Number(proc
 async function move(cluster, c) {
   const gaps = []
   for (let refused = 0; gaps.length < moves;) {
-    const { id, node } = await c.report()
+    const { id, node } = await served(c)
     let moved = true
     const ms = await gap([c], () => cluster.baton('migrate', id, '--to', 'n' + (Number(node[1]) % 3 + 1)).catch(e => {
       // A busy machine may miss the deadline of a move. The session stays where it was.
@@ -39,15 +39,15 @@ async function journey(cluster, c, origin) {
   await calling([c])
   const moved = await move(cluster, c)
   const drained = await gap([c], async () => {
-    const { node } = await c.report()
+    const { node } = await served(c)
     await cluster.baton('drain', node)
     await cluster.baton('undrain', node)
   })
   const restarted = short ? [] : [await gap([c], async () => { for (const n of cluster.nodes) await cluster.restart(n.name, 'SIGTERM') })]
   const killed = [], cutOff = [], nodeAt = port => cluster.nodes.find(n => n.port === port).name
   while (killed.length < kills) {
-    killed.push(await gap([c], async () => cluster.restart((await c.report()).node, 'SIGKILL')))
-    cutOff.push(await gap([c], async () => cluster.restart(nodeAt((await c.report()).port), 'SIGKILL')))
+    killed.push(await gap([c], async () => cluster.restart((await served(c)).node, 'SIGKILL')))
+    cutOff.push(await gap([c], async () => cluster.restart(nodeAt((await served(c)).port), 'SIGKILL')))
   }
   const { last, wrong } = await c.stop()
   if (wrong.length) throw new Error(`${c.name}:\n${wrong.join('\n')}`)

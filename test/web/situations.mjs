@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url'
 import { Cluster } from './cluster.mjs'
 import { launch, Page } from './clients.mjs'
 import { Network } from './network.mjs'
-import { calling, gap, say, sleep, table } from './watch.mjs'
+import { calling, gap, say, served, sleep, table } from './watch.mjs'
 
 const seconds = n => (n / 1000).toFixed(1) + ' s'
 
@@ -36,7 +36,7 @@ export async function situations(browsers, cluster, origin, short) {
   tried('a reload', 'continues with its ticket')
   if (!short) {
     const hidden = await hide(browsers, pages)
-    await without('a hidden tab, whose node is killed', hidden, async () => cluster.restart((await hidden[0].report()).node, 'SIGKILL'))
+    await without('a hidden tab, whose node is killed', hidden, async () => cluster.restart((await served(hidden[0])).node, 'SIGKILL'))
     for (const p of pages) await p.stop()
     await networks(open, without)
     if (browsers.chromium) {
@@ -66,7 +66,7 @@ async function hide(browsers, pages) {
 }
 
 async function stopNode(cluster, pages, isVictim) {
-  const report = await pages[0].report(), node = cluster.nodes.find(n => isVictim(n, report))
+  const report = await served(pages[0]), node = cluster.nodes.find(n => isVictim(n, report))
   node.proc.kill('SIGSTOP')
   await calling(pages)
   node.proc.kill('SIGCONT')

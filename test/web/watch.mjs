@@ -20,6 +20,14 @@ export async function calling(clients) {
   }
 }
 
+/** Returns a client's next report that names its owner and its own node. */
+export async function served(client) {
+  for (; ; await sleep(20)) {
+    const report = await client.report()
+    if (report.node && report.port || report.wrong.length) return report
+  }
+}
+
 /** Does something to clients that call, and returns the longest time in ms that one of them had no reply. */
 export async function gap(clients, act) {
   await Promise.all(clients.map(c => c.report(true)))

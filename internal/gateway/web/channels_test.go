@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"encoding/binary"
-	"errors"
 	"io"
 	"net"
 	"slices"
@@ -180,20 +179,16 @@ func TestChannelsAreBounded(t *testing.T) {
 
 // TestPingsAreBounded: a client that asks for signs of life and reads none loses its connection.
 func TestPingsAreBounded(t *testing.T) {
-	n := startNode(t, nil)
-	p := dialPage(t, n.addr)
-	s, c := p.open()
-	s.send(openFrame())
-	must(t, p.send(recordCredit, c.id, []byte{0x7f, 0, 0, 0}))
-	s.send(requestFrame("flood", nil))
-	<-n.sent // the socket is full
-	pings := slices.Repeat(appendRecord(nil, recordPing, 0, nil), 1000)
-	var err error
-	for err == nil {
-		_, err = p.ws.Write(pings)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	cs := newChannels(&wsStream{conn: &wsConn{ctx: ctx, cancel: cancel}}, func() bool { return true })
+	cs.writeMu.Lock() // as by a write that is blocked
+	cs.flushing = true
+	for range controlBytesMax {
+		cs.handleRecord(recordPing, 0, nil)
 	}
-	if errors.Is(err, context.DeadlineExceeded) {
-		t.Error(err)
+	if ctx.Err() == nil || len(cs.control) > 2*controlBytesMax {
+		t.Errorf("%d bytes wait for the client, and its connection has the error %v", len(cs.control), ctx.Err())
 	}
 }
 
