@@ -27,9 +27,9 @@ type serverConn struct {
 	heartbeat time.Duration
 	// sessionsMax bounds len(sessions), unless the connection is a relay's. Warm streams may exceed it by warmMax.
 	sessionsMax, warmMax int
-	slowed      atomic.Int64 // refusals beyond the rate limit; see throttle.go
-	trusted     atomic.Bool  // see Stream.MarkAuthenticated
-	level       attachLevel
+	slowed               atomic.Int64 // refusals beyond the rate limit; see throttle.go
+	trusted              atomic.Bool  // see Stream.MarkAuthenticated
+	level                attachLevel
 
 	secured atomic.Pointer[security] // set once the handshake is complete
 

@@ -36,7 +36,7 @@ type Stream struct {
 	begun bool
 	// listens is set if the first frame attaches the client as a listener.
 	listens bool
-	meter Meter // nil: none
+	meter   Meter // nil: none
 
 	received atomic.Bool // bytes have arrived since the last heartbeat
 
