@@ -298,6 +298,7 @@ func testAppRefusals(t *testing.T, c *testCluster, s *appSession, connect func()
 // testAppAbsent: without an app, calls wait and alarms are kept, and neither blocks the session.
 func testAppAbsent(t *testing.T, c *testCluster, s *appSession, connect func() *scriptedApp) {
 	a := connect()
+	awaitReports(t, c, "absent", len(c.nodes))
 	done := s.call("add", "")
 	m := a.expect("run")
 	for _, ws := range a.conns {
@@ -518,6 +519,7 @@ func testAppEcho(_ *testing.T, _ *testCluster, s *appSession, connect func() *sc
 // testAppPlaced: an app reaches only the last node. That node gets the new sessions, and the status reports the others.
 func testAppPlaced(t *testing.T, c *testCluster, s *appSession, connect func() *scriptedApp) {
 	a, last := connect(), len(c.nodes)-1
+	awaitReports(t, c, "placed", len(c.nodes))
 	for _, ws := range a.conns[:last] {
 		must(t, ws.CloseNow())
 	}

@@ -102,6 +102,7 @@ func TestBalancerKeepsAFlowWithALostNode(t *testing.T) {
 	cl.nodes[0].crash()
 	writeMany(t, s, "w", 1, nil)
 	wantOnce(t, cl, 1)
+	cl.nodes[1].crash() // else it waits for the end of connections that the client has lost
 }
 
 // behindBalancer is a script whose machine has tried a node in vain, and is attached at a, epoch 5,

@@ -10,27 +10,24 @@ import (
 
 // TestLeaveLetsTasksFinish: a task stays on its node when its session moves, and the node waits for it.
 func TestLeaveLetsTasksFinish(t *testing.T) {
-	scene(t, func(s *stage) {
-		var attempts, results atomic.Int32
-		build := func(mux *server.Mux) {
-			slow := server.Task(mux, "slow", func(t *server.TaskCtx, _ string) (string, error) {
-				attempts.Add(1)
-				select {
-				case <-time.After(20 * time.Second):
-				case <-t.Done():
-				}
-				return "", t.Err()
-			}, func(_ *server.Tx, _ string, err error) error {
-				if err == nil {
-					results.Add(1)
-				}
-				return nil
-			})
-			mux.Handle("startSlow", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, slow.Start(tx, "") })
-		}
-		for _, m := range append(s.followers(), s.leader()) {
-			s.deploy(m, build)
-		}
+	var attempts, results atomic.Int32
+	install := func(_ *world, mux *server.Mux) {
+		slow := server.Task(mux, "slow", func(t *server.TaskCtx, _ string) (string, error) {
+			attempts.Add(1)
+			select {
+			case <-time.After(20 * time.Second):
+			case <-t.Done():
+			}
+			return "", t.Err()
+		}, func(_ *server.Tx, _ string, err error) error {
+			if err == nil {
+				results.Add(1)
+			}
+			return nil
+		})
+		mux.Handle("startSlow", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, slow.Start(tx, "") })
+	}
+	sceneWith(t, 1, grades["whole"], install, func(s *stage) {
 		leaver := s.followers()[0]
 		_, err := s.openAt("s", leaver, time.Hour).Call(s.c.within(patience), "startSlow", nil)
 		must(t, err)
