@@ -20,10 +20,11 @@ type Failover struct {
 	SuspectedAt   time.Time `json:"suspected_at,omitzero"`
 	PromisesOutAt time.Time `json:"promises_out_at,omitzero"`
 	FencedAt      time.Time `json:"fenced_at,omitzero"`
-	// AssignedAt is when the last session with clients had a new owner. Sessions counts these
-	// sessions.
-	AssignedAt time.Time `json:"assigned_at,omitzero"`
-	Sessions   int       `json:"sessions"`
+	// AssignedAt is when the last session in use had a new owner. Sessions counts these
+	// sessions, and OtherSessions the other awake sessions that have got one.
+	AssignedAt    time.Time `json:"assigned_at,omitzero"`
+	Sessions      int       `json:"sessions"`
+	OtherSessions int       `json:"other_sessions"`
 }
 
 // Failovers returns the latest failovers that the present leader handled.

@@ -75,8 +75,8 @@ type FailoverReport struct {
 	Node     string    `json:"node"`
 	At       time.Time `json:"at"` // when the node was lost, as far as the leader knows
 	Why      string    `json:"why"`
-	Sessions int       `json:"sessions"` // with clients
-	// TookUS is the time from At until these sessions had new owners. It includes ElectionUS, the
+	Sessions int       `json:"sessions"` // that were awake
+	// TookUS is the time from At until those in use had new owners. It includes ElectionUS, the
 	// time for which the cluster had no leader.
 	TookUS     int64 `json:"took_us"`
 	ElectionUS int64 `json:"election_us"`

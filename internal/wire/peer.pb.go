@@ -4230,7 +4230,7 @@ type NodeCall struct {
 	Caller      *ExternalCaller        `protobuf:"bytes,6,opt,name=caller,proto3" json:"caller,omitempty"`                         // unset for a request of the node's own application
 	Key         string                 `protobuf:"bytes,7,opt,name=key,proto3" json:"key,omitempty"`                               // the caller's idempotency key, or empty
 	Traceparent string                 `protobuf:"bytes,8,opt,name=traceparent,proto3" json:"traceparent,omitempty"`               // as in Request
-	// first_seq is set if the call has got a new seq after NO_APP. The handler's idempotency key keeps the first.
+	// first_seq is set if the call has got a new seq after NO_APP, or after it was dropped. The handler's idempotency key keeps the first.
 	FirstSeq      uint64 `protobuf:"varint,9,opt,name=first_seq,json=firstSeq,proto3" json:"first_seq,omitempty"`
 	EarlierOwners uint32 `protobuf:"varint,650,opt,name=earlier_owners,json=earlierOwners,proto3" json:"earlier_owners,omitempty"` // the number of earlier epochs of the session to whose owners the call was sent
 	unknownFields protoimpl.UnknownFields

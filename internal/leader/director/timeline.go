@@ -30,10 +30,11 @@ type Failover struct {
 	// Suspected is when the suspicion began, PromisesOut when the fence became
 	// possible, and Fenced when the fence committed.
 	Suspected, PromisesOut, Fenced time.Time
-	// Assigned is when the last session that was in use got its new owner. Sessions
-	// counts the reassigned sessions that were in use.
+	// Assigned is when the last session that was in use got its new owner, or else the first of the others.
 	Assigned time.Time
-	Sessions int
+	// Sessions counts the reassigned sessions that were in use: they had a client or work, or a caller has requested an
+	// owner for them. Others counts the rest. They were awake, so callers that do not attach have used them recently.
+	Sessions, Others int
 }
 
 // timeline remembers the latest failovers. It is kept when the node loses leadership.
@@ -100,18 +101,21 @@ func (t *timeline) recordFence(worker string, incarnation uint64) {
 	t.update(worker, incarnation, func(f *Failover, now time.Time) { f.Fenced = now })
 }
 
-// recordAssignment records a successful reassignment if the session was in use: it had a client or work, or a caller has
-// requested an owner for it.
+// recordAssignment records a successful reassignment. requested is set if a caller waits for it.
 func (t *timeline) recordAssignment(was store.Summary, requested bool, res *wire.Result) {
-	if was.Asleep || was.Attached == 0 && was.DueUS == 0 && !requested || res.GetCode() != wire.Code_OK || res.GetDuplicate() {
+	if was.Asleep || res.GetCode() != wire.Code_OK || res.GetDuplicate() {
 		return
 	}
 	t.update(was.Owner.GetWorker(), was.Owner.GetIncarnation(), func(f *Failover, now time.Time) {
 		if f.Lost.IsZero() { // the worker restarted, or another director fenced it
 			t.setLost(f, now)
 		}
-		f.Assigned = now
-		f.Sessions++
+		if was.Attached > 0 || was.DueUS != 0 || requested {
+			f.Assigned = now
+			f.Sessions++
+		} else if f.Others++; f.Assigned.IsZero() {
+			f.Assigned = now
+		}
 	})
 }
 

@@ -25,13 +25,14 @@ type failoverTracker struct {
 }
 
 // update returns the failovers of list that have reassigned sessions since the former call. The fence
-// of a node without clients, as after a shutdown, is no failover.
+// of a node without sessions, as after a shutdown, is no failover.
 func (t *failoverTracker) update(list []admin.Failover) (changed []failover) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	before := t.sessions
 	t.sessions = map[uint64]int{}
 	for _, f := range list {
+		f.Sessions += f.OtherSessions
 		if t.sessions[f.Incarnation] = f.Sessions; f.Sessions == before[f.Incarnation] {
 			continue
 		}
