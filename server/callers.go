@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -19,6 +20,10 @@ const UserRateDefault = 2 << 20
 // openGate constructs the gate through which all ports admit their callers.
 func (n *Node) openGate(context.Context) error {
 	n.gate = admission.NewGate(admission.Config{UserRate: n.cfg.UserRate, View: n.cluster.FSM().View, Clock: n.cfg.Clock, Wall: n.wall, Log: n.cfg.Log})
+	n.losses = &lossWatch{view: n.cluster.FSM().View, lost: n.gate.RecordLostNode, changed: make(chan struct{}, 1)}
+	n.cluster.FSM().Subscribe(n.losses.observe)
+	n.losses.check()
+	n.spawn(func() { n.losses.run(n.ctx) })
 	return nil
 }
 
@@ -32,13 +37,13 @@ func (n *Node) serveClient(st *rpcnet.Stream, first *wire.ClientFrame, who worke
 	if st.ALPN() == rpcnet.ALPNUser {
 		port = admission.QUIC
 	}
-	caller := n.gate.Admit(admission.Credentials{Port: port, Grant: who.Grant, Session: attach.GetSession()})
+	caller := n.gate.Admit(admission.Credentials{Port: port, Grant: who.Grant, Session: cmp.Or(attach.GetSession(), first.GetOpen().GetSession())})
 	defer caller.Leave()
 	var err error
 	if attach.GetListen() {
 		err = caller.Listen(attach.GetInstance())
 	}
-	if err == nil && caller.HasRate() {
+	if err == nil && (caller.HasRate() || who.Grant.GetIdentity() != "") { // only a user's quota asks which sessions are in use
 		if st.SetMeter(clientMeter{caller}); len(attach.GetToken()) == 0 { // a move waits for its clients
 			err = caller.Await(st.Context(), attachWork(n.cluster.FSM().View, attach))
 		}
@@ -64,15 +69,18 @@ func attachWork(view func(func(*store.Reader)), f *wire.AttachReq) int {
 	return admission.WorkListen
 }
 
-// clientMeter charges a client's frames to its caller's rate. Pushes are free, because other callers cause them.
+// clientMeter charges a client's frames to its caller's rate, and records the use of its session. Pushes are free, because other callers cause them.
 type clientMeter struct{ caller *admission.Caller }
 
 func (m clientMeter) AwaitFrame(ctx context.Context, f *wire.ClientFrame) error {
-	work := admission.WorkQuery
-	if req := f.GetRequest(); f.GetCancel() != nil || req != nil && !req.GetReadOnly() {
+	work, req := admission.WorkQuery, f.GetRequest()
+	if req != nil {
+		m.caller.Use()
+	}
+	if f.GetCancel() != nil || req != nil && !req.GetReadOnly() {
 		work = admission.WorkCall
 	}
-	return m.caller.Await(ctx, work+len(f.GetRequest().GetPayload()))
+	return m.caller.Await(ctx, work+len(req.GetPayload()))
 }
 
 func (m clientMeter) ChargeResponse(bytes int) { m.caller.Charge(admission.WorkOfReading(bytes)) }
@@ -81,6 +89,7 @@ func (m clientMeter) ChargeResponse(bytes int) { m.caller.Charge(admission.WorkO
 var callInUse = peer.Method[[]string, []string]{Name: "node.in-use", ServedBy: peer.AnyNode}
 
 func (n *Node) serveInUse(_ context.Context, sessions []string) ([]string, error) {
+	n.losses.check()
 	return n.gate.InUse(sessions), nil
 }
 

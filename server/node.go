@@ -90,6 +90,7 @@ type Node struct {
 	userPort   net.PacketConn
 	web        webPort
 	gate       *admission.Gate
+	losses     *lossWatch
 	foreign    foreignNodes
 	server     *rpcnet.Server
 	backups    *autobackup.Scheduler // nil without Config.Backups

@@ -24,7 +24,7 @@ func (clientSource) hasWork(s *session) bool {
 	return false
 }
 
-// offer begins with the client whose last write is longest ago, so that clients take turns.
+// offer begins with the caller whose last write is longest ago, and among its clients likewise, so that both take turns.
 func (clientSource) offer(b *batch) {
 	waiting := make([]*queue, 0, 8)
 	for client := range b.act.numbers {
@@ -32,7 +32,9 @@ func (clientSource) offer(b *batch) {
 			waiting = append(waiting, q)
 		}
 	}
-	slices.SortFunc(waiting, func(a, b *queue) int { return cmp.Compare(a.turn, b.turn) })
+	slices.SortFunc(waiting, func(x, y *queue) int {
+		return cmp.Or(cmp.Compare(b.s.callerTurns[x.att.grant.Key()], b.s.callerTurns[y.att.grant.Key()]), cmp.Compare(x.turn, y.turn))
+	})
 	for _, q := range waiting {
 		q.offer(b, b.act.windows[q.att.name].last)
 	}
@@ -58,6 +60,21 @@ func (q *queue) offer(b *batch, prev uint64) {
 			return
 		}
 	}
+}
+
+// callerTurnsMax bounds session.callerTurns. It is above the number of a session's clients.
+const callerTurnsMax = 256
+
+// recordTurn notes that a client's write was answered. s.mu is held.
+func (s *session) recordTurn(q *queue) {
+	s.writesAnswered++
+	if q.turn = s.writesAnswered; s.act == nil || len(s.act.numbers) < 2 {
+		return
+	}
+	if s.callerTurns == nil || len(s.callerTurns) == callerTurnsMax {
+		s.callerTurns = map[wire.CallerKey]uint64{}
+	}
+	s.callerTurns[q.att.grant.Key()] = q.turn
 }
 
 // remove drops an answered write.
@@ -91,8 +108,7 @@ func (q *queue) run(b *batch, r *request) (*wire.Write, error) {
 func (q *queue) finish(b *batch, r *request, res *wire.Result, err error) {
 	s, code := b.s, wire.CodeOf(err)
 	q.remove(r)
-	s.writesAnswered++
-	q.turn = s.writesAnswered
+	s.recordTurn(q)
 	s.reportStreamCommit(r, res, err)
 	switch {
 	case s.queues[q.att.name] != q: // the client was disconnected, and sends the request again

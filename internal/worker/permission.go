@@ -24,9 +24,9 @@ func PermissionOf(g *wire.Grant, opener string) wire.Permission {
 func checkMayCall(g *wire.Grant) error {
 	switch {
 	case g.GetRequested() < wire.Permission_PERMISSION_CALL:
-		return wire.Errorf(wire.Code_PERMISSION_DENIED, "this secret only lets a client listen: use listen instead of resume")
+		return wire.Errorf(wire.Code_PERMISSION_DENIED, "this secret or ticket only lets a client listen and query")
 	case g.GetAllowed() == wire.Permission_PERMISSION_LISTEN:
-		return wire.Errorf(wire.Code_PERMISSION_DENIED, "this user may only listen: use listen instead of open or resume")
+		return wire.Errorf(wire.Code_PERMISSION_DENIED, "this user may only listen and query")
 	}
 	return nil
 }

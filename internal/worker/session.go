@@ -33,13 +33,15 @@ type session struct {
 	running        *batch
 	jointAckQueued bool   // a joint acknowledgement is queued in ops
 	writesAnswered uint64 // counts the clients' writes; see queue.turn
-	turn           int    // the source that was asked last; see takeNextBatch
-	upgrade        upgrade
-	retries        map[lane]*retry
-	wakeup         wakeup
-	calls          []*callList // calls of nodes, in order of arrival
-	inbox          inbox
-	guard          *crashGuard // see guardFor
+	// callerTurns has the latest queue.turn of each user or address, if the session has several members.
+	callerTurns map[wire.CallerKey]uint64
+	turn        int // the source that was asked last; see takeNextBatch
+	upgrade     upgrade
+	retries     map[lane]*retry
+	wakeup      wakeup
+	calls       []*callList // calls of nodes, in order of arrival
+	inbox       inbox
+	guard       *crashGuard // see guardFor
 	// activeUntil is when a session without clients may be deactivated, by the worker's clock.
 	activeUntil time.Duration
 }

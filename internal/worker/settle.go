@@ -166,7 +166,7 @@ func refusalMessage(code wire.Code) string {
 	case wire.Code_TOO_MANY:
 		return fmt.Sprintf("a session has at most %d alarms and tasks", wire.AlarmsMax)
 	case wire.Code_QUOTA_EXCEEDED:
-		return "this user, or this address, has as many sessions or bytes as it may: close sessions or delete keys first"
+		return "the user, its address or the API token has as many sessions or bytes as its quota allows: close sessions or delete keys first"
 	case wire.Code_SESSION_CLOSED:
 		return "the session has ended, and another one has its id"
 	case wire.Code_BAD_SECRET:

@@ -17,6 +17,14 @@ var callers = []Mutant{
 		Edits: []Edit{{"store/state/usage.go", "!s.Disposable || ", ""}},
 	},
 	{
+		Name: "call-is-no-use", Fault: "a quota ends a session that was called a moment ago", Package: "test/paths", Scenario: "quota and calls", Clients: "Go page HTTP",
+		Edits: []Edit{{"internal/node/admission/quota.go", "now >= c.nextUse {", "now < 0 {"}},
+	},
+	{
+		Name: "clients-take-turns-alone", Fault: "each client of a user has a turn of its own", Package: "test/paths", Scenario: "greedy caller", Clients: "Go page",
+		Edits: []Edit{{"internal/worker/client_call.go", "s.callerTurns[q.att.grant.Key()] = q.turn", "_ = q"}},
+	},
+	{
 		Name: "listeners-unbounded", Fault: "a user may have any number of listeners", Package: "test/paths", Scenario: "quota", Clients: "Go page HTTP",
 		Edits: []Edit{{"internal/node/admission/quota.go", "	if !ok {", "	if !ok && false {"}},
 	},

@@ -80,3 +80,13 @@ func (s *goSession) listen(ctx context.Context, deliver func(event)) error {
 		return ctx.Err()
 	}
 }
+
+func (s *goSession) leave(ctx context.Context) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	member := s.member
+	if s.member = nil; member == nil {
+		return nil
+	}
+	return member.Detach(ctx)
+}

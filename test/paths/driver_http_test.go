@@ -138,3 +138,5 @@ func (s httpSession) listen(ctx context.Context, deliver func(event)) error {
 		return io.ErrUnexpectedEOF
 	})
 }
+
+func (httpSession) leave(context.Context) error { return nil }

@@ -130,3 +130,8 @@ func (s pageSession) listen(ctx context.Context, deliver func(event)) error {
 	_, err := s.run(ctx, "listen", pageRequest{"session": s.id}, deliver)
 	return err
 }
+
+func (s pageSession) leave(ctx context.Context) error {
+	_, err := s.run(ctx, "leave", pageRequest{"session": s.id}, nil)
+	return err
+}

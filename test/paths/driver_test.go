@@ -49,6 +49,8 @@ type client interface {
 type session interface {
 	call(ctx context.Context, method string, in input) (output, error)
 	query(ctx context.Context, method string, in input) (output, error)
+	// leave ends the membership, if the client is a member.
+	leave(ctx context.Context) error
 	// listen passes the pushes from now on to deliver, without becoming a member. It returns the reason why they ended.
 	listen(ctx context.Context, deliver func(event)) error
 }

@@ -30,7 +30,8 @@ var scenarios = []scenario{
 	{"revocation", "P7", "A user who only listens is listed. A disconnect ends the listener and refuses the user's calls, although the issuer's clock is ahead.", false, revocation},
 	{"wrong secret", "P7 P8", "A wrong secret and an unknown id are refused, and cost no log entry.", false, wrongSecret},
 	{"quota", "P8 P9", "A user is at the quota of sessions. Only a disposable session that nobody uses gives way; then opens and listeners are refused.", false, quota},
-	{"greedy caller", "P9", "One member sends 60 slow calls. Another member's call does not wait for them all.", false, greedyCaller},
+	{"quota and calls", "P8", "A disposable session that was called a moment ago does not give way, also if its client has left.", false, quotaAndCalls},
+	{"greedy caller", "P9", "One user sends 60 slow calls from 30 clients. Another member's call does not wait for them all.", false, greedyCaller},
 	{"large requests", "P9", "A user who sends large requests is slowed to the user rate. Another user is served.", false, largeRequests},
 	{"anonymous", "P9", "The same for an anonymous page behind a trusted proxy, and another page with another address.", false, anonymous},
 	{"many requests", "P9", "A user sends 300 slow calls at once. The node holds only that user's share of them, and serves another user.", true, manyRequests},
@@ -175,6 +176,15 @@ func quota(p *path) {
 	fourth.expectEnd("quota_exceeded")
 }
 
+func quotaAndCalls(p *path) {
+	p.limitSessions(1)
+	user := p.name("ada")
+	tab := p.join(user, p.prepare(user, baton.OpenOptions{ID: p.id("tab"), Disposable: true}))
+	p.add(tab, 1, input{})
+	must(p, tab.leave(p.ctx))
+	p.checkRefused("an open beyond the quota", p.dial(user).open(p.ctx, p.id("next")), "quota_exceeded")
+}
+
 // flood sends calls at once, and returns their results. They are given up when the scenario ends.
 func (p *path) flood(s session, calls int, in input) <-chan error {
 	results := make(chan error, calls)
@@ -191,12 +201,23 @@ func greedyCaller(p *path) {
 	id := p.room()
 	ada := p.join(p.name("ada"), id)
 	p.add(ada, 1, input{})
-	results := p.flood(p.join(p.name("eve"), id), 60, input{SleepMS: 150})
+	eve, results := p.dial(p.name("eve")), make(chan error, 60)
+	var tabs []session
+	for range cap(results) / 2 {
+		tabs = append(tabs, eve.session(id, secretOf(id)))
+		_, err := tabs[len(tabs)-1].call(p.ctx, "add", input{})
+		must(p, err)
+	}
+	first := 2 + len(tabs)
+	p.add(ada, first, input{}) // so Ada's client is the one that was served last
+	for _, tab := range slices.Repeat(tabs, 2) {
+		go func() { results <- <-p.flood(tab, 1, input{SleepMS: 150}) }()
+	}
 	for range 2 { // the other calls arrive meanwhile
 		must(p, <-results)
 	}
-	if out, err := ada.call(p.ctx, "add", input{}); err != nil || out.N > 30 {
-		p.Fatalf("the other member's call was number %d: %v", out.N, err)
+	if out, err := ada.call(p.ctx, "add", input{}); err != nil || out.N > first+24 {
+		p.Fatalf("the other member's call has waited for %d calls: %v", out.N-first-1, err)
 	}
 }
 

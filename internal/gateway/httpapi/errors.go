@@ -16,7 +16,7 @@ type errorBody struct {
 }
 
 func newErrorBody(e *wire.Error) errorBody {
-	body := errorBody{Code: e.Code.Label(), Message: e.Message, AppCode: e.App(), Retryable: isTemporary(statusOf(e.Code))}
+	body := errorBody{Code: e.Code.Label(), Message: e.Message, AppCode: e.App(), Retryable: isTemporary(e.Code)}
 	if text, ok := strings.CutPrefix(e.Message, body.AppCode+": "); ok && body.AppCode != "" {
 		body.Message = text
 	}
@@ -58,9 +58,11 @@ func statusOf(code wire.Code) int {
 	return http.StatusInternalServerError
 }
 
-// isTemporary reports whether a request that failed with status may succeed when it is repeated.
-func isTemporary(status int) bool {
-	return status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
+// isTemporary reports whether a request that failed with code may succeed when it is repeated. A quota needs a change by
+// its user.
+func isTemporary(code wire.Code) bool {
+	status := statusOf(code)
+	return status == http.StatusTooManyRequests && code != wire.Code_QUOTA_EXCEEDED || status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
 }
 
 // isGone reports whether err means that a session does not exist.

@@ -1,5 +1,7 @@
 package admission
 
+import "time"
+
 // Caller is one request, stream or connection of a caller. Only Await and Charge may run concurrently.
 type Caller struct {
 	Credentials
@@ -9,6 +11,7 @@ type Caller struct {
 	queries  bool     // the caller has a place in limiter.queries
 	held     []holding
 	listener *listener
+	nextUse  time.Duration // before which Use records nothing
 }
 
 // holding is a caller's part of a budget.

@@ -123,9 +123,21 @@ func (c *counts[K]) add(key K, n int) int {
 
 // Use records that the caller has sent a request to its session.
 func (c *Caller) Use() {
-	c.gate.mu.Lock()
-	defer c.gate.mu.Unlock()
-	c.gate.used.add(c.Session, c.gate.cfg.Clock.Now())
+	g := c.gate
+	if now := g.cfg.Clock.Now(); now >= c.nextUse { // a client may send many
+		c.nextUse = now + time.Second
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.used.add(c.Session, now)
+	}
+}
+
+// RecordLostNode makes all sessions count as in use for a while, because another node has stopped, and with it its
+// knowledge of callers.
+func (g *Gate) RecordLostNode() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.used.allUntil = g.cfg.Clock.Now() + usedFor
 }
 
 // InUse returns those of some sessions that have a listener at this node, or have had a listener or a request within the
@@ -147,17 +159,18 @@ const (
 // recentSessions holds the hashes of the sessions that were used in the current period, and in the one before.
 type recentSessions struct {
 	since           time.Duration
+	allUntil        time.Duration // all sessions count as used before that time
 	current, former map[uint64]struct{}
 }
 
 func (r *recentSessions) rotate(now time.Duration) {
 	switch age := now - r.since; {
 	case age >= 2*usedFor || r.current == nil:
-		*r = recentSessions{since: now, current: map[uint64]struct{}{}}
+		r.since, r.current, r.former = now, map[uint64]struct{}{}, nil
 	case age >= usedFor:
-		*r = recentSessions{r.since + usedFor, map[uint64]struct{}{}, r.current}
+		r.since, r.current, r.former = r.since+usedFor, map[uint64]struct{}{}, r.current
 	case len(r.current) >= usedMax:
-		*r = recentSessions{now, map[uint64]struct{}{}, r.current}
+		r.since, r.current, r.former = now, map[uint64]struct{}{}, r.current
 	}
 }
 
@@ -171,5 +184,5 @@ func (r *recentSessions) has(session string, now time.Duration) bool {
 	hash := xxhash.Sum64String(session)
 	_, current := r.current[hash]
 	_, former := r.former[hash]
-	return current || former
+	return current || former || now < r.allUntil
 }

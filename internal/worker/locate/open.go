@@ -1,6 +1,7 @@
 package locate
 
 import (
+	"bytes"
 	"context"
 	"crypto/subtle"
 	"time"
@@ -46,6 +47,9 @@ func (r *Router) ServeOpen(ctx context.Context, o *wire.OpenSession) (*wire.Resu
 
 // openHere commits an Open in this cell, and returns when messages from other cells can reach the session (C11).
 func (r *Router) openHere(ctx context.Context, o *wire.OpenSession, forwarded bool) (*wire.Result, error) {
+	if r.cfg.Leader != nil && r.isRevoked(o) && r.CatchUpPassively(ctx) == nil && r.isRevoked(o) { // the refusal costs no log entry
+		return &wire.Result{Code: wire.Code_REVOKED}, nil
+	}
 	res, err := r.proposeOpen(ctx, o, forwarded)
 	if idle := res.GetIdle(); len(idle) > 0 {
 		res, err = r.openInPlaceOf(ctx, o, idle, forwarded)
@@ -54,6 +58,19 @@ func (r *Router) openHere(ctx context.Context, o *wire.OpenSession, forwarded bo
 		r.cfg.Cells.AwaitAnnounced(ctx, version)
 	}
 	return res, err
+}
+
+// isRevoked reports whether the local state machine would refuse an Open for its credentials. It is false if an
+// earlier copy has opened the session.
+func (r *Router) isRevoked(o *wire.OpenSession) (revoked bool) {
+	r.cfg.View(func(st *store.Reader) {
+		revoked = st.Revoked(o.GetSession(), o.GetIdentity(), o.GetIssuedUs())
+		if revoked {
+			s := st.Header(o.GetSession())
+			revoked = s == nil && st.MissingSessionCode(o.GetSession()) != wire.Code_OTHER_CELL || s != nil && !bytes.Equal(s.Nonce, o.GetNonce())
+		}
+	})
+	return revoked
 }
 
 // openInPlaceOf proposes an Open again that needs the room of idle sessions, and lets it end those that nobody uses.

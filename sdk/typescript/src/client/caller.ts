@@ -223,6 +223,7 @@ export class Caller extends Attachment {
     this.#stopRetry?.()
     this.#left.wake()
     for (const settle of this.#attachWaiters) settle(error)
-    for (const call of [...this.#sent.values(), ...this.#queue]) call.reject(error)
+    const unknown = error instanceof BatonError ? new BatonError(error.code, `${error.message}; the call has taken effect once or never`) : error
+    for (const call of [...this.#sent.values(), ...this.#queue]) call.reject(call.writes && call.attempt > 0 ? unknown : error)
   }
 }
