@@ -18,7 +18,7 @@ var callers = []Mutant{
 	},
 	{
 		Name: "call-is-no-use", Fault: "a quota ends a session that was called a moment ago", Package: "test/paths", Scenario: "quota and calls", Clients: "Go page HTTP",
-		Edits: []Edit{{"internal/node/admission/quota.go", "now >= c.nextUse {", "now < 0 {"}},
+		Edits: []Edit{{"internal/node/admission/quota.go", "now >= c.nextUse {", "false {"}},
 	},
 	{
 		Name: "clients-take-turns-alone", Fault: "each client of a user has a turn of its own", Package: "test/paths", Scenario: "greedy caller", Clients: "Go page",

@@ -7,6 +7,7 @@ package admission
 import (
 	"log/slog"
 	"maps"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -60,7 +61,9 @@ type Gate struct {
 }
 
 // NewGate returns a Gate without callers.
-func NewGate(cfg Config) *Gate { return &Gate{cfg: cfg, accounts: map[wire.CallerKey]*account{}} }
+func NewGate(cfg Config) *Gate {
+	return &Gate{cfg: cfg, accounts: map[wire.CallerKey]*account{}, used: recentSessions{allUntil: math.MinInt64}}
+}
 
 // Credentials describe a caller whose credentials a port has accepted. Either Token or Grant is set.
 type Credentials struct {
@@ -83,7 +86,7 @@ func (c *Credentials) Key() wire.CallerKey {
 
 // Admit returns the Caller for one request, stream or connection. The port must call Leave when that has ended.
 func (g *Gate) Admit(who Credentials) *Caller {
-	c, key, now := &Caller{Credentials: who, gate: g}, who.Key(), g.cfg.Clock.Now()
+	c, key, now := &Caller{Credentials: who, gate: g, nextUse: math.MinInt64}, who.Key(), g.cfg.Clock.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if c.account = g.accounts[key]; c.account == nil {
