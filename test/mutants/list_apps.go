@@ -41,8 +41,16 @@ var apps = []Mutant{
 		Edits: []Edit{{"internal/worker/app/run.go", "err == handler.ErrTimeLimit && !x.conn.wasResponsive(silences):", "false:"}},
 	},
 	{
+		Name: "app-link-blames-request", Fault: "a request fails because the link to its app keeps breaking", Package: "internal/worker/app", Tests: "TestOnlyLostProcessesCount",
+		Edits: []Edit{{"internal/worker/app/process.go", "return x.nextHello", "return nil"}},
+	},
+	{
+		Name: "app-silence-keeps-sessions", Fault: "sessions stay on a node whose app is silent", Package: "internal/worker/app", Tests: "TestSilentAppIsNotReported",
+		Edits: []Edit{{"internal/worker/app/report.go", " && !c.pulse.isSilent()", ""}},
+	},
+	{
 		Name: "app-loss-costs-attempt", Fault: "a task loses an attempt with its app", Package: "server", Tests: "TestApps/task",
-		Edits: []Edit{{"internal/worker/app/losses.go", "Excused: l.GetExcused() + 1", "Excused: 0"}},
+		Edits: []Edit{{"internal/worker/app/losses.go", "+ 1, Excused: l.GetExcused() + 1", "+ 1, Excused: 0"}},
 	},
 	{
 		Name: "close-without-owner-ignores-lease", Fault: "a session is closed behind its owner, which still answers queries", Package: "store", Tests: "TestSessionWithoutOwnerIsClosed",

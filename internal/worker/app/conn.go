@@ -36,6 +36,8 @@ type conn struct {
 	prefix    string // of the sessions that the token covers
 	types     manifest
 	serves    []string // prefixes of session ids
+	processID string
+	process   *process
 	since     time.Time
 	seed      uint64 // of the rendezvous hash
 	log       *slog.Logger
@@ -56,8 +58,9 @@ type exchange struct {
 	conn *conn
 	id   uint64
 	// in has room for an output or a read that has no response yet, and the result.
-	in      chan *message
-	started atomic.Bool // the app has sent "started"
+	in        chan *message
+	started   atomic.Bool     // the app has sent "started"
+	nextHello <-chan struct{} // closed if the app's process connects again after the exchange began
 }
 
 // begin sends a request. It returns nil if the app has left or is lost, and otherwise an exchange that the
@@ -69,7 +72,7 @@ func (c *conn) begin(ctx context.Context, r *request) (*exchange, error) {
 		return nil, nil
 	}
 	c.lastID++
-	x := &exchange{conn: c, id: c.lastID, in: make(chan *message, 2)}
+	x := &exchange{conn: c, id: c.lastID, in: make(chan *message, 2), nextHello: c.process.nextHello()}
 	c.pending[x.id] = x
 	c.mu.Unlock()
 	r.ID = x.id
@@ -218,6 +221,7 @@ func (c *conn) readHello() error {
 	if c.serves = c.types.prefixesWithin(c.prefix); len(c.serves) == 0 {
 		return wire.Errorf(wire.Code_PERMISSION_DENIED, "the token covers only ids with the prefix %q, and the app serves no such session type", c.prefix)
 	}
+	c.processID = wire.Clip(hello.Process, labelBytesMax)
 	c.log = c.log.With("app", wire.Clip(hello.Name, labelBytesMax), "version", wire.Clip(hello.Version, labelBytesMax))
 	return c.handleMessages(messages[1:])
 }

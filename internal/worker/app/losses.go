@@ -25,6 +25,10 @@ const (
 	// staggerFrom is the number of losses from which retries are staggered. One loss is most likely an ordinary crash.
 	staggerFrom = 2
 	staggerMax  = 10 * time.Minute
+	// The report of a loss waits for the app's process to connect again: for returnWithin, or for isolatedReturnWithin if the
+	// loss would cost attempts.
+	returnWithin         = time.Second
+	isolatedReturnWithin = 5 * time.Second
 	// Two durations are alike if they differ by less than alikeWithin and 1/alikePart of one.
 	alikeWithin = 150 * time.Millisecond
 	alikePart   = 50
@@ -53,6 +57,20 @@ func (l taskLosses) add(ran time.Duration) taskLosses {
 		next.Alike = l.GetAlike() + 1
 	}
 	return taskLosses{next, l.task}
+}
+
+// addBrokenLink returns the losses after an attempt was lost whose app has lived on. That attempt is excused, and is no
+// reason for suspicion.
+func (l taskLosses) addBrokenLink() taskLosses {
+	return taskLosses{&wire.TaskLosses{Count: l.GetCount(), Excused: l.GetExcused() + 1, RanUs: l.GetRanUs(), Alike: l.GetAlike()}, l.task}
+}
+
+// patience returns how long the next loss may take to turn out as a broken link.
+func (l taskLosses) patience() time.Duration {
+	if l.needIsolation() {
+		return isolatedReturnWithin
+	}
+	return returnWithin
 }
 
 // stagger returns how long the next attempt waits after the last loss, and after its app has connected. It is 0 if the

@@ -118,6 +118,7 @@ type message struct {
 
 	Name    string          `json:"name"`
 	Version string          `json:"version"`
+	Process string          `json:"process"`
 	Types   json.RawMessage `json:"types"`
 
 	Value  json.RawMessage `json:"value"`

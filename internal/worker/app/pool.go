@@ -70,13 +70,14 @@ type Pool struct {
 
 	ok, failed, missed, lost, crashed, postponed atomic.Uint64
 
-	mu    sync.Mutex
-	conns []*conn // replaced, never modified
+	mu        sync.Mutex
+	conns     []*conn // replaced, never modified
+	processes processes
 }
 
 // NewPool returns a Pool without apps.
 func NewPool(cfg Config) *Pool {
-	p := &Pool{cfg: cfg, changed: make(chan struct{}, 1)}
+	p := &Pool{cfg: cfg, changed: make(chan struct{}, 1), processes: processes{}}
 	p.places.Limits = admission.Limits{Token: admission.Usage{Count: ConnsMax}, All: admission.Usage{Count: ConnsMax}}
 	p.ctx, p.cancel = context.WithCancelCause(context.Background())
 	return p
@@ -191,6 +192,7 @@ func (p *Pool) serve(c *conn) {
 	if c.leaving.Load() || p.ctx.Err() != nil {
 		c.log.Info("an app has left")
 	} else {
+		c.process.noteBreak()
 		c.log.Warn("an app was lost", "err", context.Cause(c.ctx))
 	}
 }
@@ -204,6 +206,7 @@ func (p *Pool) add(c *conn) error {
 	if len(ofToken) > tokenPrefixesMax || len(prefixesOf(conns, func(*conn) bool { return true })) > wire.AppPrefixesMax {
 		return wire.Errorf(wire.Code_TOO_MANY, "the apps of one token serve at most %d session types, and all apps %d", tokenPrefixesMax, wire.AppPrefixesMax)
 	}
+	c.process = p.processes.greet(c, p.conns)
 	p.conns = conns
 	p.noteChange()
 	return nil

@@ -77,6 +77,12 @@ func newTestPool(t *testing.T) *testPool {
 // blocked event loop. If handle returns true, the app responds.
 func (p *testPool) connect(handle func() bool) *websocket.Conn {
 	p.t.Helper()
+	return p.connectProcess("", handle)
+}
+
+// connectProcess is connect for an app that sends the id of its process.
+func (p *testPool) connectProcess(id string, handle func() bool) *websocket.Conn {
+	p.t.Helper()
 	ctx := p.t.Context()
 	ws, _, err := websocket.Dial(ctx, "ws://node"+Path, &websocket.DialOptions{
 		Subprotocols: []string{Subprotocol}, HTTPHeader: http.Header{"Authorization": {"Bearer secret"}},
@@ -92,7 +98,7 @@ func (p *testPool) connect(handle func() bool) *websocket.Conn {
 	write := func(format string, args ...any) {
 		_ = ws.Write(ctx, websocket.MessageText, fmt.Appendf(nil, "["+format+"]", args...))
 	}
-	write(`{"type":"hello","types":{"cart":{"queries":{"get":{}}}}}`)
+	write(`{"type":"hello","process":%q,"types":{"cart":{"queries":{"get":{}},"tasks":{"pay":{}}}}}`, id)
 	go func() {
 		defer ws.CloseNow()
 		for {
@@ -101,7 +107,7 @@ func (p *testPool) connect(handle func() bool) *websocket.Conn {
 				return
 			}
 			for _, m := range messages {
-				if m.Type == "run" && m.Isolate {
+				if m.Isolate {
 					write(`{"type":"started","id":%d}`, m.ID)
 				}
 				if m.Type == "run" && handle() {
@@ -213,23 +219,37 @@ func TestSlowRunIsNotRepeated(t *testing.T) {
 	})
 }
 
+func (p *testPool) wantReported(prefixes ...string) {
+	p.t.Helper()
+	time.Sleep(2 * reportEvery)
+	p.log.View(func(st *store.Reader) {
+		if got := st.Worker("n1").GetApps(); !slices.Equal(got, prefixes) {
+			p.t.Errorf("the log has the apps %q, want %q", got, prefixes)
+		}
+	})
+}
+
+func TestSilentAppIsNotReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, resume := newTestPool(t), make(chan bool)
+		p.connect(func() bool { return <-resume })
+		p.wantReported("cart:")
+		go func() { _ = p.query() }()
+		time.Sleep(2 * pingEvery)
+		p.wantReported()
+		resume <- true
+		p.wantReported("cart:")
+	})
+}
+
 func TestAppsAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestPool(t)
-		want := func(prefixes ...string) {
-			t.Helper()
-			time.Sleep(2 * reportEvery)
-			p.log.View(func(st *store.Reader) {
-				if got := st.Worker("n1").GetApps(); !slices.Equal(got, prefixes) {
-					t.Errorf("the log has the apps %q, want %q", got, prefixes)
-				}
-			})
-		}
 		ws := p.connect(nil)
-		want("cart:")
+		p.wantReported("cart:")
 		if err := ws.Write(t.Context(), websocket.MessageText, []byte(`[{"type":"leaving"}]`)); err != nil {
 			t.Fatal(err)
 		}
-		want()
+		p.wantReported()
 	})
 }

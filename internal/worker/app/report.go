@@ -26,6 +26,12 @@ func prefixesOf(conns []*conn, selects func(*conn) bool) (prefixes []string) {
 	return wire.ReducePrefixes(prefixes)
 }
 
+// isDependable reports whether sessions should be on this node for the sake of c's app. An app that is blocked is silent at
+// all nodes, so that its sessions have no better place, and stay.
+func (c *conn) isDependable() bool {
+	return !c.leaving.Load() && !c.pulse.isSilent() && c.process.hasSteadyLink()
+}
+
 func (p *Pool) noteChange() {
 	select {
 	case p.changed <- struct{}{}:
@@ -33,8 +39,8 @@ func (p *Pool) noteChange() {
 	}
 }
 
-// Report keeps the log informed of the sessions for which this node has an app, until ctx ends. self returns the
-// worker's present incarnation.
+// Report keeps the log informed of the sessions for which this node has a dependable app, until ctx ends. self returns
+// the worker's present incarnation.
 func (p *Pool) Report(ctx context.Context, self func() *wire.Owner, propose func(context.Context, ...*wire.Command) ([]*wire.Result, error)) {
 	for changed := p.changed; ; {
 		select {
@@ -43,7 +49,7 @@ func (p *Pool) Report(ctx context.Context, self func() *wire.Owner, propose func
 		case <-ctx.Done():
 			return
 		}
-		report, isCurrent := &wire.ReportApps{Owner: self(), Prefixes: prefixesOf(p.connections(), func(c *conn) bool { return !c.leaving.Load() })}, false
+		report, isCurrent := &wire.ReportApps{Owner: self(), Prefixes: prefixesOf(p.connections(), (*conn).isDependable)}, false
 		p.cfg.View(func(st *store.Reader) {
 			isCurrent = !st.IsValidOwner(report.Owner) || slices.Equal(st.Worker(report.Owner.GetWorker()).GetApps(), report.Prefixes)
 		})

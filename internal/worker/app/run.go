@@ -149,7 +149,7 @@ func (r *run) judgeFailure(x *exchange, silences uint32, err error) error {
 		return err
 	}
 	if r.pool.lost.Add(1); mayHaveBegun {
-		r.pool.suspects.addLoss(r.req.Request)
+		r.pool.suspects.addLoss(r.req.Request, x.pardon())
 	}
 	return err
 }

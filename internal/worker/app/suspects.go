@@ -1,6 +1,9 @@
 package app
 
-import "sync"
+import (
+	"slices"
+	"sync"
+)
 
 const (
 	// isolateAfter is the number of lost apps after which a request runs in isolation, and lossesMax the
@@ -16,28 +19,35 @@ const (
 // time in which no app is connected, but not a move of the session.
 type suspects struct {
 	mu     sync.Mutex
-	losses map[string]int
+	losses map[string][]pardon // one for each loss
 }
 
+// count returns the number of losses that have not been pardoned.
 func (s *suspects) count(request string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.losses[request]
+	losses := slices.DeleteFunc(s.losses[request], pardon.isGranted)
+	if len(losses) == 0 {
+		delete(s.losses, request)
+	} else {
+		s.losses[request] = losses
+	}
+	return len(losses)
 }
 
-func (s *suspects) addLoss(request string) {
+func (s *suspects) addLoss(request string, p pardon) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.losses == nil {
-		s.losses = map[string]int{}
+		s.losses = map[string][]pardon{}
 	}
-	if len(s.losses) >= suspectsMax && s.losses[request] == 0 {
+	if len(s.losses) >= suspectsMax && s.losses[request] == nil {
 		for other := range s.losses { // a random entry
 			delete(s.losses, other)
 			break
 		}
 	}
-	s.losses[request]++
+	s.losses[request] = append(s.losses[request], p)
 }
 
 func (s *suspects) forget(request string) {

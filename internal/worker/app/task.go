@@ -52,6 +52,9 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 	case isLost:
 		p.lost.Add(1)
 		next := losses.add(time.Since(began))
+		if x.pardon().await(a, losses.patience()) {
+			next = losses.addBrokenLink()
+		}
 		return nil, task.LostError{Err: wire.Errorf(wire.Code_TASK_LOST, "the app that ran attempt %d was lost", a.Number), Losses: next.TaskLosses, After: next.stagger()}
 	}
 	return p.countResult(result, err)

@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto'
 import { basename } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { StateCache } from './cache.js'
@@ -87,6 +88,7 @@ function encodeHello(types: ReadonlyMap<string, SessionType>, options: ServeOpti
     type: 'hello',
     name: options.name ?? basename(process.cwd()),
     version: options.version ?? '',
+    process: randomUUID(),
     types: describe(types, (type, name) => {
       checkName('session type', name)
       if (!(type instanceof SessionType)) throw new TypeError(`"${name}" is not a result of defineSession: write serve({ cart })`)

@@ -15,7 +15,11 @@ for (const { name, messages } of vectors) {
     if (!greets) await peer.greet()
     for (const { from, message } of messages) {
       if (message.type === 'leaving') (await started).close()
-      if (from === 'app') assert.deepEqual(await peer.receive(), message)
+      if (message.type === 'hello') {
+        const hello = await peer.receive()
+        assert.match(hello.process, /^[0-9a-f-]{36}$/)
+        assert.deepEqual({ ...hello, process: message.process }, message)
+      } else if (from === 'app') assert.deepEqual(await peer.receive(), message)
       else peer.send(message.type === 'nodes' ? { ...message, nodes: [{ name: message.self, url: node.url }] } : message)
       if (message.type === 'drained' || message.type === 'error') await peer.closed
     }
