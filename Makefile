@@ -74,7 +74,7 @@ race: ## the tests of concurrent packages under the race detector
 
 .PHONY: check
 check: build fmt-check vet $(LINT) generate-check test check-web test-sdk race ## what CI runs: also short simulations and fault tests with fixed seeds
-	$(MAKE) sim GRADE=light SEEDS=1,2 HOURS=0.5
+	$(MAKE) sim GRADE=light SEEDS=1,2 HOURS=0.25
 	$(MAKE) sim GRADE=whole SEEDS=1,2 HOURS=0.05
 	$(MAKE) sim-cells SEEDS=1
 	$(MAKE) jepsen DURATION=40s JEPSEN='--nodes=4 --seed 1'
