@@ -1,6 +1,7 @@
 package rpcnet
 
 import (
+	"cmp"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -63,7 +64,7 @@ func decodeClientFrame(b []byte) (*wire.ClientFrame, error) {
 	case *wire.ClientFrame_Cancel:
 		return f, orNil(checkSeq(k.Cancel.GetSeq(), k.Cancel.GetPrev(), k.Cancel.GetAck()))
 	case *wire.ClientFrame_PushAck, *wire.ClientFrame_Close, *wire.ClientFrame_Detach, *wire.ClientFrame_Confirm,
-		*wire.ClientFrame_StreamAck, *wire.ClientFrame_StreamCancel:
+		*wire.ClientFrame_StreamAck, *wire.ClientFrame_StreamCancel, *wire.ClientFrame_Signal, *wire.ClientFrame_SignalsWanted:
 		return f, nil
 	case *wire.ClientFrame_StreamData:
 		return f, orNil(checkStreamData(k.StreamData))
@@ -109,7 +110,7 @@ func checkOpen(o *wire.OpenReq) *wire.Error {
 	case len(o.GetNonce()) != wire.IDBytes:
 		return badRequest("a nonce must have %d bytes, got %d", wire.IDBytes, len(o.GetNonce()))
 	}
-	return checkCredentials(o.GetCredentials())
+	return cmp.Or(checkTab(o.GetTab()), checkCredentials(o.GetCredentials()))
 }
 
 func checkAttach(a *wire.AttachReq) *wire.Error {
@@ -128,7 +129,14 @@ func checkAttach(a *wire.AttachReq) *wire.Error {
 	case len(a.GetRelayTo()) > nodeTextBytesMax:
 		return badRequest("a node id has at most %d bytes", nodeTextBytesMax)
 	}
-	return checkCredentials(a.GetCredentials())
+	return cmp.Or(checkTab(a.GetTab()), checkCredentials(a.GetCredentials()))
+}
+
+func checkTab(secret []byte) *wire.Error {
+	if len(secret) != 0 && len(secret) != wire.IDBytes {
+		return badRequest("the secret of a tab must have %d bytes, got %d", wire.IDBytes, len(secret))
+	}
+	return nil
 }
 
 func checkCredentials(b []byte) *wire.Error {

@@ -94,6 +94,8 @@ type ClientFrame struct {
 	//	*ClientFrame_StreamData
 	//	*ClientFrame_StreamAck
 	//	*ClientFrame_StreamCancel
+	//	*ClientFrame_Signal
+	//	*ClientFrame_SignalsWanted
 	Kind          isClientFrame_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -248,6 +250,24 @@ func (x *ClientFrame) GetStreamCancel() *StreamCancel {
 	return nil
 }
 
+func (x *ClientFrame) GetSignal() *Signal {
+	if x != nil {
+		if x, ok := x.Kind.(*ClientFrame_Signal); ok {
+			return x.Signal
+		}
+	}
+	return nil
+}
+
+func (x *ClientFrame) GetSignalsWanted() *SignalsWanted {
+	if x != nil {
+		if x, ok := x.Kind.(*ClientFrame_SignalsWanted); ok {
+			return x.SignalsWanted
+		}
+	}
+	return nil
+}
+
 type isClientFrame_Kind interface {
 	isClientFrame_Kind()
 }
@@ -304,6 +324,14 @@ type ClientFrame_StreamCancel struct {
 	StreamCancel *StreamCancel `protobuf:"bytes,23,opt,name=stream_cancel,json=streamCancel,proto3,oneof"` // last frame of a byte stream
 }
 
+type ClientFrame_Signal struct {
+	Signal *Signal `protobuf:"bytes,14,opt,name=signal,proto3,oneof"`
+}
+
+type ClientFrame_SignalsWanted struct {
+	SignalsWanted *SignalsWanted `protobuf:"bytes,15,opt,name=signals_wanted,json=signalsWanted,proto3,oneof"`
+}
+
 func (*ClientFrame_Hello) isClientFrame_Kind() {}
 
 func (*ClientFrame_Open) isClientFrame_Kind() {}
@@ -330,6 +358,10 @@ func (*ClientFrame_StreamAck) isClientFrame_Kind() {}
 
 func (*ClientFrame_StreamCancel) isClientFrame_Kind() {}
 
+func (*ClientFrame_Signal) isClientFrame_Kind() {}
+
+func (*ClientFrame_SignalsWanted) isClientFrame_Kind() {}
+
 type ServerFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Kind:
@@ -352,6 +384,7 @@ type ServerFrame struct {
 	//	*ServerFrame_Standing
 	//	*ServerFrame_Successor
 	//	*ServerFrame_StreamCommit
+	//	*ServerFrame_Signals
 	Kind          isServerFrame_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -551,6 +584,15 @@ func (x *ServerFrame) GetStreamCommit() *StreamCommit {
 	return nil
 }
 
+func (x *ServerFrame) GetSignals() *Signals {
+	if x != nil {
+		if x, ok := x.Kind.(*ServerFrame_Signals); ok {
+			return x.Signals
+		}
+	}
+	return nil
+}
+
 type isServerFrame_Kind interface {
 	isServerFrame_Kind()
 }
@@ -627,6 +669,10 @@ type ServerFrame_StreamCommit struct {
 	StreamCommit *StreamCommit `protobuf:"bytes,23,opt,name=stream_commit,json=streamCommit,proto3,oneof"`
 }
 
+type ServerFrame_Signals struct {
+	Signals *Signals `protobuf:"bytes,15,opt,name=signals,proto3,oneof"`
+}
+
 func (*ServerFrame_Hello) isServerFrame_Kind() {}
 
 func (*ServerFrame_Attached) isServerFrame_Kind() {}
@@ -662,6 +708,8 @@ func (*ServerFrame_Standing) isServerFrame_Kind() {}
 func (*ServerFrame_Successor) isServerFrame_Kind() {}
 
 func (*ServerFrame_StreamCommit) isServerFrame_Kind() {}
+
+func (*ServerFrame_Signals) isServerFrame_Kind() {}
 
 type Hello struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -855,8 +903,9 @@ type OpenReq struct {
 	// Token.
 	Credentials []byte `protobuf:"bytes,60,opt,name=credentials,proto3" json:"credentials,omitempty"`
 	// nearby requests Bye.other_session if the id is in another cell than the node. Only a first attempt may set it.
-	Nearby        bool `protobuf:"varint,520,opt,name=nearby,proto3" json:"nearby,omitempty"`
-	Guest         bool `protobuf:"varint,526,opt,name=guest,proto3" json:"guest,omitempty"` // as in AttachReq
+	Nearby        bool   `protobuf:"varint,520,opt,name=nearby,proto3" json:"nearby,omitempty"`
+	Guest         bool   `protobuf:"varint,526,opt,name=guest,proto3" json:"guest,omitempty"` // as in AttachReq
+	Tab           []byte `protobuf:"bytes,540,opt,name=tab,proto3" json:"tab,omitempty"`      // as in AttachReq
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -977,6 +1026,13 @@ func (x *OpenReq) GetGuest() bool {
 	return false
 }
 
+func (x *OpenReq) GetTab() []byte {
+	if x != nil {
+		return x.Tab
+	}
+	return nil
+}
+
 // AttachReq attaches a client instance using the session's secret. During a move, an
 // AttachReq with the migration's token opens a warm stream to the target.
 type AttachReq struct {
@@ -1002,6 +1058,9 @@ type AttachReq struct {
 	// guest makes the stream carry only requests, and no pushes; the client reads those as a listener. A guest
 	// displaces no client and is not displaced, and the outbox does not wait for it. Pages are guests.
 	Guest bool `protobuf:"varint,136,opt,name=guest,proto3" json:"guest,omitempty"`
+	// tab is a secret of 16 random bytes that all streams of one client handle share. Empty stands for instance.
+	// Handlers and other clients see only its TabID.
+	Tab []byte `protobuf:"bytes,150,opt,name=tab,proto3" json:"tab,omitempty"`
 	// standby delays the attachment until the session's owner is lost and this node has
 	// become the owner. Until then the stream is idle.
 	Standby bool `protobuf:"varint,15,opt,name=standby,proto3" json:"standby,omitempty"`
@@ -1140,6 +1199,13 @@ func (x *AttachReq) GetGuest() bool {
 		return x.Guest
 	}
 	return false
+}
+
+func (x *AttachReq) GetTab() []byte {
+	if x != nil {
+		return x.Tab
+	}
+	return nil
 }
 
 func (x *AttachReq) GetStandby() bool {
@@ -1694,6 +1760,7 @@ type Attached struct {
 	Recovery   uint32     `protobuf:"varint,24,opt,name=recovery,proto3" json:"recovery,omitempty"`                                   // changes when the session goes back to an older state; never 0
 	// last_push is the position before push_next, as the HTTP API writes it: the seq, a hyphen and the session's life.
 	LastPush      string `protobuf:"bytes,30,opt,name=last_push,json=lastPush,proto3" json:"last_push,omitempty"`
+	Tab           string `protobuf:"bytes,41,opt,name=tab,proto3" json:"tab,omitempty"` // the client's TabID
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1852,6 +1919,13 @@ func (x *Attached) GetRecovery() uint32 {
 func (x *Attached) GetLastPush() string {
 	if x != nil {
 		return x.LastPush
+	}
+	return ""
+}
+
+func (x *Attached) GetTab() string {
+	if x != nil {
+		return x.Tab
 	}
 	return ""
 }
@@ -2904,11 +2978,197 @@ func (x *Successor) GetSpreadUs() uint64 {
 	return 0
 }
 
+// Signal is a value that skips the log, and may be dropped; or, without a name, the presence of a tab.
+type Signal struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Name    string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Payload []byte                 `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"` // an empty presence ends the tab's presence
+	// The node sets the following fields. tab and identity are the sender's, and empty if a handler has sent the signal.
+	Tab      string `protobuf:"bytes,3,opt,name=tab,proto3" json:"tab,omitempty"`
+	Identity string `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`
+	// If code is set, the node has refused the client's own signal of this name.
+	Code          Code   `protobuf:"varint,5,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"`
+	Message       string `protobuf:"bytes,6,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Signal) Reset() {
+	*x = Signal{}
+	mi := &file_wire_client_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Signal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Signal) ProtoMessage() {}
+
+func (x *Signal) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_client_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Signal) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Signal) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
+func (x *Signal) GetTab() string {
+	if x != nil {
+		return x.Tab
+	}
+	return ""
+}
+
+func (x *Signal) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
+}
+
+func (x *Signal) GetCode() Code {
+	if x != nil {
+		return x.Code
+	}
+	return Code_OK
+}
+
+func (x *Signal) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+// SignalsWanted makes the owner send Signals on this stream. The client sends it again for each mark.
+type SignalsWanted struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Mark          uint64                 `protobuf:"varint,1,opt,name=mark,proto3" json:"mark,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignalsWanted) Reset() {
+	*x = SignalsWanted{}
+	mi := &file_wire_client_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignalsWanted) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignalsWanted) ProtoMessage() {}
+
+func (x *SignalsWanted) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_client_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SignalsWanted) GetMark() uint64 {
+	if x != nil {
+		return x.Mark
+	}
+	return 0
+}
+
+// Signals has signals and changes of presence. Those of one sender are in order.
+type Signals struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"` // a client drops the frame if it has seen a higher epoch
+	Signals       []*Signal              `protobuf:"bytes,2,rep,name=signals,proto3" json:"signals,omitempty"`
+	AllPresence   bool                   `protobuf:"varint,3,opt,name=all_presence,json=allPresence,proto3" json:"all_presence,omitempty"` // the frame has the presence of all other tabs that have one
+	Mark          uint64                 `protobuf:"varint,4,opt,name=mark,proto3" json:"mark,omitempty"`                                  // if not 0, the client returns it once it has handled the frame
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Signals) Reset() {
+	*x = Signals{}
+	mi := &file_wire_client_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Signals) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Signals) ProtoMessage() {}
+
+func (x *Signals) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_client_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Signals) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Signals) GetSignals() []*Signal {
+	if x != nil {
+		return x.Signals
+	}
+	return nil
+}
+
+func (x *Signals) GetAllPresence() bool {
+	if x != nil {
+		return x.AllPresence
+	}
+	return false
+}
+
+func (x *Signals) GetMark() uint64 {
+	if x != nil {
+		return x.Mark
+	}
+	return 0
+}
+
 var File_wire_client_proto protoreflect.FileDescriptor
 
 const file_wire_client_proto_rawDesc = "" +
 	"\n" +
-	"\x11wire/client.proto\x12\rbaton.wire.v1\x1a\x0fwire/code.proto\"\xcc\x05\n" +
+	"\x11wire/client.proto\x12\rbaton.wire.v1\x1a\x0fwire/code.proto\"\xc4\x06\n" +
 	"\vClientFrame\x12,\n" +
 	"\x05hello\x18\x01 \x01(\v2\x14.baton.wire.v1.HelloH\x00R\x05hello\x12,\n" +
 	"\x04open\x18\x02 \x01(\v2\x16.baton.wire.v1.OpenReqH\x00R\x04open\x122\n" +
@@ -2924,8 +3184,10 @@ const file_wire_client_proto_rawDesc = "" +
 	"streamData\x129\n" +
 	"\n" +
 	"stream_ack\x18\x16 \x01(\v2\x18.baton.wire.v1.StreamAckH\x00R\tstreamAck\x12B\n" +
-	"\rstream_cancel\x18\x17 \x01(\v2\x1b.baton.wire.v1.StreamCancelH\x00R\fstreamCancelB\x06\n" +
-	"\x04kind\"\xe4\a\n" +
+	"\rstream_cancel\x18\x17 \x01(\v2\x1b.baton.wire.v1.StreamCancelH\x00R\fstreamCancel\x12/\n" +
+	"\x06signal\x18\x0e \x01(\v2\x15.baton.wire.v1.SignalH\x00R\x06signal\x12E\n" +
+	"\x0esignals_wanted\x18\x0f \x01(\v2\x1c.baton.wire.v1.SignalsWantedH\x00R\rsignalsWantedB\x06\n" +
+	"\x04kind\"\x98\b\n" +
 	"\vServerFrame\x12.\n" +
 	"\x05hello\x18\x01 \x01(\v2\x16.baton.wire.v1.HelloOKH\x00R\x05hello\x125\n" +
 	"\battached\x18\x02 \x01(\v2\x17.baton.wire.v1.AttachedH\x00R\battached\x125\n" +
@@ -2948,7 +3210,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"stream_ack\x18\x16 \x01(\v2\x18.baton.wire.v1.StreamAckH\x00R\tstreamAck\x125\n" +
 	"\bstanding\x18! \x01(\v2\x17.baton.wire.v1.StandingH\x00R\bstanding\x128\n" +
 	"\tsuccessor\x18\" \x01(\v2\x18.baton.wire.v1.SuccessorH\x00R\tsuccessor\x12B\n" +
-	"\rstream_commit\x18\x17 \x01(\v2\x1b.baton.wire.v1.StreamCommitH\x00R\fstreamCommitB\x06\n" +
+	"\rstream_commit\x18\x17 \x01(\v2\x1b.baton.wire.v1.StreamCommitH\x00R\fstreamCommit\x122\n" +
+	"\asignals\x18\x0f \x01(\v2\x16.baton.wire.v1.SignalsH\x00R\asignalsB\x06\n" +
 	"\x04kind\"@\n" +
 	"\x05Hello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
@@ -2964,7 +3227,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\fR\tclusterId\x12+\n" +
 	"\x04self\x18\x03 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x04self\x12-\n" +
-	"\x05nodes\x18\x04 \x03(\v2\x17.baton.wire.v1.NodeInfoR\x05nodes\"\xdd\x02\n" +
+	"\x05nodes\x18\x04 \x03(\v2\x17.baton.wire.v1.NodeInfoR\x05nodes\"\xf0\x02\n" +
 	"\aOpenReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -2981,7 +3244,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"disposable\x12 \n" +
 	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x17\n" +
 	"\x06nearby\x18\x88\x04 \x01(\bR\x06nearby\x12\x15\n" +
-	"\x05guest\x18\x8e\x04 \x01(\bR\x05guest\"\x8c\x04\n" +
+	"\x05guest\x18\x8e\x04 \x01(\bR\x05guest\x12\x11\n" +
+	"\x03tab\x18\x9c\x04 \x01(\fR\x03tab\"\x9f\x04\n" +
 	"\tAttachReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -2998,7 +3262,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x05relay\x18\v \x01(\bR\x05relay\x12\x19\n" +
 	"\brelay_to\x18\f \x01(\tR\arelayTo\x12\x17\n" +
 	"\x06listen\x18\x82\x01 \x01(\bR\x06listen\x12\x15\n" +
-	"\x05guest\x18\x88\x01 \x01(\bR\x05guest\x12\x18\n" +
+	"\x05guest\x18\x88\x01 \x01(\bR\x05guest\x12\x11\n" +
+	"\x03tab\x18\x96\x01 \x01(\fR\x03tab\x12\x18\n" +
 	"\astandby\x18\x0f \x01(\bR\astandby\x12 \n" +
 	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x12\n" +
 	"\x04pass\x18> \x01(\fR\x04pass\x12*\n" +
@@ -3044,7 +3309,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\bCloseReq\"\v\n" +
 	"\tDetachReq\"\x1f\n" +
 	"\aConfirm\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\xd1\x04\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\xe3\x04\n" +
 	"\bAttached\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
@@ -3070,7 +3335,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"permission\x18\x17 \x01(\x0e2\x19.baton.wire.v1.PermissionR\n" +
 	"permission\x12\x1a\n" +
 	"\brecovery\x18\x18 \x01(\rR\brecovery\x12\x1b\n" +
-	"\tlast_push\x18\x1e \x01(\tR\blastPush\"O\n" +
+	"\tlast_push\x18\x1e \x01(\tR\blastPush\x12\x10\n" +
+	"\x03tab\x18) \x01(\tR\x03tab\"O\n" +
 	"\bRedirect\x12-\n" +
 	"\x05owner\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x05owner\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x9c\x02\n" +
@@ -3153,7 +3419,21 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"U\n" +
 	"\tSuccessor\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x04node\x12\x1b\n" +
-	"\tspread_us\x18\x02 \x01(\x04R\bspreadUs*\x83\x01\n" +
+	"\tspread_us\x18\x02 \x01(\x04R\bspreadUs\"\xa7\x01\n" +
+	"\x06Signal\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\apayload\x18\x02 \x01(\fR\apayload\x12\x10\n" +
+	"\x03tab\x18\x03 \x01(\tR\x03tab\x12\x1a\n" +
+	"\bidentity\x18\x04 \x01(\tR\bidentity\x12'\n" +
+	"\x04code\x18\x05 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
+	"\amessage\x18\x06 \x01(\tR\amessage\"#\n" +
+	"\rSignalsWanted\x12\x12\n" +
+	"\x04mark\x18\x01 \x01(\x04R\x04mark\"\x87\x01\n" +
+	"\aSignals\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12/\n" +
+	"\asignals\x18\x02 \x03(\v2\x15.baton.wire.v1.SignalR\asignals\x12!\n" +
+	"\fall_presence\x18\x03 \x01(\bR\vallPresence\x12\x12\n" +
+	"\x04mark\x18\x04 \x01(\x04R\x04mark*\x83\x01\n" +
 	"\n" +
 	"Permission\x12\x1a\n" +
 	"\x16PERMISSION_UNSPECIFIED\x10\x00\x12\x15\n" +
@@ -3163,43 +3443,46 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x13PERMISSION_INTERNAL\x10\x04B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_client_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_client_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_wire_client_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_wire_client_proto_goTypes = []any{
-	(Permission)(0),      // 0: baton.wire.v1.Permission
-	(*ClientFrame)(nil),  // 1: baton.wire.v1.ClientFrame
-	(*ServerFrame)(nil),  // 2: baton.wire.v1.ServerFrame
-	(*Hello)(nil),        // 3: baton.wire.v1.Hello
-	(*NodeInfo)(nil),     // 4: baton.wire.v1.NodeInfo
-	(*HelloOK)(nil),      // 5: baton.wire.v1.HelloOK
-	(*OpenReq)(nil),      // 6: baton.wire.v1.OpenReq
-	(*AttachReq)(nil),    // 7: baton.wire.v1.AttachReq
-	(*Grant)(nil),        // 8: baton.wire.v1.Grant
-	(*Request)(nil),      // 9: baton.wire.v1.Request
-	(*CancelReq)(nil),    // 10: baton.wire.v1.CancelReq
-	(*PushAck)(nil),      // 11: baton.wire.v1.PushAck
-	(*AckWanted)(nil),    // 12: baton.wire.v1.AckWanted
-	(*CloseReq)(nil),     // 13: baton.wire.v1.CloseReq
-	(*DetachReq)(nil),    // 14: baton.wire.v1.DetachReq
-	(*Confirm)(nil),      // 15: baton.wire.v1.Confirm
-	(*Attached)(nil),     // 16: baton.wire.v1.Attached
-	(*Redirect)(nil),     // 17: baton.wire.v1.Redirect
-	(*Response)(nil),     // 18: baton.wire.v1.Response
-	(*PushFrame)(nil),    // 19: baton.wire.v1.PushFrame
-	(*Pivot)(nil),        // 20: baton.wire.v1.Pivot
-	(*Warm)(nil),         // 21: baton.wire.v1.Warm
-	(*Frozen)(nil),       // 22: baton.wire.v1.Frozen
-	(*Unfrozen)(nil),     // 23: baton.wire.v1.Unfrozen
-	(*Bounced)(nil),      // 24: baton.wire.v1.Bounced
-	(*Bye)(nil),          // 25: baton.wire.v1.Bye
-	(*StreamReq)(nil),    // 26: baton.wire.v1.StreamReq
-	(*StreamOpened)(nil), // 27: baton.wire.v1.StreamOpened
-	(*StreamData)(nil),   // 28: baton.wire.v1.StreamData
-	(*StreamAck)(nil),    // 29: baton.wire.v1.StreamAck
-	(*StreamCommit)(nil), // 30: baton.wire.v1.StreamCommit
-	(*StreamCancel)(nil), // 31: baton.wire.v1.StreamCancel
-	(*Standing)(nil),     // 32: baton.wire.v1.Standing
-	(*Successor)(nil),    // 33: baton.wire.v1.Successor
-	(Code)(0),            // 34: baton.wire.v1.Code
+	(Permission)(0),       // 0: baton.wire.v1.Permission
+	(*ClientFrame)(nil),   // 1: baton.wire.v1.ClientFrame
+	(*ServerFrame)(nil),   // 2: baton.wire.v1.ServerFrame
+	(*Hello)(nil),         // 3: baton.wire.v1.Hello
+	(*NodeInfo)(nil),      // 4: baton.wire.v1.NodeInfo
+	(*HelloOK)(nil),       // 5: baton.wire.v1.HelloOK
+	(*OpenReq)(nil),       // 6: baton.wire.v1.OpenReq
+	(*AttachReq)(nil),     // 7: baton.wire.v1.AttachReq
+	(*Grant)(nil),         // 8: baton.wire.v1.Grant
+	(*Request)(nil),       // 9: baton.wire.v1.Request
+	(*CancelReq)(nil),     // 10: baton.wire.v1.CancelReq
+	(*PushAck)(nil),       // 11: baton.wire.v1.PushAck
+	(*AckWanted)(nil),     // 12: baton.wire.v1.AckWanted
+	(*CloseReq)(nil),      // 13: baton.wire.v1.CloseReq
+	(*DetachReq)(nil),     // 14: baton.wire.v1.DetachReq
+	(*Confirm)(nil),       // 15: baton.wire.v1.Confirm
+	(*Attached)(nil),      // 16: baton.wire.v1.Attached
+	(*Redirect)(nil),      // 17: baton.wire.v1.Redirect
+	(*Response)(nil),      // 18: baton.wire.v1.Response
+	(*PushFrame)(nil),     // 19: baton.wire.v1.PushFrame
+	(*Pivot)(nil),         // 20: baton.wire.v1.Pivot
+	(*Warm)(nil),          // 21: baton.wire.v1.Warm
+	(*Frozen)(nil),        // 22: baton.wire.v1.Frozen
+	(*Unfrozen)(nil),      // 23: baton.wire.v1.Unfrozen
+	(*Bounced)(nil),       // 24: baton.wire.v1.Bounced
+	(*Bye)(nil),           // 25: baton.wire.v1.Bye
+	(*StreamReq)(nil),     // 26: baton.wire.v1.StreamReq
+	(*StreamOpened)(nil),  // 27: baton.wire.v1.StreamOpened
+	(*StreamData)(nil),    // 28: baton.wire.v1.StreamData
+	(*StreamAck)(nil),     // 29: baton.wire.v1.StreamAck
+	(*StreamCommit)(nil),  // 30: baton.wire.v1.StreamCommit
+	(*StreamCancel)(nil),  // 31: baton.wire.v1.StreamCancel
+	(*Standing)(nil),      // 32: baton.wire.v1.Standing
+	(*Successor)(nil),     // 33: baton.wire.v1.Successor
+	(*Signal)(nil),        // 34: baton.wire.v1.Signal
+	(*SignalsWanted)(nil), // 35: baton.wire.v1.SignalsWanted
+	(*Signals)(nil),       // 36: baton.wire.v1.Signals
+	(Code)(0),             // 37: baton.wire.v1.Code
 }
 var file_wire_client_proto_depIdxs = []int32{
 	3,  // 0: baton.wire.v1.ClientFrame.hello:type_name -> baton.wire.v1.Hello
@@ -3215,45 +3498,50 @@ var file_wire_client_proto_depIdxs = []int32{
 	28, // 10: baton.wire.v1.ClientFrame.stream_data:type_name -> baton.wire.v1.StreamData
 	29, // 11: baton.wire.v1.ClientFrame.stream_ack:type_name -> baton.wire.v1.StreamAck
 	31, // 12: baton.wire.v1.ClientFrame.stream_cancel:type_name -> baton.wire.v1.StreamCancel
-	5,  // 13: baton.wire.v1.ServerFrame.hello:type_name -> baton.wire.v1.HelloOK
-	16, // 14: baton.wire.v1.ServerFrame.attached:type_name -> baton.wire.v1.Attached
-	17, // 15: baton.wire.v1.ServerFrame.redirect:type_name -> baton.wire.v1.Redirect
-	18, // 16: baton.wire.v1.ServerFrame.response:type_name -> baton.wire.v1.Response
-	19, // 17: baton.wire.v1.ServerFrame.push:type_name -> baton.wire.v1.PushFrame
-	20, // 18: baton.wire.v1.ServerFrame.pivot:type_name -> baton.wire.v1.Pivot
-	21, // 19: baton.wire.v1.ServerFrame.warm:type_name -> baton.wire.v1.Warm
-	22, // 20: baton.wire.v1.ServerFrame.frozen:type_name -> baton.wire.v1.Frozen
-	23, // 21: baton.wire.v1.ServerFrame.unfrozen:type_name -> baton.wire.v1.Unfrozen
-	24, // 22: baton.wire.v1.ServerFrame.bounced:type_name -> baton.wire.v1.Bounced
-	25, // 23: baton.wire.v1.ServerFrame.bye:type_name -> baton.wire.v1.Bye
-	12, // 24: baton.wire.v1.ServerFrame.ack_wanted:type_name -> baton.wire.v1.AckWanted
-	27, // 25: baton.wire.v1.ServerFrame.stream_opened:type_name -> baton.wire.v1.StreamOpened
-	28, // 26: baton.wire.v1.ServerFrame.stream_data:type_name -> baton.wire.v1.StreamData
-	29, // 27: baton.wire.v1.ServerFrame.stream_ack:type_name -> baton.wire.v1.StreamAck
-	32, // 28: baton.wire.v1.ServerFrame.standing:type_name -> baton.wire.v1.Standing
-	33, // 29: baton.wire.v1.ServerFrame.successor:type_name -> baton.wire.v1.Successor
-	30, // 30: baton.wire.v1.ServerFrame.stream_commit:type_name -> baton.wire.v1.StreamCommit
-	4,  // 31: baton.wire.v1.HelloOK.self:type_name -> baton.wire.v1.NodeInfo
-	4,  // 32: baton.wire.v1.HelloOK.nodes:type_name -> baton.wire.v1.NodeInfo
-	8,  // 33: baton.wire.v1.AttachReq.grant:type_name -> baton.wire.v1.Grant
-	0,  // 34: baton.wire.v1.Grant.allowed:type_name -> baton.wire.v1.Permission
-	0,  // 35: baton.wire.v1.Grant.requested:type_name -> baton.wire.v1.Permission
-	4,  // 36: baton.wire.v1.Attached.node:type_name -> baton.wire.v1.NodeInfo
-	4,  // 37: baton.wire.v1.Attached.successor:type_name -> baton.wire.v1.NodeInfo
-	0,  // 38: baton.wire.v1.Attached.permission:type_name -> baton.wire.v1.Permission
-	4,  // 39: baton.wire.v1.Redirect.owner:type_name -> baton.wire.v1.NodeInfo
-	34, // 40: baton.wire.v1.Response.code:type_name -> baton.wire.v1.Code
-	4,  // 41: baton.wire.v1.Pivot.target:type_name -> baton.wire.v1.NodeInfo
-	34, // 42: baton.wire.v1.Bounced.code:type_name -> baton.wire.v1.Code
-	34, // 43: baton.wire.v1.Bye.code:type_name -> baton.wire.v1.Code
-	34, // 44: baton.wire.v1.StreamData.code:type_name -> baton.wire.v1.Code
-	4,  // 45: baton.wire.v1.Standing.owner:type_name -> baton.wire.v1.NodeInfo
-	4,  // 46: baton.wire.v1.Successor.node:type_name -> baton.wire.v1.NodeInfo
-	47, // [47:47] is the sub-list for method output_type
-	47, // [47:47] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	34, // 13: baton.wire.v1.ClientFrame.signal:type_name -> baton.wire.v1.Signal
+	35, // 14: baton.wire.v1.ClientFrame.signals_wanted:type_name -> baton.wire.v1.SignalsWanted
+	5,  // 15: baton.wire.v1.ServerFrame.hello:type_name -> baton.wire.v1.HelloOK
+	16, // 16: baton.wire.v1.ServerFrame.attached:type_name -> baton.wire.v1.Attached
+	17, // 17: baton.wire.v1.ServerFrame.redirect:type_name -> baton.wire.v1.Redirect
+	18, // 18: baton.wire.v1.ServerFrame.response:type_name -> baton.wire.v1.Response
+	19, // 19: baton.wire.v1.ServerFrame.push:type_name -> baton.wire.v1.PushFrame
+	20, // 20: baton.wire.v1.ServerFrame.pivot:type_name -> baton.wire.v1.Pivot
+	21, // 21: baton.wire.v1.ServerFrame.warm:type_name -> baton.wire.v1.Warm
+	22, // 22: baton.wire.v1.ServerFrame.frozen:type_name -> baton.wire.v1.Frozen
+	23, // 23: baton.wire.v1.ServerFrame.unfrozen:type_name -> baton.wire.v1.Unfrozen
+	24, // 24: baton.wire.v1.ServerFrame.bounced:type_name -> baton.wire.v1.Bounced
+	25, // 25: baton.wire.v1.ServerFrame.bye:type_name -> baton.wire.v1.Bye
+	12, // 26: baton.wire.v1.ServerFrame.ack_wanted:type_name -> baton.wire.v1.AckWanted
+	27, // 27: baton.wire.v1.ServerFrame.stream_opened:type_name -> baton.wire.v1.StreamOpened
+	28, // 28: baton.wire.v1.ServerFrame.stream_data:type_name -> baton.wire.v1.StreamData
+	29, // 29: baton.wire.v1.ServerFrame.stream_ack:type_name -> baton.wire.v1.StreamAck
+	32, // 30: baton.wire.v1.ServerFrame.standing:type_name -> baton.wire.v1.Standing
+	33, // 31: baton.wire.v1.ServerFrame.successor:type_name -> baton.wire.v1.Successor
+	30, // 32: baton.wire.v1.ServerFrame.stream_commit:type_name -> baton.wire.v1.StreamCommit
+	36, // 33: baton.wire.v1.ServerFrame.signals:type_name -> baton.wire.v1.Signals
+	4,  // 34: baton.wire.v1.HelloOK.self:type_name -> baton.wire.v1.NodeInfo
+	4,  // 35: baton.wire.v1.HelloOK.nodes:type_name -> baton.wire.v1.NodeInfo
+	8,  // 36: baton.wire.v1.AttachReq.grant:type_name -> baton.wire.v1.Grant
+	0,  // 37: baton.wire.v1.Grant.allowed:type_name -> baton.wire.v1.Permission
+	0,  // 38: baton.wire.v1.Grant.requested:type_name -> baton.wire.v1.Permission
+	4,  // 39: baton.wire.v1.Attached.node:type_name -> baton.wire.v1.NodeInfo
+	4,  // 40: baton.wire.v1.Attached.successor:type_name -> baton.wire.v1.NodeInfo
+	0,  // 41: baton.wire.v1.Attached.permission:type_name -> baton.wire.v1.Permission
+	4,  // 42: baton.wire.v1.Redirect.owner:type_name -> baton.wire.v1.NodeInfo
+	37, // 43: baton.wire.v1.Response.code:type_name -> baton.wire.v1.Code
+	4,  // 44: baton.wire.v1.Pivot.target:type_name -> baton.wire.v1.NodeInfo
+	37, // 45: baton.wire.v1.Bounced.code:type_name -> baton.wire.v1.Code
+	37, // 46: baton.wire.v1.Bye.code:type_name -> baton.wire.v1.Code
+	37, // 47: baton.wire.v1.StreamData.code:type_name -> baton.wire.v1.Code
+	4,  // 48: baton.wire.v1.Standing.owner:type_name -> baton.wire.v1.NodeInfo
+	4,  // 49: baton.wire.v1.Successor.node:type_name -> baton.wire.v1.NodeInfo
+	37, // 50: baton.wire.v1.Signal.code:type_name -> baton.wire.v1.Code
+	34, // 51: baton.wire.v1.Signals.signals:type_name -> baton.wire.v1.Signal
+	52, // [52:52] is the sub-list for method output_type
+	52, // [52:52] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_wire_client_proto_init() }
@@ -3276,6 +3564,8 @@ func file_wire_client_proto_init() {
 		(*ClientFrame_StreamData)(nil),
 		(*ClientFrame_StreamAck)(nil),
 		(*ClientFrame_StreamCancel)(nil),
+		(*ClientFrame_Signal)(nil),
+		(*ClientFrame_SignalsWanted)(nil),
 	}
 	file_wire_client_proto_msgTypes[1].OneofWrappers = []any{
 		(*ServerFrame_Hello)(nil),
@@ -3296,6 +3586,7 @@ func file_wire_client_proto_init() {
 		(*ServerFrame_Standing)(nil),
 		(*ServerFrame_Successor)(nil),
 		(*ServerFrame_StreamCommit)(nil),
+		(*ServerFrame_Signals)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3303,7 +3594,7 @@ func file_wire_client_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_client_proto_rawDesc), len(file_wire_client_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   33,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

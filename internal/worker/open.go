@@ -64,7 +64,7 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 	}
 	switch code {
 	case wire.Code_OK:
-		req := &wire.AttachReq{Session: f.GetSession(), Instance: f.GetInstance(), Secret: f.GetSecret(), Fresh: true, Guest: f.GetGuest(), Grant: grant}
+		req := &wire.AttachReq{Session: f.GetSession(), Instance: f.GetInstance(), Secret: f.GetSecret(), Fresh: true, Guest: f.GetGuest(), Tab: f.GetTab(), Grant: grant}
 		grant.FirstEpoch, grant.SecretVersion = row.GetFirstEpoch(), row.GetSecretVersion()
 		if !w.isOwner(row.GetOwner()) {
 			// The session is in another cell; this node drains; or this is a repeated Open

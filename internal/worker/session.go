@@ -91,6 +91,7 @@ type attachment struct {
 	listens bool
 	// guest is set if the stream carries no pushes; see wire.AttachReq.
 	guest bool
+	tab   string // see wire.TabID
 	// grant is the result of the client's authorization, and permission is
 	// derived from it for this session. Both are constant once the client is
 	// served.
@@ -194,7 +195,11 @@ func newAttachment(link Link, client []byte, sent uint64) *attachment {
 // members nor with other users.
 func newAttachmentFromRequest(link Link, f *wire.AttachReq) *attachment {
 	att := newAttachment(link, f.GetInstance(), f.GetPushAck())
-	att.guest = f.GetGuest()
+	secret := f.GetTab()
+	if len(secret) == 0 {
+		secret = f.GetInstance()
+	}
+	att.guest, att.tab = f.GetGuest(), wire.TabID(f.GetGrant().GetIdentity(), secret)
 	if att.grant, att.listens = f.GetGrant(), f.GetListen(); att.listens {
 		att.name += "/" + att.grant.GetIdentity()
 	}

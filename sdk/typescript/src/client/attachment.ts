@@ -24,6 +24,8 @@ export interface Access {
   readonly connection: Connection
   id: string
   readonly secret: Uint8Array
+  /** The secret that shows which attachments belong to one handle. */
+  readonly tab: Uint8Array
   credentials(): Promise<string | undefined>
 }
 
@@ -205,7 +207,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   #commonFields(): Fields<'attach'> {
     const { clusterId, recovery, pass } = this.attached ?? {}
     return {
-      version: 1, session: this.access.id, instance: this.#instance, credentials: this.#credentials?.value, relay: true,
+      version: 1, session: this.access.id, instance: this.#instance, tab: this.access.tab, credentials: this.#credentials?.value, relay: true,
       fresh: !this.attached, epoch: this.epoch, clusterId, recovery, pass, ...this.role(),
     }
   }

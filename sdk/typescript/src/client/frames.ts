@@ -4,10 +4,10 @@ import { join, noBytes, Reader, toBytes, toText, varint } from './bytes.js'
 /** Each kind of frame has its field number in ClientFrame, and the numbers of its fields. */
 const clientFrames = {
   hello: [1, { version: 1 }],
-  open: [2, { version: 1, session: 3, secret: 4, nonce: 5, instance: 6, ttlUs: 7, shared: 8, again: 9, disposable: 19, credentials: 60, guest: 526 }],
+  open: [2, { version: 1, session: 3, secret: 4, nonce: 5, instance: 6, ttlUs: 7, shared: 8, again: 9, disposable: 19, credentials: 60, guest: 526, tab: 540 }],
   attach: [3, {
     version: 1, clusterId: 2, session: 3, instance: 4, secret: 5, token: 6, migration: 7, fresh: 8, epoch: 9, pushAck: 10,
-    relay: 11, relayTo: 12, recovery: 16, credentials: 60, pass: 62, listen: 130, guest: 136,
+    relay: 11, relayTo: 12, recovery: 16, credentials: 60, pass: 62, listen: 130, guest: 136, tab: 150,
   }],
   request: [4, { seq: 1, attempt: 2, prev: 3, ack: 4, readOnly: 5, timeoutUs: 6, method: 7, payload: 8, confirmed: 10, traceparent: 11, waitedUs: 250 }],
   cancel: [5, { seq: 1, prev: 2, ack: 3 }],
@@ -57,7 +57,7 @@ const serverFrames = {
   1: (m: Message) => ({ kind: 'hello' as const, self: node(m.messages(3)[0]), nodes: m.messages(4).map(n => node(n)) }),
   2: (m: Message) => ({
     kind: 'attached' as const, epoch: m.number(2), node: node(m.messages(4)[0]), pivoted: m.number(8) > 0, clusterId: m.bytes(10),
-    gap: m.number(11) > 0, pushFirst: m.number(21), pass: m.bytes(22), permission: m.number(23), recovery: m.number(24), lastPush: m.text(30),
+    gap: m.number(11) > 0, pushFirst: m.number(21), pass: m.bytes(22), permission: m.number(23), recovery: m.number(24), lastPush: m.text(30), tab: m.text(41),
   }),
   3: (m: Message) => ({ kind: 'redirect' as const, owner: node(m.messages(1)[0]) }),
   4: (m: Message) => ({

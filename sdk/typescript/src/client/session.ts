@@ -225,7 +225,7 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   #newPage(ticket: Ticket): Page {
-    const access = { ...ticket, connection: this.#shared.connection, credentials: () => this.#credentials(access.id) }
+    const access = { ...ticket, tab: randomBytes(16), connection: this.#shared.connection, credentials: () => this.#credentials(access.id) }
     return new Page(access, state => {
       this.#state = state
       const { onstate } = this
