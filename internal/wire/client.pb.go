@@ -1061,6 +1061,13 @@ type AttachReq struct {
 	// tab is a secret of 16 random bytes that all streams of one client handle share. Empty stands for instance.
 	// Handlers and other clients see only its TabID.
 	Tab []byte `protobuf:"bytes,150,opt,name=tab,proto3" json:"tab,omitempty"`
+	// login replaces the secret: the session's type decides by the client's identity.
+	Login bool `protobuf:"varint,142,opt,name=login,proto3" json:"login,omitempty"`
+	// open lets a login open the session if there is none, and if its type allows that.
+	Open bool `protobuf:"varint,143,opt,name=open,proto3" json:"open,omitempty"`
+	// known is the last_push of any earlier Attached of the login's handle. The login then reaches no other session
+	// of the id, and opens none.
+	Known string `protobuf:"bytes,144,opt,name=known,proto3" json:"known,omitempty"`
 	// standby delays the attachment until the session's owner is lost and this node has
 	// become the owner. Until then the stream is idle.
 	Standby bool `protobuf:"varint,15,opt,name=standby,proto3" json:"standby,omitempty"`
@@ -1208,6 +1215,27 @@ func (x *AttachReq) GetTab() []byte {
 	return nil
 }
 
+func (x *AttachReq) GetLogin() bool {
+	if x != nil {
+		return x.Login
+	}
+	return false
+}
+
+func (x *AttachReq) GetOpen() bool {
+	if x != nil {
+		return x.Open
+	}
+	return false
+}
+
+func (x *AttachReq) GetKnown() string {
+	if x != nil {
+		return x.Known
+	}
+	return ""
+}
+
 func (x *AttachReq) GetStandby() bool {
 	if x != nil {
 		return x.Standby
@@ -1257,6 +1285,7 @@ type Grant struct {
 	// the first attachment.
 	FirstEpoch    uint64 `protobuf:"varint,8,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
 	SecretVersion uint64 `protobuf:"varint,9,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"`
+	Login         *Login `protobuf:"bytes,15,opt,name=login,proto3" json:"login,omitempty"` // set if the client has no secret
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1349,6 +1378,70 @@ func (x *Grant) GetSecretVersion() uint64 {
 	return 0
 }
 
+func (x *Grant) GetLogin() *Login {
+	if x != nil {
+		return x.Login
+	}
+	return nil
+}
+
+// Login is the answer of a session type's authorization for one user. It counts until a handler expels the user.
+type Login struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Permission Permission             `protobuf:"varint,1,opt,name=permission,proto3,enum=baton.wire.v1.Permission" json:"permission,omitempty"` // unspecified: the user was refused, or the type has yet to be asked
+	// The session's values in the state that the authorization has read.
+	Expulsions    uint64 `protobuf:"varint,2,opt,name=expulsions,proto3" json:"expulsions,omitempty"` // Expulsions.count
+	Recovery      uint32 `protobuf:"varint,3,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Login) Reset() {
+	*x = Login{}
+	mi := &file_wire_client_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Login) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Login) ProtoMessage() {}
+
+func (x *Login) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_client_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Login) GetPermission() Permission {
+	if x != nil {
+		return x.Permission
+	}
+	return Permission_PERMISSION_UNSPECIFIED
+}
+
+func (x *Login) GetExpulsions() uint64 {
+	if x != nil {
+		return x.Expulsions
+	}
+	return 0
+}
+
+func (x *Login) GetRecovery() uint32 {
+	if x != nil {
+		return x.Recovery
+	}
+	return 0
+}
+
 // Request is one call. seq numbers all requests of the client instance, from 1.
 // A retry keeps the seq and raises attempt.
 type Request struct {
@@ -1373,7 +1466,7 @@ type Request struct {
 
 func (x *Request) Reset() {
 	*x = Request{}
-	mi := &file_wire_client_proto_msgTypes[8]
+	mi := &file_wire_client_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1385,7 +1478,7 @@ func (x *Request) String() string {
 func (*Request) ProtoMessage() {}
 
 func (x *Request) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[8]
+	mi := &file_wire_client_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1493,7 +1586,7 @@ type CancelReq struct {
 
 func (x *CancelReq) Reset() {
 	*x = CancelReq{}
-	mi := &file_wire_client_proto_msgTypes[9]
+	mi := &file_wire_client_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1505,7 +1598,7 @@ func (x *CancelReq) String() string {
 func (*CancelReq) ProtoMessage() {}
 
 func (x *CancelReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[9]
+	mi := &file_wire_client_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1550,7 +1643,7 @@ type PushAck struct {
 
 func (x *PushAck) Reset() {
 	*x = PushAck{}
-	mi := &file_wire_client_proto_msgTypes[10]
+	mi := &file_wire_client_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1562,7 +1655,7 @@ func (x *PushAck) String() string {
 func (*PushAck) ProtoMessage() {}
 
 func (x *PushAck) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[10]
+	mi := &file_wire_client_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1604,7 +1697,7 @@ type AckWanted struct {
 
 func (x *AckWanted) Reset() {
 	*x = AckWanted{}
-	mi := &file_wire_client_proto_msgTypes[11]
+	mi := &file_wire_client_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1616,7 +1709,7 @@ func (x *AckWanted) String() string {
 func (*AckWanted) ProtoMessage() {}
 
 func (x *AckWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[11]
+	mi := &file_wire_client_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1635,7 +1728,7 @@ type CloseReq struct {
 
 func (x *CloseReq) Reset() {
 	*x = CloseReq{}
-	mi := &file_wire_client_proto_msgTypes[12]
+	mi := &file_wire_client_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1647,7 +1740,7 @@ func (x *CloseReq) String() string {
 func (*CloseReq) ProtoMessage() {}
 
 func (x *CloseReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[12]
+	mi := &file_wire_client_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1666,7 +1759,7 @@ type DetachReq struct {
 
 func (x *DetachReq) Reset() {
 	*x = DetachReq{}
-	mi := &file_wire_client_proto_msgTypes[13]
+	mi := &file_wire_client_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1678,7 +1771,7 @@ func (x *DetachReq) String() string {
 func (*DetachReq) ProtoMessage() {}
 
 func (x *DetachReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[13]
+	mi := &file_wire_client_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1699,7 +1792,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_wire_client_proto_msgTypes[14]
+	mi := &file_wire_client_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1711,7 +1804,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[14]
+	mi := &file_wire_client_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1767,7 +1860,7 @@ type Attached struct {
 
 func (x *Attached) Reset() {
 	*x = Attached{}
-	mi := &file_wire_client_proto_msgTypes[15]
+	mi := &file_wire_client_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1779,7 +1872,7 @@ func (x *Attached) String() string {
 func (*Attached) ProtoMessage() {}
 
 func (x *Attached) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[15]
+	mi := &file_wire_client_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1940,7 +2033,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_wire_client_proto_msgTypes[16]
+	mi := &file_wire_client_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1952,7 +2045,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[16]
+	mi := &file_wire_client_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2000,7 +2093,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_wire_client_proto_msgTypes[17]
+	mi := &file_wire_client_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2012,7 +2105,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[17]
+	mi := &file_wire_client_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2104,7 +2197,7 @@ type PushFrame struct {
 
 func (x *PushFrame) Reset() {
 	*x = PushFrame{}
-	mi := &file_wire_client_proto_msgTypes[18]
+	mi := &file_wire_client_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2116,7 +2209,7 @@ func (x *PushFrame) String() string {
 func (*PushFrame) ProtoMessage() {}
 
 func (x *PushFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[18]
+	mi := &file_wire_client_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2162,7 +2255,7 @@ type Pivot struct {
 
 func (x *Pivot) Reset() {
 	*x = Pivot{}
-	mi := &file_wire_client_proto_msgTypes[19]
+	mi := &file_wire_client_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2174,7 +2267,7 @@ func (x *Pivot) String() string {
 func (*Pivot) ProtoMessage() {}
 
 func (x *Pivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[19]
+	mi := &file_wire_client_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2223,7 +2316,7 @@ type Warm struct {
 
 func (x *Warm) Reset() {
 	*x = Warm{}
-	mi := &file_wire_client_proto_msgTypes[20]
+	mi := &file_wire_client_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2235,7 +2328,7 @@ func (x *Warm) String() string {
 func (*Warm) ProtoMessage() {}
 
 func (x *Warm) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[20]
+	mi := &file_wire_client_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2264,7 +2357,7 @@ type Frozen struct {
 
 func (x *Frozen) Reset() {
 	*x = Frozen{}
-	mi := &file_wire_client_proto_msgTypes[21]
+	mi := &file_wire_client_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2276,7 +2369,7 @@ func (x *Frozen) String() string {
 func (*Frozen) ProtoMessage() {}
 
 func (x *Frozen) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[21]
+	mi := &file_wire_client_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2305,7 +2398,7 @@ type Unfrozen struct {
 
 func (x *Unfrozen) Reset() {
 	*x = Unfrozen{}
-	mi := &file_wire_client_proto_msgTypes[22]
+	mi := &file_wire_client_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2317,7 +2410,7 @@ func (x *Unfrozen) String() string {
 func (*Unfrozen) ProtoMessage() {}
 
 func (x *Unfrozen) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[22]
+	mi := &file_wire_client_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2346,7 +2439,7 @@ type Bounced struct {
 
 func (x *Bounced) Reset() {
 	*x = Bounced{}
-	mi := &file_wire_client_proto_msgTypes[23]
+	mi := &file_wire_client_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2358,7 +2451,7 @@ func (x *Bounced) String() string {
 func (*Bounced) ProtoMessage() {}
 
 func (x *Bounced) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[23]
+	mi := &file_wire_client_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2401,7 +2494,7 @@ type Bye struct {
 
 func (x *Bye) Reset() {
 	*x = Bye{}
-	mi := &file_wire_client_proto_msgTypes[24]
+	mi := &file_wire_client_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2413,7 +2506,7 @@ func (x *Bye) String() string {
 func (*Bye) ProtoMessage() {}
 
 func (x *Bye) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[24]
+	mi := &file_wire_client_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2499,7 +2592,7 @@ type StreamReq struct {
 
 func (x *StreamReq) Reset() {
 	*x = StreamReq{}
-	mi := &file_wire_client_proto_msgTypes[25]
+	mi := &file_wire_client_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2511,7 +2604,7 @@ func (x *StreamReq) String() string {
 func (*StreamReq) ProtoMessage() {}
 
 func (x *StreamReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[25]
+	mi := &file_wire_client_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2631,7 +2724,7 @@ type StreamOpened struct {
 
 func (x *StreamOpened) Reset() {
 	*x = StreamOpened{}
-	mi := &file_wire_client_proto_msgTypes[26]
+	mi := &file_wire_client_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2643,7 +2736,7 @@ func (x *StreamOpened) String() string {
 func (*StreamOpened) ProtoMessage() {}
 
 func (x *StreamOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[26]
+	mi := &file_wire_client_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2683,7 +2776,7 @@ type StreamData struct {
 
 func (x *StreamData) Reset() {
 	*x = StreamData{}
-	mi := &file_wire_client_proto_msgTypes[27]
+	mi := &file_wire_client_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2695,7 +2788,7 @@ func (x *StreamData) String() string {
 func (*StreamData) ProtoMessage() {}
 
 func (x *StreamData) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[27]
+	mi := &file_wire_client_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2753,7 +2846,7 @@ type StreamAck struct {
 
 func (x *StreamAck) Reset() {
 	*x = StreamAck{}
-	mi := &file_wire_client_proto_msgTypes[28]
+	mi := &file_wire_client_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2765,7 +2858,7 @@ func (x *StreamAck) String() string {
 func (*StreamAck) ProtoMessage() {}
 
 func (x *StreamAck) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[28]
+	mi := &file_wire_client_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2804,7 +2897,7 @@ type StreamCommit struct {
 
 func (x *StreamCommit) Reset() {
 	*x = StreamCommit{}
-	mi := &file_wire_client_proto_msgTypes[29]
+	mi := &file_wire_client_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2816,7 +2909,7 @@ func (x *StreamCommit) String() string {
 func (*StreamCommit) ProtoMessage() {}
 
 func (x *StreamCommit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[29]
+	mi := &file_wire_client_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2857,7 +2950,7 @@ type StreamCancel struct {
 
 func (x *StreamCancel) Reset() {
 	*x = StreamCancel{}
-	mi := &file_wire_client_proto_msgTypes[30]
+	mi := &file_wire_client_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2869,7 +2962,7 @@ func (x *StreamCancel) String() string {
 func (*StreamCancel) ProtoMessage() {}
 
 func (x *StreamCancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[30]
+	mi := &file_wire_client_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2893,7 +2986,7 @@ type Standing struct {
 
 func (x *Standing) Reset() {
 	*x = Standing{}
-	mi := &file_wire_client_proto_msgTypes[31]
+	mi := &file_wire_client_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2905,7 +2998,7 @@ func (x *Standing) String() string {
 func (*Standing) ProtoMessage() {}
 
 func (x *Standing) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[31]
+	mi := &file_wire_client_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2941,7 +3034,7 @@ type Successor struct {
 
 func (x *Successor) Reset() {
 	*x = Successor{}
-	mi := &file_wire_client_proto_msgTypes[32]
+	mi := &file_wire_client_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2953,7 +3046,7 @@ func (x *Successor) String() string {
 func (*Successor) ProtoMessage() {}
 
 func (x *Successor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[32]
+	mi := &file_wire_client_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2995,7 +3088,7 @@ type Signal struct {
 
 func (x *Signal) Reset() {
 	*x = Signal{}
-	mi := &file_wire_client_proto_msgTypes[33]
+	mi := &file_wire_client_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3007,7 +3100,7 @@ func (x *Signal) String() string {
 func (*Signal) ProtoMessage() {}
 
 func (x *Signal) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[33]
+	mi := &file_wire_client_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3070,7 +3163,7 @@ type SignalsWanted struct {
 
 func (x *SignalsWanted) Reset() {
 	*x = SignalsWanted{}
-	mi := &file_wire_client_proto_msgTypes[34]
+	mi := &file_wire_client_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3082,7 +3175,7 @@ func (x *SignalsWanted) String() string {
 func (*SignalsWanted) ProtoMessage() {}
 
 func (x *SignalsWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[34]
+	mi := &file_wire_client_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3113,7 +3206,7 @@ type Signals struct {
 
 func (x *Signals) Reset() {
 	*x = Signals{}
-	mi := &file_wire_client_proto_msgTypes[35]
+	mi := &file_wire_client_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3125,7 +3218,7 @@ func (x *Signals) String() string {
 func (*Signals) ProtoMessage() {}
 
 func (x *Signals) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[35]
+	mi := &file_wire_client_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3245,7 +3338,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x17\n" +
 	"\x06nearby\x18\x88\x04 \x01(\bR\x06nearby\x12\x15\n" +
 	"\x05guest\x18\x8e\x04 \x01(\bR\x05guest\x12\x11\n" +
-	"\x03tab\x18\x9c\x04 \x01(\fR\x03tab\"\x9f\x04\n" +
+	"\x03tab\x18\x9c\x04 \x01(\fR\x03tab\"\xe2\x04\n" +
 	"\tAttachReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -3263,12 +3356,15 @@ const file_wire_client_proto_rawDesc = "" +
 	"\brelay_to\x18\f \x01(\tR\arelayTo\x12\x17\n" +
 	"\x06listen\x18\x82\x01 \x01(\bR\x06listen\x12\x15\n" +
 	"\x05guest\x18\x88\x01 \x01(\bR\x05guest\x12\x11\n" +
-	"\x03tab\x18\x96\x01 \x01(\fR\x03tab\x12\x18\n" +
+	"\x03tab\x18\x96\x01 \x01(\fR\x03tab\x12\x15\n" +
+	"\x05login\x18\x8e\x01 \x01(\bR\x05login\x12\x13\n" +
+	"\x04open\x18\x8f\x01 \x01(\bR\x04open\x12\x15\n" +
+	"\x05known\x18\x90\x01 \x01(\tR\x05known\x12\x18\n" +
 	"\astandby\x18\x0f \x01(\bR\astandby\x12 \n" +
 	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x12\n" +
 	"\x04pass\x18> \x01(\fR\x04pass\x12*\n" +
 	"\x05grant\x18? \x01(\v2\x14.baton.wire.v1.GrantR\x05grant\x12\x1a\n" +
-	"\brecovery\x18\x10 \x01(\rR\brecoveryJ\x04\b=\x10>\"\xca\x02\n" +
+	"\brecovery\x18\x10 \x01(\rR\brecoveryJ\x04\b=\x10>\"\xf6\x02\n" +
 	"\x05Grant\x12\x1a\n" +
 	"\bidentity\x18\x01 \x01(\tR\bidentity\x123\n" +
 	"\aallowed\x18\x02 \x01(\x0e2\x19.baton.wire.v1.PermissionR\aallowed\x127\n" +
@@ -3280,7 +3376,16 @@ const file_wire_client_proto_rawDesc = "" +
 	"\aaddress\x18\a \x01(\fR\aaddress\x12\x1f\n" +
 	"\vfirst_epoch\x18\b \x01(\x04R\n" +
 	"firstEpoch\x12%\n" +
-	"\x0esecret_version\x18\t \x01(\x04R\rsecretVersion\"\xc2\x02\n" +
+	"\x0esecret_version\x18\t \x01(\x04R\rsecretVersion\x12*\n" +
+	"\x05login\x18\x0f \x01(\v2\x14.baton.wire.v1.LoginR\x05login\"~\n" +
+	"\x05Login\x129\n" +
+	"\n" +
+	"permission\x18\x01 \x01(\x0e2\x19.baton.wire.v1.PermissionR\n" +
+	"permission\x12\x1e\n" +
+	"\n" +
+	"expulsions\x18\x02 \x01(\x04R\n" +
+	"expulsions\x12\x1a\n" +
+	"\brecovery\x18\x03 \x01(\rR\brecovery\"\xc2\x02\n" +
 	"\aRequest\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x12\n" +
@@ -3443,7 +3548,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x13PERMISSION_INTERNAL\x10\x04B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_client_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_client_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_wire_client_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_wire_client_proto_goTypes = []any{
 	(Permission)(0),       // 0: baton.wire.v1.Permission
 	(*ClientFrame)(nil),   // 1: baton.wire.v1.ClientFrame
@@ -3454,94 +3559,97 @@ var file_wire_client_proto_goTypes = []any{
 	(*OpenReq)(nil),       // 6: baton.wire.v1.OpenReq
 	(*AttachReq)(nil),     // 7: baton.wire.v1.AttachReq
 	(*Grant)(nil),         // 8: baton.wire.v1.Grant
-	(*Request)(nil),       // 9: baton.wire.v1.Request
-	(*CancelReq)(nil),     // 10: baton.wire.v1.CancelReq
-	(*PushAck)(nil),       // 11: baton.wire.v1.PushAck
-	(*AckWanted)(nil),     // 12: baton.wire.v1.AckWanted
-	(*CloseReq)(nil),      // 13: baton.wire.v1.CloseReq
-	(*DetachReq)(nil),     // 14: baton.wire.v1.DetachReq
-	(*Confirm)(nil),       // 15: baton.wire.v1.Confirm
-	(*Attached)(nil),      // 16: baton.wire.v1.Attached
-	(*Redirect)(nil),      // 17: baton.wire.v1.Redirect
-	(*Response)(nil),      // 18: baton.wire.v1.Response
-	(*PushFrame)(nil),     // 19: baton.wire.v1.PushFrame
-	(*Pivot)(nil),         // 20: baton.wire.v1.Pivot
-	(*Warm)(nil),          // 21: baton.wire.v1.Warm
-	(*Frozen)(nil),        // 22: baton.wire.v1.Frozen
-	(*Unfrozen)(nil),      // 23: baton.wire.v1.Unfrozen
-	(*Bounced)(nil),       // 24: baton.wire.v1.Bounced
-	(*Bye)(nil),           // 25: baton.wire.v1.Bye
-	(*StreamReq)(nil),     // 26: baton.wire.v1.StreamReq
-	(*StreamOpened)(nil),  // 27: baton.wire.v1.StreamOpened
-	(*StreamData)(nil),    // 28: baton.wire.v1.StreamData
-	(*StreamAck)(nil),     // 29: baton.wire.v1.StreamAck
-	(*StreamCommit)(nil),  // 30: baton.wire.v1.StreamCommit
-	(*StreamCancel)(nil),  // 31: baton.wire.v1.StreamCancel
-	(*Standing)(nil),      // 32: baton.wire.v1.Standing
-	(*Successor)(nil),     // 33: baton.wire.v1.Successor
-	(*Signal)(nil),        // 34: baton.wire.v1.Signal
-	(*SignalsWanted)(nil), // 35: baton.wire.v1.SignalsWanted
-	(*Signals)(nil),       // 36: baton.wire.v1.Signals
-	(Code)(0),             // 37: baton.wire.v1.Code
+	(*Login)(nil),         // 9: baton.wire.v1.Login
+	(*Request)(nil),       // 10: baton.wire.v1.Request
+	(*CancelReq)(nil),     // 11: baton.wire.v1.CancelReq
+	(*PushAck)(nil),       // 12: baton.wire.v1.PushAck
+	(*AckWanted)(nil),     // 13: baton.wire.v1.AckWanted
+	(*CloseReq)(nil),      // 14: baton.wire.v1.CloseReq
+	(*DetachReq)(nil),     // 15: baton.wire.v1.DetachReq
+	(*Confirm)(nil),       // 16: baton.wire.v1.Confirm
+	(*Attached)(nil),      // 17: baton.wire.v1.Attached
+	(*Redirect)(nil),      // 18: baton.wire.v1.Redirect
+	(*Response)(nil),      // 19: baton.wire.v1.Response
+	(*PushFrame)(nil),     // 20: baton.wire.v1.PushFrame
+	(*Pivot)(nil),         // 21: baton.wire.v1.Pivot
+	(*Warm)(nil),          // 22: baton.wire.v1.Warm
+	(*Frozen)(nil),        // 23: baton.wire.v1.Frozen
+	(*Unfrozen)(nil),      // 24: baton.wire.v1.Unfrozen
+	(*Bounced)(nil),       // 25: baton.wire.v1.Bounced
+	(*Bye)(nil),           // 26: baton.wire.v1.Bye
+	(*StreamReq)(nil),     // 27: baton.wire.v1.StreamReq
+	(*StreamOpened)(nil),  // 28: baton.wire.v1.StreamOpened
+	(*StreamData)(nil),    // 29: baton.wire.v1.StreamData
+	(*StreamAck)(nil),     // 30: baton.wire.v1.StreamAck
+	(*StreamCommit)(nil),  // 31: baton.wire.v1.StreamCommit
+	(*StreamCancel)(nil),  // 32: baton.wire.v1.StreamCancel
+	(*Standing)(nil),      // 33: baton.wire.v1.Standing
+	(*Successor)(nil),     // 34: baton.wire.v1.Successor
+	(*Signal)(nil),        // 35: baton.wire.v1.Signal
+	(*SignalsWanted)(nil), // 36: baton.wire.v1.SignalsWanted
+	(*Signals)(nil),       // 37: baton.wire.v1.Signals
+	(Code)(0),             // 38: baton.wire.v1.Code
 }
 var file_wire_client_proto_depIdxs = []int32{
 	3,  // 0: baton.wire.v1.ClientFrame.hello:type_name -> baton.wire.v1.Hello
 	6,  // 1: baton.wire.v1.ClientFrame.open:type_name -> baton.wire.v1.OpenReq
 	7,  // 2: baton.wire.v1.ClientFrame.attach:type_name -> baton.wire.v1.AttachReq
-	9,  // 3: baton.wire.v1.ClientFrame.request:type_name -> baton.wire.v1.Request
-	10, // 4: baton.wire.v1.ClientFrame.cancel:type_name -> baton.wire.v1.CancelReq
-	11, // 5: baton.wire.v1.ClientFrame.push_ack:type_name -> baton.wire.v1.PushAck
-	13, // 6: baton.wire.v1.ClientFrame.close:type_name -> baton.wire.v1.CloseReq
-	14, // 7: baton.wire.v1.ClientFrame.detach:type_name -> baton.wire.v1.DetachReq
-	15, // 8: baton.wire.v1.ClientFrame.confirm:type_name -> baton.wire.v1.Confirm
-	26, // 9: baton.wire.v1.ClientFrame.stream:type_name -> baton.wire.v1.StreamReq
-	28, // 10: baton.wire.v1.ClientFrame.stream_data:type_name -> baton.wire.v1.StreamData
-	29, // 11: baton.wire.v1.ClientFrame.stream_ack:type_name -> baton.wire.v1.StreamAck
-	31, // 12: baton.wire.v1.ClientFrame.stream_cancel:type_name -> baton.wire.v1.StreamCancel
-	34, // 13: baton.wire.v1.ClientFrame.signal:type_name -> baton.wire.v1.Signal
-	35, // 14: baton.wire.v1.ClientFrame.signals_wanted:type_name -> baton.wire.v1.SignalsWanted
+	10, // 3: baton.wire.v1.ClientFrame.request:type_name -> baton.wire.v1.Request
+	11, // 4: baton.wire.v1.ClientFrame.cancel:type_name -> baton.wire.v1.CancelReq
+	12, // 5: baton.wire.v1.ClientFrame.push_ack:type_name -> baton.wire.v1.PushAck
+	14, // 6: baton.wire.v1.ClientFrame.close:type_name -> baton.wire.v1.CloseReq
+	15, // 7: baton.wire.v1.ClientFrame.detach:type_name -> baton.wire.v1.DetachReq
+	16, // 8: baton.wire.v1.ClientFrame.confirm:type_name -> baton.wire.v1.Confirm
+	27, // 9: baton.wire.v1.ClientFrame.stream:type_name -> baton.wire.v1.StreamReq
+	29, // 10: baton.wire.v1.ClientFrame.stream_data:type_name -> baton.wire.v1.StreamData
+	30, // 11: baton.wire.v1.ClientFrame.stream_ack:type_name -> baton.wire.v1.StreamAck
+	32, // 12: baton.wire.v1.ClientFrame.stream_cancel:type_name -> baton.wire.v1.StreamCancel
+	35, // 13: baton.wire.v1.ClientFrame.signal:type_name -> baton.wire.v1.Signal
+	36, // 14: baton.wire.v1.ClientFrame.signals_wanted:type_name -> baton.wire.v1.SignalsWanted
 	5,  // 15: baton.wire.v1.ServerFrame.hello:type_name -> baton.wire.v1.HelloOK
-	16, // 16: baton.wire.v1.ServerFrame.attached:type_name -> baton.wire.v1.Attached
-	17, // 17: baton.wire.v1.ServerFrame.redirect:type_name -> baton.wire.v1.Redirect
-	18, // 18: baton.wire.v1.ServerFrame.response:type_name -> baton.wire.v1.Response
-	19, // 19: baton.wire.v1.ServerFrame.push:type_name -> baton.wire.v1.PushFrame
-	20, // 20: baton.wire.v1.ServerFrame.pivot:type_name -> baton.wire.v1.Pivot
-	21, // 21: baton.wire.v1.ServerFrame.warm:type_name -> baton.wire.v1.Warm
-	22, // 22: baton.wire.v1.ServerFrame.frozen:type_name -> baton.wire.v1.Frozen
-	23, // 23: baton.wire.v1.ServerFrame.unfrozen:type_name -> baton.wire.v1.Unfrozen
-	24, // 24: baton.wire.v1.ServerFrame.bounced:type_name -> baton.wire.v1.Bounced
-	25, // 25: baton.wire.v1.ServerFrame.bye:type_name -> baton.wire.v1.Bye
-	12, // 26: baton.wire.v1.ServerFrame.ack_wanted:type_name -> baton.wire.v1.AckWanted
-	27, // 27: baton.wire.v1.ServerFrame.stream_opened:type_name -> baton.wire.v1.StreamOpened
-	28, // 28: baton.wire.v1.ServerFrame.stream_data:type_name -> baton.wire.v1.StreamData
-	29, // 29: baton.wire.v1.ServerFrame.stream_ack:type_name -> baton.wire.v1.StreamAck
-	32, // 30: baton.wire.v1.ServerFrame.standing:type_name -> baton.wire.v1.Standing
-	33, // 31: baton.wire.v1.ServerFrame.successor:type_name -> baton.wire.v1.Successor
-	30, // 32: baton.wire.v1.ServerFrame.stream_commit:type_name -> baton.wire.v1.StreamCommit
-	36, // 33: baton.wire.v1.ServerFrame.signals:type_name -> baton.wire.v1.Signals
+	17, // 16: baton.wire.v1.ServerFrame.attached:type_name -> baton.wire.v1.Attached
+	18, // 17: baton.wire.v1.ServerFrame.redirect:type_name -> baton.wire.v1.Redirect
+	19, // 18: baton.wire.v1.ServerFrame.response:type_name -> baton.wire.v1.Response
+	20, // 19: baton.wire.v1.ServerFrame.push:type_name -> baton.wire.v1.PushFrame
+	21, // 20: baton.wire.v1.ServerFrame.pivot:type_name -> baton.wire.v1.Pivot
+	22, // 21: baton.wire.v1.ServerFrame.warm:type_name -> baton.wire.v1.Warm
+	23, // 22: baton.wire.v1.ServerFrame.frozen:type_name -> baton.wire.v1.Frozen
+	24, // 23: baton.wire.v1.ServerFrame.unfrozen:type_name -> baton.wire.v1.Unfrozen
+	25, // 24: baton.wire.v1.ServerFrame.bounced:type_name -> baton.wire.v1.Bounced
+	26, // 25: baton.wire.v1.ServerFrame.bye:type_name -> baton.wire.v1.Bye
+	13, // 26: baton.wire.v1.ServerFrame.ack_wanted:type_name -> baton.wire.v1.AckWanted
+	28, // 27: baton.wire.v1.ServerFrame.stream_opened:type_name -> baton.wire.v1.StreamOpened
+	29, // 28: baton.wire.v1.ServerFrame.stream_data:type_name -> baton.wire.v1.StreamData
+	30, // 29: baton.wire.v1.ServerFrame.stream_ack:type_name -> baton.wire.v1.StreamAck
+	33, // 30: baton.wire.v1.ServerFrame.standing:type_name -> baton.wire.v1.Standing
+	34, // 31: baton.wire.v1.ServerFrame.successor:type_name -> baton.wire.v1.Successor
+	31, // 32: baton.wire.v1.ServerFrame.stream_commit:type_name -> baton.wire.v1.StreamCommit
+	37, // 33: baton.wire.v1.ServerFrame.signals:type_name -> baton.wire.v1.Signals
 	4,  // 34: baton.wire.v1.HelloOK.self:type_name -> baton.wire.v1.NodeInfo
 	4,  // 35: baton.wire.v1.HelloOK.nodes:type_name -> baton.wire.v1.NodeInfo
 	8,  // 36: baton.wire.v1.AttachReq.grant:type_name -> baton.wire.v1.Grant
 	0,  // 37: baton.wire.v1.Grant.allowed:type_name -> baton.wire.v1.Permission
 	0,  // 38: baton.wire.v1.Grant.requested:type_name -> baton.wire.v1.Permission
-	4,  // 39: baton.wire.v1.Attached.node:type_name -> baton.wire.v1.NodeInfo
-	4,  // 40: baton.wire.v1.Attached.successor:type_name -> baton.wire.v1.NodeInfo
-	0,  // 41: baton.wire.v1.Attached.permission:type_name -> baton.wire.v1.Permission
-	4,  // 42: baton.wire.v1.Redirect.owner:type_name -> baton.wire.v1.NodeInfo
-	37, // 43: baton.wire.v1.Response.code:type_name -> baton.wire.v1.Code
-	4,  // 44: baton.wire.v1.Pivot.target:type_name -> baton.wire.v1.NodeInfo
-	37, // 45: baton.wire.v1.Bounced.code:type_name -> baton.wire.v1.Code
-	37, // 46: baton.wire.v1.Bye.code:type_name -> baton.wire.v1.Code
-	37, // 47: baton.wire.v1.StreamData.code:type_name -> baton.wire.v1.Code
-	4,  // 48: baton.wire.v1.Standing.owner:type_name -> baton.wire.v1.NodeInfo
-	4,  // 49: baton.wire.v1.Successor.node:type_name -> baton.wire.v1.NodeInfo
-	37, // 50: baton.wire.v1.Signal.code:type_name -> baton.wire.v1.Code
-	34, // 51: baton.wire.v1.Signals.signals:type_name -> baton.wire.v1.Signal
-	52, // [52:52] is the sub-list for method output_type
-	52, // [52:52] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	9,  // 39: baton.wire.v1.Grant.login:type_name -> baton.wire.v1.Login
+	0,  // 40: baton.wire.v1.Login.permission:type_name -> baton.wire.v1.Permission
+	4,  // 41: baton.wire.v1.Attached.node:type_name -> baton.wire.v1.NodeInfo
+	4,  // 42: baton.wire.v1.Attached.successor:type_name -> baton.wire.v1.NodeInfo
+	0,  // 43: baton.wire.v1.Attached.permission:type_name -> baton.wire.v1.Permission
+	4,  // 44: baton.wire.v1.Redirect.owner:type_name -> baton.wire.v1.NodeInfo
+	38, // 45: baton.wire.v1.Response.code:type_name -> baton.wire.v1.Code
+	4,  // 46: baton.wire.v1.Pivot.target:type_name -> baton.wire.v1.NodeInfo
+	38, // 47: baton.wire.v1.Bounced.code:type_name -> baton.wire.v1.Code
+	38, // 48: baton.wire.v1.Bye.code:type_name -> baton.wire.v1.Code
+	38, // 49: baton.wire.v1.StreamData.code:type_name -> baton.wire.v1.Code
+	4,  // 50: baton.wire.v1.Standing.owner:type_name -> baton.wire.v1.NodeInfo
+	4,  // 51: baton.wire.v1.Successor.node:type_name -> baton.wire.v1.NodeInfo
+	38, // 52: baton.wire.v1.Signal.code:type_name -> baton.wire.v1.Code
+	35, // 53: baton.wire.v1.Signals.signals:type_name -> baton.wire.v1.Signal
+	54, // [54:54] is the sub-list for method output_type
+	54, // [54:54] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_wire_client_proto_init() }
@@ -3594,7 +3702,7 @@ func file_wire_client_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_client_proto_rawDesc), len(file_wire_client_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   36,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

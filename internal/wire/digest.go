@@ -32,6 +32,9 @@ func Digest(w *Write) uint64 {
 		writeString(d, c.GetMember().GetId())
 		writeUint(d, c.GetMember().GetCause())
 	}
+	for _, user := range w.GetExpel() {
+		writeString(d, user)
+	}
 	if w.GetClose() {
 		writeUint(d, 1)
 	}

@@ -2204,9 +2204,10 @@ type Location struct {
 	// else UNKNOWN_SESSION. OTHER_CELL if this cell cannot tell.
 	Gone Code `protobuf:"varint,7,opt,name=gone,proto3,enum=baton.wire.v1.Code" json:"gone,omitempty"`
 	// As in SessionRow.
-	FirstEpoch    uint64 `protobuf:"varint,8,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
-	SecretVersion uint64 `protobuf:"varint,9,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"`
-	Recovery      uint32 `protobuf:"varint,10,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	FirstEpoch    uint64      `protobuf:"varint,8,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
+	SecretVersion uint64      `protobuf:"varint,9,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"`
+	Recovery      uint32      `protobuf:"varint,10,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	Expulsions    *Expulsions `protobuf:"bytes,506,opt,name=expulsions,proto3" json:"expulsions,omitempty"`
 	// The cell that has the session's row or, with OTHER_CELL, the cell to try next.
 	Cell          uint32 `protobuf:"varint,500,opt,name=cell,proto3" json:"cell,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2308,11 +2309,66 @@ func (x *Location) GetRecovery() uint32 {
 	return 0
 }
 
+func (x *Location) GetExpulsions() *Expulsions {
+	if x != nil {
+		return x.Expulsions
+	}
+	return nil
+}
+
 func (x *Location) GetCell() uint32 {
 	if x != nil {
 		return x.Cell
 	}
 	return 0
+}
+
+// Expulsions records whom the handlers of a session have expelled. It is absent before the first expulsion.
+type Expulsions struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	Users         []uint64               `protobuf:"fixed64,2,rep,packed,name=users,proto3" json:"users,omitempty"` // hashes of the identities in the last ExpelledMax expulsions, oldest first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Expulsions) Reset() {
+	*x = Expulsions{}
+	mi := &file_wire_log_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Expulsions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Expulsions) ProtoMessage() {}
+
+func (x *Expulsions) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Expulsions) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Expulsions) GetUsers() []uint64 {
+	if x != nil {
+		return x.Users
+	}
+	return nil
 }
 
 type Owner struct {
@@ -2325,7 +2381,7 @@ type Owner struct {
 
 func (x *Owner) Reset() {
 	*x = Owner{}
-	mi := &file_wire_log_proto_msgTypes[4]
+	mi := &file_wire_log_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2337,7 +2393,7 @@ func (x *Owner) String() string {
 func (*Owner) ProtoMessage() {}
 
 func (x *Owner) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[4]
+	mi := &file_wire_log_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2376,7 +2432,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_wire_log_proto_msgTypes[5]
+	mi := &file_wire_log_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2388,7 +2444,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[5]
+	mi := &file_wire_log_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2457,7 +2513,7 @@ type InitCluster struct {
 
 func (x *InitCluster) Reset() {
 	*x = InitCluster{}
-	mi := &file_wire_log_proto_msgTypes[6]
+	mi := &file_wire_log_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2469,7 +2525,7 @@ func (x *InitCluster) String() string {
 func (*InitCluster) ProtoMessage() {}
 
 func (x *InitCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[6]
+	mi := &file_wire_log_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2534,7 +2590,7 @@ type SetLease struct {
 
 func (x *SetLease) Reset() {
 	*x = SetLease{}
-	mi := &file_wire_log_proto_msgTypes[7]
+	mi := &file_wire_log_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2546,7 +2602,7 @@ func (x *SetLease) String() string {
 func (*SetLease) ProtoMessage() {}
 
 func (x *SetLease) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[7]
+	mi := &file_wire_log_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2593,7 +2649,7 @@ type RegisterWorker struct {
 
 func (x *RegisterWorker) Reset() {
 	*x = RegisterWorker{}
-	mi := &file_wire_log_proto_msgTypes[8]
+	mi := &file_wire_log_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2605,7 +2661,7 @@ func (x *RegisterWorker) String() string {
 func (*RegisterWorker) ProtoMessage() {}
 
 func (x *RegisterWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[8]
+	mi := &file_wire_log_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2701,7 +2757,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_wire_log_proto_msgTypes[9]
+	mi := &file_wire_log_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2713,7 +2769,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[9]
+	mi := &file_wire_log_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2768,7 +2824,7 @@ type FenceWorker struct {
 
 func (x *FenceWorker) Reset() {
 	*x = FenceWorker{}
-	mi := &file_wire_log_proto_msgTypes[10]
+	mi := &file_wire_log_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2780,7 +2836,7 @@ func (x *FenceWorker) String() string {
 func (*FenceWorker) ProtoMessage() {}
 
 func (x *FenceWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[10]
+	mi := &file_wire_log_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2841,7 +2897,7 @@ type SetWorkerState struct {
 
 func (x *SetWorkerState) Reset() {
 	*x = SetWorkerState{}
-	mi := &file_wire_log_proto_msgTypes[11]
+	mi := &file_wire_log_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2853,7 +2909,7 @@ func (x *SetWorkerState) String() string {
 func (*SetWorkerState) ProtoMessage() {}
 
 func (x *SetWorkerState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[11]
+	mi := &file_wire_log_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2911,7 +2967,7 @@ type RemoveWorker struct {
 
 func (x *RemoveWorker) Reset() {
 	*x = RemoveWorker{}
-	mi := &file_wire_log_proto_msgTypes[12]
+	mi := &file_wire_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2923,7 +2979,7 @@ func (x *RemoveWorker) String() string {
 func (*RemoveWorker) ProtoMessage() {}
 
 func (x *RemoveWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[12]
+	mi := &file_wire_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2980,7 +3036,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_wire_log_proto_msgTypes[13]
+	mi := &file_wire_log_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2992,7 +3048,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[13]
+	mi := &file_wire_log_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3138,6 +3194,7 @@ type Attach struct {
 	// result is NOT_AUTHORISED.
 	Identity      string `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`
 	IssuedUs      int64  `protobuf:"varint,141,opt,name=issued_us,json=issuedUs,proto3" json:"issued_us,omitempty"`                // of the client's credentials, as in Grant; see Revoke
+	Login         *Login `protobuf:"bytes,154,opt,name=login,proto3" json:"login,omitempty"`                                       // as in Grant; RETRY if the user was expelled since
 	SecretVersion uint64 `protobuf:"varint,142,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"` // version of the secret that the client presented; BAD_SECRET if replaced since
 	Guest         bool   `protobuf:"varint,148,opt,name=guest,proto3" json:"guest,omitempty"`                                      // as in AttachReq. The instance's first Attach decides it
 	unknownFields protoimpl.UnknownFields
@@ -3146,7 +3203,7 @@ type Attach struct {
 
 func (x *Attach) Reset() {
 	*x = Attach{}
-	mi := &file_wire_log_proto_msgTypes[14]
+	mi := &file_wire_log_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3158,7 +3215,7 @@ func (x *Attach) String() string {
 func (*Attach) ProtoMessage() {}
 
 func (x *Attach) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[14]
+	mi := &file_wire_log_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3232,6 +3289,13 @@ func (x *Attach) GetIssuedUs() int64 {
 	return 0
 }
 
+func (x *Attach) GetLogin() *Login {
+	if x != nil {
+		return x.Login
+	}
+	return nil
+}
+
 func (x *Attach) GetSecretVersion() uint64 {
 	if x != nil {
 		return x.SecretVersion
@@ -3260,7 +3324,7 @@ type Detach struct {
 
 func (x *Detach) Reset() {
 	*x = Detach{}
-	mi := &file_wire_log_proto_msgTypes[15]
+	mi := &file_wire_log_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3272,7 +3336,7 @@ func (x *Detach) String() string {
 func (*Detach) ProtoMessage() {}
 
 func (x *Detach) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[15]
+	mi := &file_wire_log_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3330,7 +3394,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_wire_log_proto_msgTypes[16]
+	mi := &file_wire_log_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3342,7 +3406,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[16]
+	mi := &file_wire_log_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3386,7 +3450,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_wire_log_proto_msgTypes[17]
+	mi := &file_wire_log_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3398,7 +3462,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[17]
+	mi := &file_wire_log_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3444,7 +3508,7 @@ type Collection struct {
 
 func (x *Collection) Reset() {
 	*x = Collection{}
-	mi := &file_wire_log_proto_msgTypes[18]
+	mi := &file_wire_log_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3456,7 +3520,7 @@ func (x *Collection) String() string {
 func (*Collection) ProtoMessage() {}
 
 func (x *Collection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[18]
+	mi := &file_wire_log_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3516,7 +3580,7 @@ type CollectionChange struct {
 
 func (x *CollectionChange) Reset() {
 	*x = CollectionChange{}
-	mi := &file_wire_log_proto_msgTypes[19]
+	mi := &file_wire_log_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3528,7 +3592,7 @@ func (x *CollectionChange) String() string {
 func (*CollectionChange) ProtoMessage() {}
 
 func (x *CollectionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[19]
+	mi := &file_wire_log_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3587,7 +3651,7 @@ type ItemChange struct {
 
 func (x *ItemChange) Reset() {
 	*x = ItemChange{}
-	mi := &file_wire_log_proto_msgTypes[20]
+	mi := &file_wire_log_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3599,7 +3663,7 @@ func (x *ItemChange) String() string {
 func (*ItemChange) ProtoMessage() {}
 
 func (x *ItemChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[20]
+	mi := &file_wire_log_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3649,7 +3713,7 @@ type Replaced struct {
 
 func (x *Replaced) Reset() {
 	*x = Replaced{}
-	mi := &file_wire_log_proto_msgTypes[21]
+	mi := &file_wire_log_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3661,7 +3725,7 @@ func (x *Replaced) String() string {
 func (*Replaced) ProtoMessage() {}
 
 func (x *Replaced) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[21]
+	mi := &file_wire_log_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3704,7 +3768,7 @@ type Read struct {
 
 func (x *Read) Reset() {
 	*x = Read{}
-	mi := &file_wire_log_proto_msgTypes[22]
+	mi := &file_wire_log_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3716,7 +3780,7 @@ func (x *Read) String() string {
 func (*Read) ProtoMessage() {}
 
 func (x *Read) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[22]
+	mi := &file_wire_log_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3802,7 +3866,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_wire_log_proto_msgTypes[23]
+	mi := &file_wire_log_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3814,7 +3878,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[23]
+	mi := &file_wire_log_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3859,7 +3923,7 @@ type Reply struct {
 
 func (x *Reply) Reset() {
 	*x = Reply{}
-	mi := &file_wire_log_proto_msgTypes[24]
+	mi := &file_wire_log_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3871,7 +3935,7 @@ func (x *Reply) String() string {
 func (*Reply) ProtoMessage() {}
 
 func (x *Reply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[24]
+	mi := &file_wire_log_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3931,7 +3995,7 @@ type KeyedCall struct {
 
 func (x *KeyedCall) Reset() {
 	*x = KeyedCall{}
-	mi := &file_wire_log_proto_msgTypes[25]
+	mi := &file_wire_log_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3943,7 +4007,7 @@ func (x *KeyedCall) String() string {
 func (*KeyedCall) ProtoMessage() {}
 
 func (x *KeyedCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[25]
+	mi := &file_wire_log_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4012,6 +4076,7 @@ type Write struct {
 	Follows       bool                `protobuf:"varint,14,opt,name=follows,proto3" json:"follows,omitempty"`
 	Digest        uint64              `protobuf:"varint,12,opt,name=digest,proto3" json:"digest,omitempty"` // of the effects and the reply; see Digest
 	Reply         *Reply              `protobuf:"bytes,10,opt,name=reply,proto3" json:"reply,omitempty"`    // only for a client or a node
+	Expel         []string            `protobuf:"bytes,36,rep,name=expel,proto3" json:"expel,omitempty"`    // identities whose logins must be authorized again
 	Changes       []*Change           `protobuf:"bytes,8,rep,name=changes,proto3" json:"changes,omitempty"`
 	Pushes        [][]byte            `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
 	Timers        []*TimerChange      `protobuf:"bytes,15,rep,name=timers,proto3" json:"timers,omitempty"`
@@ -4025,7 +4090,7 @@ type Write struct {
 
 func (x *Write) Reset() {
 	*x = Write{}
-	mi := &file_wire_log_proto_msgTypes[26]
+	mi := &file_wire_log_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4037,7 +4102,7 @@ func (x *Write) String() string {
 func (*Write) ProtoMessage() {}
 
 func (x *Write) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[26]
+	mi := &file_wire_log_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4149,6 +4214,13 @@ func (x *Write) GetReply() *Reply {
 	return nil
 }
 
+func (x *Write) GetExpel() []string {
+	if x != nil {
+		return x.Expel
+	}
+	return nil
+}
+
 func (x *Write) GetChanges() []*Change {
 	if x != nil {
 		return x.Changes
@@ -4246,7 +4318,7 @@ type ClientOrigin struct {
 
 func (x *ClientOrigin) Reset() {
 	*x = ClientOrigin{}
-	mi := &file_wire_log_proto_msgTypes[27]
+	mi := &file_wire_log_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4258,7 +4330,7 @@ func (x *ClientOrigin) String() string {
 func (*ClientOrigin) ProtoMessage() {}
 
 func (x *ClientOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[27]
+	mi := &file_wire_log_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4327,7 +4399,7 @@ type NodeOrigin struct {
 
 func (x *NodeOrigin) Reset() {
 	*x = NodeOrigin{}
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4339,7 +4411,7 @@ func (x *NodeOrigin) String() string {
 func (*NodeOrigin) ProtoMessage() {}
 
 func (x *NodeOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4411,7 +4483,7 @@ type TimerOrigin struct {
 
 func (x *TimerOrigin) Reset() {
 	*x = TimerOrigin{}
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4423,7 +4495,7 @@ func (x *TimerOrigin) String() string {
 func (*TimerOrigin) ProtoMessage() {}
 
 func (x *TimerOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4461,7 +4533,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4473,7 +4545,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4516,7 +4588,7 @@ type HookOrigin struct {
 
 func (x *HookOrigin) Reset() {
 	*x = HookOrigin{}
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4528,7 +4600,7 @@ func (x *HookOrigin) String() string {
 func (*HookOrigin) ProtoMessage() {}
 
 func (x *HookOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4576,7 +4648,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4588,7 +4660,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4706,7 +4778,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4718,7 +4790,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4775,7 +4847,7 @@ type MemberChange struct {
 
 func (x *MemberChange) Reset() {
 	*x = MemberChange{}
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4787,7 +4859,7 @@ func (x *MemberChange) String() string {
 func (*MemberChange) ProtoMessage() {}
 
 func (x *MemberChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4824,7 +4896,7 @@ type TimerID struct {
 
 func (x *TimerID) Reset() {
 	*x = TimerID{}
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4836,7 +4908,7 @@ func (x *TimerID) String() string {
 func (*TimerID) ProtoMessage() {}
 
 func (x *TimerID) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4883,7 +4955,7 @@ type Timer struct {
 
 func (x *Timer) Reset() {
 	*x = Timer{}
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4895,7 +4967,7 @@ func (x *Timer) String() string {
 func (*Timer) ProtoMessage() {}
 
 func (x *Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4965,7 +5037,7 @@ type TimerChange struct {
 
 func (x *TimerChange) Reset() {
 	*x = TimerChange{}
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4977,7 +5049,7 @@ func (x *TimerChange) String() string {
 func (*TimerChange) ProtoMessage() {}
 
 func (x *TimerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5056,7 +5128,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5068,7 +5140,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5104,7 +5176,7 @@ type AttemptRef struct {
 
 func (x *AttemptRef) Reset() {
 	*x = AttemptRef{}
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5116,7 +5188,7 @@ func (x *AttemptRef) String() string {
 func (*AttemptRef) ProtoMessage() {}
 
 func (x *AttemptRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5165,7 +5237,7 @@ type TimerState struct {
 
 func (x *TimerState) Reset() {
 	*x = TimerState{}
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5177,7 +5249,7 @@ func (x *TimerState) String() string {
 func (*TimerState) ProtoMessage() {}
 
 func (x *TimerState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5285,7 +5357,7 @@ type TaskLosses struct {
 
 func (x *TaskLosses) Reset() {
 	*x = TaskLosses{}
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5297,7 +5369,7 @@ func (x *TaskLosses) String() string {
 func (*TaskLosses) ProtoMessage() {}
 
 func (x *TaskLosses) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5352,7 +5424,7 @@ type KeptFailure struct {
 
 func (x *KeptFailure) Reset() {
 	*x = KeptFailure{}
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5364,7 +5436,7 @@ func (x *KeptFailure) String() string {
 func (*KeptFailure) ProtoMessage() {}
 
 func (x *KeptFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5429,7 +5501,7 @@ type ResolveFailure struct {
 
 func (x *ResolveFailure) Reset() {
 	*x = ResolveFailure{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5441,7 +5513,7 @@ func (x *ResolveFailure) String() string {
 func (*ResolveFailure) ProtoMessage() {}
 
 func (x *ResolveFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5491,7 +5563,7 @@ type TaskReport struct {
 
 func (x *TaskReport) Reset() {
 	*x = TaskReport{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5503,7 +5575,7 @@ func (x *TaskReport) String() string {
 func (*TaskReport) ProtoMessage() {}
 
 func (x *TaskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5594,7 +5666,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5606,7 +5678,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5681,7 +5753,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5693,7 +5765,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5757,7 +5829,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5769,7 +5841,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5813,7 +5885,7 @@ type CloseUnowned struct {
 
 func (x *CloseUnowned) Reset() {
 	*x = CloseUnowned{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5825,7 +5897,7 @@ func (x *CloseUnowned) String() string {
 func (*CloseUnowned) ProtoMessage() {}
 
 func (x *CloseUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5863,7 +5935,7 @@ type BindClose struct {
 
 func (x *BindClose) Reset() {
 	*x = BindClose{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5875,7 +5947,7 @@ func (x *BindClose) String() string {
 func (*BindClose) ProtoMessage() {}
 
 func (x *BindClose) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5925,7 +5997,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5937,7 +6009,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6012,7 +6084,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6024,7 +6096,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6077,7 +6149,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6089,7 +6161,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6195,7 +6267,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6207,7 +6279,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6247,7 +6319,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6259,7 +6331,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6315,7 +6387,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6327,7 +6399,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6363,7 +6435,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6375,7 +6447,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6422,7 +6494,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6434,7 +6506,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6501,7 +6573,7 @@ type Sleep struct {
 
 func (x *Sleep) Reset() {
 	*x = Sleep{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6513,7 +6585,7 @@ func (x *Sleep) String() string {
 func (*Sleep) ProtoMessage() {}
 
 func (x *Sleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6564,7 +6636,7 @@ type ReportDisk struct {
 
 func (x *ReportDisk) Reset() {
 	*x = ReportDisk{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6576,7 +6648,7 @@ func (x *ReportDisk) String() string {
 func (*ReportDisk) ProtoMessage() {}
 
 func (x *ReportDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6613,7 +6685,7 @@ type ReportApps struct {
 
 func (x *ReportApps) Reset() {
 	*x = ReportApps{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6625,7 +6697,7 @@ func (x *ReportApps) String() string {
 func (*ReportApps) ProtoMessage() {}
 
 func (x *ReportApps) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6660,7 +6732,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6672,7 +6744,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6699,7 +6771,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6711,7 +6783,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6737,7 +6809,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6749,7 +6821,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6779,7 +6851,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6791,7 +6863,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6849,7 +6921,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6861,7 +6933,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6906,7 +6978,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6918,7 +6990,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6973,7 +7045,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6985,7 +7057,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7094,7 +7166,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7106,7 +7178,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7168,7 +7240,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7180,7 +7252,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7248,7 +7320,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7260,7 +7332,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7323,7 +7395,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7335,7 +7407,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7403,7 +7475,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7415,7 +7487,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7465,7 +7537,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7477,7 +7549,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7516,7 +7588,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7528,7 +7600,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7611,7 +7683,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7623,7 +7695,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7715,7 +7787,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7727,7 +7799,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7783,7 +7855,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7795,7 +7867,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7841,7 +7913,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7853,7 +7925,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7953,7 +8025,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7965,7 +8037,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8007,7 +8079,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8019,7 +8091,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8058,7 +8130,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8070,7 +8142,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8126,7 +8198,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8138,7 +8210,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8180,7 +8252,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8192,7 +8264,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8264,7 +8336,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8276,7 +8348,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8322,7 +8394,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8334,7 +8406,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8380,7 +8452,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8392,7 +8464,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8449,7 +8521,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8461,7 +8533,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8533,7 +8605,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8545,7 +8617,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8638,7 +8710,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8650,7 +8722,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8685,7 +8757,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8697,7 +8769,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8729,7 +8801,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8741,7 +8813,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8788,7 +8860,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8800,7 +8872,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8854,7 +8926,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8866,7 +8938,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8922,7 +8994,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8934,7 +9006,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8963,7 +9035,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8975,7 +9047,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9017,7 +9089,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9029,7 +9101,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9160,7 +9232,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9172,7 +9244,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9238,7 +9310,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9250,7 +9322,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9299,7 +9371,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9311,7 +9383,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9389,7 +9461,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9401,7 +9473,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9486,7 +9558,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9498,7 +9570,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9541,7 +9613,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9553,7 +9625,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9647,7 +9719,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9659,7 +9731,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9806,7 +9878,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9818,7 +9890,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9853,7 +9925,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9865,7 +9937,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9908,7 +9980,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9920,7 +9992,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9997,7 +10069,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10009,7 +10081,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10052,7 +10124,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10064,7 +10136,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10178,8 +10250,9 @@ type SessionRow struct {
 	SuspectsNumber uint64                 `protobuf:"varint,151,opt,name=suspects_number,json=suspectsNumber,proto3" json:"suspects_number,omitempty"` // of the last NoteRun
 	FirstEpoch     uint64                 `protobuf:"varint,160,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`             // distinguishes the session from earlier sessions with the same id
 	SecretVersion  uint64                 `protobuf:"varint,161,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"`    // how often the secret was replaced
-	StateVersion   uint32                 `protobuf:"varint,200,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"`       // of the first owner, or of the last owner that upgraded the state
-	Recovery       uint32                 `protobuf:"varint,600,opt,name=recovery,proto3" json:"recovery,omitempty"`                                   // see Life
+	Expulsions     *Expulsions            `protobuf:"bytes,818,opt,name=expulsions,proto3" json:"expulsions,omitempty"`
+	StateVersion   uint32                 `protobuf:"varint,200,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"` // of the first owner, or of the last owner that upgraded the state
+	Recovery       uint32                 `protobuf:"varint,600,opt,name=recovery,proto3" json:"recovery,omitempty"`                             // see Life
 	// The version of its slot at its Open, as in Message.
 	SlotGeneration uint64 `protobuf:"varint,601,opt,name=slot_generation,json=slotGeneration,proto3" json:"slot_generation,omitempty"`
 	SlotRecord     uint64 `protobuf:"varint,602,opt,name=slot_record,json=slotRecord,proto3" json:"slot_record,omitempty"`
@@ -10194,7 +10267,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10206,7 +10279,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10427,6 +10500,13 @@ func (x *SessionRow) GetSecretVersion() uint64 {
 	return 0
 }
 
+func (x *SessionRow) GetExpulsions() *Expulsions {
+	if x != nil {
+		return x.Expulsions
+	}
+	return nil
+}
+
 func (x *SessionRow) GetStateVersion() uint32 {
 	if x != nil {
 		return x.StateVersion
@@ -10512,7 +10592,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10524,7 +10604,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10715,7 +10795,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10727,7 +10807,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10910,7 +10990,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10922,7 +11002,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10960,7 +11040,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10972,7 +11052,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11025,7 +11105,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11037,7 +11117,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11094,7 +11174,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11106,7 +11186,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11150,7 +11230,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11162,7 +11242,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11299,7 +11379,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11311,7 +11391,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11341,7 +11421,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11353,7 +11433,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11395,7 +11475,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11407,7 +11487,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11430,7 +11510,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11442,7 +11522,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11488,7 +11568,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11500,7 +11580,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11558,7 +11638,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11570,7 +11650,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11621,7 +11701,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11633,7 +11713,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11694,7 +11774,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11706,7 +11786,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11862,7 +11942,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11874,7 +11954,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11967,7 +12047,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11979,7 +12059,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12033,7 +12113,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12045,7 +12125,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12145,7 +12225,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12157,7 +12237,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12208,7 +12288,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12220,7 +12300,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12305,7 +12385,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12317,7 +12397,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12355,7 +12435,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12367,7 +12447,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12414,7 +12494,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12426,7 +12506,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12534,7 +12614,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12546,7 +12626,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12601,7 +12681,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12613,7 +12693,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12683,7 +12763,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12695,7 +12775,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12766,7 +12846,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12778,7 +12858,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12813,7 +12893,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12825,7 +12905,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12863,7 +12943,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12875,7 +12955,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12926,7 +13006,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12938,7 +13018,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12975,7 +13055,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12987,7 +13067,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13022,7 +13102,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13034,7 +13114,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13062,7 +13142,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13074,7 +13154,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13096,7 +13176,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13108,7 +13188,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13141,7 +13221,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13153,7 +13233,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13208,7 +13288,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13220,7 +13300,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13271,7 +13351,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13283,7 +13363,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13333,7 +13413,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13345,7 +13425,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13450,7 +13530,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13462,7 +13542,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13494,7 +13574,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13506,7 +13586,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13556,7 +13636,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13568,7 +13648,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13599,7 +13679,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13611,7 +13691,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13657,7 +13737,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13669,7 +13749,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13721,7 +13801,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13733,7 +13813,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13778,7 +13858,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13790,7 +13870,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13832,7 +13912,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13844,7 +13924,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13924,7 +14004,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13936,7 +14016,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13971,7 +14051,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13983,7 +14063,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14005,7 +14085,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14017,7 +14097,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14168,7 +14248,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vstate_bytes\x18\x0e \x01(\x04R\n" +
 	"stateBytes\x12#\n" +
 	"\routbox_pushes\x18\x0f \x01(\rR\foutboxPushes\x12\x13\n" +
-	"\x04idle\x18\xc7\x05 \x03(\tR\x04idle\"\xf0\x02\n" +
+	"\x04idle\x18\xc7\x05 \x03(\tR\x04idle\"\xac\x03\n" +
 	"\bLocation\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -14182,8 +14262,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"firstEpoch\x12%\n" +
 	"\x0esecret_version\x18\t \x01(\x04R\rsecretVersion\x12\x1a\n" +
 	"\brecovery\x18\n" +
-	" \x01(\rR\brecovery\x12\x13\n" +
-	"\x04cell\x18\xf4\x03 \x01(\rR\x04cell\"A\n" +
+	" \x01(\rR\brecovery\x12:\n" +
+	"\n" +
+	"expulsions\x18\xfa\x03 \x01(\v2\x19.baton.wire.v1.ExpulsionsR\n" +
+	"expulsions\x12\x13\n" +
+	"\x04cell\x18\xf4\x03 \x01(\rR\x04cell\"8\n" +
+	"\n" +
+	"Expulsions\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x14\n" +
+	"\x05users\x18\x02 \x03(\x06R\x05users\"A\n" +
 	"\x05Owner\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\xae\x01\n" +
@@ -14260,7 +14347,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"disposable\x12\x15\n" +
 	"\x05token\x18\xc8\x05 \x01(\tR\x05token\x12\x19\n" +
 	"\achecked\x18\xc9\x05 \x01(\bR\achecked\x12\x17\n" +
-	"\x06unused\x18\xca\x05 \x03(\tR\x06unused\"\xbe\x02\n" +
+	"\x06unused\x18\xca\x05 \x03(\tR\x06unused\"\xeb\x02\n" +
 	"\x06Attach\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -14270,7 +14357,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05fresh\x18\x06 \x01(\bR\x05fresh\x12\x18\n" +
 	"\areturns\x18\a \x01(\bR\areturns\x12\x1b\n" +
 	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\x12\x1c\n" +
-	"\tissued_us\x18\x8d\x01 \x01(\x03R\bissuedUs\x12&\n" +
+	"\tissued_us\x18\x8d\x01 \x01(\x03R\bissuedUs\x12+\n" +
+	"\x05login\x18\x9a\x01 \x01(\v2\x14.baton.wire.v1.LoginR\x05login\x12&\n" +
 	"\x0esecret_version\x18\x8e\x01 \x01(\x04R\rsecretVersion\x12\x15\n" +
 	"\x05guest\x18\x94\x01 \x01(\bR\x05guest\"\x94\x01\n" +
 	"\x06Detach\x12\x18\n" +
@@ -14337,7 +14425,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\akey_low\x18\x02 \x01(\x04R\x06keyLow\x12\x14\n" +
 	"\x05share\x18\x03 \x01(\x04R\x05share\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\x04R\x06digest\x12\x16\n" +
-	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\x9e\x06\n" +
+	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\xb4\x06\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -14351,7 +14439,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\afollows\x18\x0e \x01(\bR\afollows\x12\x16\n" +
 	"\x06digest\x18\f \x01(\x04R\x06digest\x12*\n" +
 	"\x05reply\x18\n" +
-	" \x01(\v2\x14.baton.wire.v1.ReplyR\x05reply\x12/\n" +
+	" \x01(\v2\x14.baton.wire.v1.ReplyR\x05reply\x12\x14\n" +
+	"\x05expel\x18$ \x03(\tR\x05expel\x12/\n" +
 	"\achanges\x18\b \x03(\v2\x15.baton.wire.v1.ChangeR\achanges\x12\x16\n" +
 	"\x06pushes\x18\t \x03(\fR\x06pushes\x122\n" +
 	"\x06timers\x18\x0f \x03(\v2\x1a.baton.wire.v1.TimerChangeR\x06timers\x12,\n" +
@@ -14914,8 +15003,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
 	"\bpause_us\x18\t \x01(\x04R\apauseUs\x12#\n" +
 	"\rprocess_ended\x18\n" +
-	" \x01(\bR\fprocessEnded\"\xcd\n" +
-	"\n" +
+	" \x01(\bR\fprocessEnded\"\x89\v\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -14955,7 +15043,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0fsuspects_number\x18\x97\x01 \x01(\x04R\x0esuspectsNumber\x12 \n" +
 	"\vfirst_epoch\x18\xa0\x01 \x01(\x04R\n" +
 	"firstEpoch\x12&\n" +
-	"\x0esecret_version\x18\xa1\x01 \x01(\x04R\rsecretVersion\x12$\n" +
+	"\x0esecret_version\x18\xa1\x01 \x01(\x04R\rsecretVersion\x12:\n" +
+	"\n" +
+	"expulsions\x18\xb2\x06 \x01(\v2\x19.baton.wire.v1.ExpulsionsR\n" +
+	"expulsions\x12$\n" +
 	"\rstate_version\x18\xc8\x01 \x01(\rR\fstateVersion\x12\x1b\n" +
 	"\brecovery\x18\xd8\x04 \x01(\rR\brecovery\x12(\n" +
 	"\x0fslot_generation\x18\xd9\x04 \x01(\x04R\x0eslotGeneration\x12 \n" +
@@ -15394,7 +15485,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 159)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 160)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
@@ -15413,440 +15504,445 @@ var file_wire_log_proto_goTypes = []any{
 	(*Command)(nil),          // 14: baton.wire.v1.Command
 	(*Result)(nil),           // 15: baton.wire.v1.Result
 	(*Location)(nil),         // 16: baton.wire.v1.Location
-	(*Owner)(nil),            // 17: baton.wire.v1.Owner
-	(*Endpoint)(nil),         // 18: baton.wire.v1.Endpoint
-	(*InitCluster)(nil),      // 19: baton.wire.v1.InitCluster
-	(*SetLease)(nil),         // 20: baton.wire.v1.SetLease
-	(*RegisterWorker)(nil),   // 21: baton.wire.v1.RegisterWorker
-	(*Place)(nil),            // 22: baton.wire.v1.Place
-	(*FenceWorker)(nil),      // 23: baton.wire.v1.FenceWorker
-	(*SetWorkerState)(nil),   // 24: baton.wire.v1.SetWorkerState
-	(*RemoveWorker)(nil),     // 25: baton.wire.v1.RemoveWorker
-	(*OpenSession)(nil),      // 26: baton.wire.v1.OpenSession
-	(*Attach)(nil),           // 27: baton.wire.v1.Attach
-	(*Detach)(nil),           // 28: baton.wire.v1.Detach
-	(*Claim)(nil),            // 29: baton.wire.v1.Claim
-	(*Change)(nil),           // 30: baton.wire.v1.Change
-	(*Collection)(nil),       // 31: baton.wire.v1.Collection
-	(*CollectionChange)(nil), // 32: baton.wire.v1.CollectionChange
-	(*ItemChange)(nil),       // 33: baton.wire.v1.ItemChange
-	(*Replaced)(nil),         // 34: baton.wire.v1.Replaced
-	(*Read)(nil),             // 35: baton.wire.v1.Read
-	(*Page)(nil),             // 36: baton.wire.v1.Page
-	(*Reply)(nil),            // 37: baton.wire.v1.Reply
-	(*KeyedCall)(nil),        // 38: baton.wire.v1.KeyedCall
-	(*Write)(nil),            // 39: baton.wire.v1.Write
-	(*ClientOrigin)(nil),     // 40: baton.wire.v1.ClientOrigin
-	(*NodeOrigin)(nil),       // 41: baton.wire.v1.NodeOrigin
-	(*TimerOrigin)(nil),      // 42: baton.wire.v1.TimerOrigin
-	(*Delivery)(nil),         // 43: baton.wire.v1.Delivery
-	(*HookOrigin)(nil),       // 44: baton.wire.v1.HookOrigin
-	(*Message)(nil),          // 45: baton.wire.v1.Message
-	(*Member)(nil),           // 46: baton.wire.v1.Member
-	(*MemberChange)(nil),     // 47: baton.wire.v1.MemberChange
-	(*TimerID)(nil),          // 48: baton.wire.v1.TimerID
-	(*Timer)(nil),            // 49: baton.wire.v1.Timer
-	(*TimerChange)(nil),      // 50: baton.wire.v1.TimerChange
-	(*Attempt)(nil),          // 51: baton.wire.v1.Attempt
-	(*AttemptRef)(nil),       // 52: baton.wire.v1.AttemptRef
-	(*TimerState)(nil),       // 53: baton.wire.v1.TimerState
-	(*TaskLosses)(nil),       // 54: baton.wire.v1.TaskLosses
-	(*KeptFailure)(nil),      // 55: baton.wire.v1.KeptFailure
-	(*ResolveFailure)(nil),   // 56: baton.wire.v1.ResolveFailure
-	(*TaskReport)(nil),       // 57: baton.wire.v1.TaskReport
-	(*Cancel)(nil),           // 58: baton.wire.v1.Cancel
-	(*Ack)(nil),              // 59: baton.wire.v1.Ack
-	(*CloseSession)(nil),     // 60: baton.wire.v1.CloseSession
-	(*CloseUnowned)(nil),     // 61: baton.wire.v1.CloseUnowned
-	(*BindClose)(nil),        // 62: baton.wire.v1.BindClose
-	(*Assign)(nil),           // 63: baton.wire.v1.Assign
-	(*Expire)(nil),           // 64: baton.wire.v1.Expire
-	(*BeginMigration)(nil),   // 65: baton.wire.v1.BeginMigration
-	(*Label)(nil),            // 66: baton.wire.v1.Label
-	(*CommitPivot)(nil),      // 67: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),   // 68: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),     // 69: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),         // 70: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),            // 71: baton.wire.v1.Sleep
-	(*ReportDisk)(nil),       // 72: baton.wire.v1.ReportDisk
-	(*ReportApps)(nil),       // 73: baton.wire.v1.ReportApps
-	(*ReadMarker)(nil),       // 74: baton.wire.v1.ReadMarker
-	(*Locate)(nil),           // 75: baton.wire.v1.Locate
-	(*Tick)(nil),             // 76: baton.wire.v1.Tick
-	(*SyncTime)(nil),         // 77: baton.wire.v1.SyncTime
-	(*Pace)(nil),             // 78: baton.wire.v1.Pace
-	(*PlannedMove)(nil),      // 79: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),         // 80: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),        // 81: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),           // 82: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),       // 83: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),    // 84: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),     // 85: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),  // 86: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),         // 87: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),            // 88: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),         // 89: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),        // 90: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),           // 91: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),       // 92: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),       // 93: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),        // 94: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),      // 95: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),        // 96: baton.wire.v1.SetLimits
-	(*Quota)(nil),            // 97: baton.wire.v1.Quota
-	(*KeyQuota)(nil),         // 98: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),          // 99: baton.wire.v1.NoteAct
-	(*Revoke)(nil),           // 100: baton.wire.v1.Revoke
-	(*APIToken)(nil),         // 101: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),   // 102: baton.wire.v1.CreateAPIToken
-	(*RevokeAPIToken)(nil),   // 103: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),   // 104: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),    // 105: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),          // 106: baton.wire.v1.NoteRun
-	(*Suspects)(nil),         // 107: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),       // 108: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),       // 109: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),        // 110: baton.wire.v1.WallClock
-	(*TimeJump)(nil),         // 111: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),      // 112: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),        // 113: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),     // 114: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),    // 115: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),        // 116: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),       // 117: baton.wire.v1.Attachment
-	(*CachedReply)(nil),      // 118: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),     // 119: baton.wire.v1.ClientWindow
-	(*Push)(nil),             // 120: baton.wire.v1.Push
-	(*OwnerChange)(nil),      // 121: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),       // 122: baton.wire.v1.SessionRow
-	(*Migration)(nil),        // 123: baton.wire.v1.Migration
-	(*Job)(nil),              // 124: baton.wire.v1.Job
-	(*PauseBucket)(nil),      // 125: baton.wire.v1.PauseBucket
-	(*Closed)(nil),           // 126: baton.wire.v1.Closed
-	(*Revocation)(nil),       // 127: baton.wire.v1.Revocation
-	(*Row)(nil),              // 128: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),   // 129: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),    // 130: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),      // 131: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),       // 132: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),        // 133: baton.wire.v1.SlotRange
-	(*Handoff)(nil),          // 134: baton.wire.v1.Handoff
-	(*CellMember)(nil),       // 135: baton.wire.v1.CellMember
-	(*CellList)(nil),         // 136: baton.wire.v1.CellList
-	(*CellRecord)(nil),       // 137: baton.wire.v1.CellRecord
-	(*Settings)(nil),         // 138: baton.wire.v1.Settings
-	(*RevocationRange)(nil),  // 139: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),          // 140: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),     // 141: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),         // 142: baton.wire.v1.CellLink
-	(*MessageRef)(nil),       // 143: baton.wire.v1.MessageRef
-	(*Receipt)(nil),          // 144: baton.wire.v1.Receipt
-	(*Parcel)(nil),           // 145: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),       // 146: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),        // 147: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),        // 148: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),    // 149: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),      // 150: baton.wire.v1.CellVersion
-	(*NewCell)(nil),          // 151: baton.wire.v1.NewCell
-	(*AddCell)(nil),          // 152: baton.wire.v1.AddCell
-	(*SetCellState)(nil),     // 153: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),    // 154: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),       // 155: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),       // 156: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),       // 157: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),      // 158: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),       // 159: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),   // 160: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),        // 161: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),         // 162: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),      // 163: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil), // 164: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),  // 165: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),   // 166: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),        // 167: baton.wire.v1.FenceCell
-	(*CellReport)(nil),       // 168: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),    // 169: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),    // 170: baton.wire.v1.PurgeSessions
-	(*Suspects_Run)(nil),     // 171: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 172: baton.wire.v1.Code
-	(Permission)(0),          // 173: baton.wire.v1.Permission
+	(*Expulsions)(nil),       // 17: baton.wire.v1.Expulsions
+	(*Owner)(nil),            // 18: baton.wire.v1.Owner
+	(*Endpoint)(nil),         // 19: baton.wire.v1.Endpoint
+	(*InitCluster)(nil),      // 20: baton.wire.v1.InitCluster
+	(*SetLease)(nil),         // 21: baton.wire.v1.SetLease
+	(*RegisterWorker)(nil),   // 22: baton.wire.v1.RegisterWorker
+	(*Place)(nil),            // 23: baton.wire.v1.Place
+	(*FenceWorker)(nil),      // 24: baton.wire.v1.FenceWorker
+	(*SetWorkerState)(nil),   // 25: baton.wire.v1.SetWorkerState
+	(*RemoveWorker)(nil),     // 26: baton.wire.v1.RemoveWorker
+	(*OpenSession)(nil),      // 27: baton.wire.v1.OpenSession
+	(*Attach)(nil),           // 28: baton.wire.v1.Attach
+	(*Detach)(nil),           // 29: baton.wire.v1.Detach
+	(*Claim)(nil),            // 30: baton.wire.v1.Claim
+	(*Change)(nil),           // 31: baton.wire.v1.Change
+	(*Collection)(nil),       // 32: baton.wire.v1.Collection
+	(*CollectionChange)(nil), // 33: baton.wire.v1.CollectionChange
+	(*ItemChange)(nil),       // 34: baton.wire.v1.ItemChange
+	(*Replaced)(nil),         // 35: baton.wire.v1.Replaced
+	(*Read)(nil),             // 36: baton.wire.v1.Read
+	(*Page)(nil),             // 37: baton.wire.v1.Page
+	(*Reply)(nil),            // 38: baton.wire.v1.Reply
+	(*KeyedCall)(nil),        // 39: baton.wire.v1.KeyedCall
+	(*Write)(nil),            // 40: baton.wire.v1.Write
+	(*ClientOrigin)(nil),     // 41: baton.wire.v1.ClientOrigin
+	(*NodeOrigin)(nil),       // 42: baton.wire.v1.NodeOrigin
+	(*TimerOrigin)(nil),      // 43: baton.wire.v1.TimerOrigin
+	(*Delivery)(nil),         // 44: baton.wire.v1.Delivery
+	(*HookOrigin)(nil),       // 45: baton.wire.v1.HookOrigin
+	(*Message)(nil),          // 46: baton.wire.v1.Message
+	(*Member)(nil),           // 47: baton.wire.v1.Member
+	(*MemberChange)(nil),     // 48: baton.wire.v1.MemberChange
+	(*TimerID)(nil),          // 49: baton.wire.v1.TimerID
+	(*Timer)(nil),            // 50: baton.wire.v1.Timer
+	(*TimerChange)(nil),      // 51: baton.wire.v1.TimerChange
+	(*Attempt)(nil),          // 52: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),       // 53: baton.wire.v1.AttemptRef
+	(*TimerState)(nil),       // 54: baton.wire.v1.TimerState
+	(*TaskLosses)(nil),       // 55: baton.wire.v1.TaskLosses
+	(*KeptFailure)(nil),      // 56: baton.wire.v1.KeptFailure
+	(*ResolveFailure)(nil),   // 57: baton.wire.v1.ResolveFailure
+	(*TaskReport)(nil),       // 58: baton.wire.v1.TaskReport
+	(*Cancel)(nil),           // 59: baton.wire.v1.Cancel
+	(*Ack)(nil),              // 60: baton.wire.v1.Ack
+	(*CloseSession)(nil),     // 61: baton.wire.v1.CloseSession
+	(*CloseUnowned)(nil),     // 62: baton.wire.v1.CloseUnowned
+	(*BindClose)(nil),        // 63: baton.wire.v1.BindClose
+	(*Assign)(nil),           // 64: baton.wire.v1.Assign
+	(*Expire)(nil),           // 65: baton.wire.v1.Expire
+	(*BeginMigration)(nil),   // 66: baton.wire.v1.BeginMigration
+	(*Label)(nil),            // 67: baton.wire.v1.Label
+	(*CommitPivot)(nil),      // 68: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),   // 69: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),     // 70: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),         // 71: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),            // 72: baton.wire.v1.Sleep
+	(*ReportDisk)(nil),       // 73: baton.wire.v1.ReportDisk
+	(*ReportApps)(nil),       // 74: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),       // 75: baton.wire.v1.ReadMarker
+	(*Locate)(nil),           // 76: baton.wire.v1.Locate
+	(*Tick)(nil),             // 77: baton.wire.v1.Tick
+	(*SyncTime)(nil),         // 78: baton.wire.v1.SyncTime
+	(*Pace)(nil),             // 79: baton.wire.v1.Pace
+	(*PlannedMove)(nil),      // 80: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),         // 81: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),        // 82: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),           // 83: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),       // 84: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),    // 85: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),     // 86: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),  // 87: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),         // 88: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),            // 89: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),         // 90: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),        // 91: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),           // 92: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),       // 93: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),       // 94: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),        // 95: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),      // 96: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),        // 97: baton.wire.v1.SetLimits
+	(*Quota)(nil),            // 98: baton.wire.v1.Quota
+	(*KeyQuota)(nil),         // 99: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),          // 100: baton.wire.v1.NoteAct
+	(*Revoke)(nil),           // 101: baton.wire.v1.Revoke
+	(*APIToken)(nil),         // 102: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),   // 103: baton.wire.v1.CreateAPIToken
+	(*RevokeAPIToken)(nil),   // 104: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),   // 105: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),    // 106: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),          // 107: baton.wire.v1.NoteRun
+	(*Suspects)(nil),         // 108: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),       // 109: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),       // 110: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),        // 111: baton.wire.v1.WallClock
+	(*TimeJump)(nil),         // 112: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),      // 113: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),        // 114: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),     // 115: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),    // 116: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),        // 117: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),       // 118: baton.wire.v1.Attachment
+	(*CachedReply)(nil),      // 119: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),     // 120: baton.wire.v1.ClientWindow
+	(*Push)(nil),             // 121: baton.wire.v1.Push
+	(*OwnerChange)(nil),      // 122: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),       // 123: baton.wire.v1.SessionRow
+	(*Migration)(nil),        // 124: baton.wire.v1.Migration
+	(*Job)(nil),              // 125: baton.wire.v1.Job
+	(*PauseBucket)(nil),      // 126: baton.wire.v1.PauseBucket
+	(*Closed)(nil),           // 127: baton.wire.v1.Closed
+	(*Revocation)(nil),       // 128: baton.wire.v1.Revocation
+	(*Row)(nil),              // 129: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),   // 130: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),    // 131: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),      // 132: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),       // 133: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),        // 134: baton.wire.v1.SlotRange
+	(*Handoff)(nil),          // 135: baton.wire.v1.Handoff
+	(*CellMember)(nil),       // 136: baton.wire.v1.CellMember
+	(*CellList)(nil),         // 137: baton.wire.v1.CellList
+	(*CellRecord)(nil),       // 138: baton.wire.v1.CellRecord
+	(*Settings)(nil),         // 139: baton.wire.v1.Settings
+	(*RevocationRange)(nil),  // 140: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),          // 141: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),     // 142: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),         // 143: baton.wire.v1.CellLink
+	(*MessageRef)(nil),       // 144: baton.wire.v1.MessageRef
+	(*Receipt)(nil),          // 145: baton.wire.v1.Receipt
+	(*Parcel)(nil),           // 146: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),       // 147: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),        // 148: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),        // 149: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),    // 150: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),      // 151: baton.wire.v1.CellVersion
+	(*NewCell)(nil),          // 152: baton.wire.v1.NewCell
+	(*AddCell)(nil),          // 153: baton.wire.v1.AddCell
+	(*SetCellState)(nil),     // 154: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),    // 155: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),       // 156: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),       // 157: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),       // 158: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),      // 159: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),       // 160: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),   // 161: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),        // 162: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),         // 163: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),      // 164: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil), // 165: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),  // 166: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),   // 167: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),        // 168: baton.wire.v1.FenceCell
+	(*CellReport)(nil),       // 169: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),    // 170: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),    // 171: baton.wire.v1.PurgeSessions
+	(*Suspects_Run)(nil),     // 172: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 173: baton.wire.v1.Code
+	(*Login)(nil),            // 174: baton.wire.v1.Login
+	(Permission)(0),          // 175: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
-	19,  // 1: baton.wire.v1.Command.init_cluster:type_name -> baton.wire.v1.InitCluster
-	21,  // 2: baton.wire.v1.Command.register_worker:type_name -> baton.wire.v1.RegisterWorker
-	23,  // 3: baton.wire.v1.Command.fence_worker:type_name -> baton.wire.v1.FenceWorker
-	24,  // 4: baton.wire.v1.Command.set_worker_state:type_name -> baton.wire.v1.SetWorkerState
-	26,  // 5: baton.wire.v1.Command.open:type_name -> baton.wire.v1.OpenSession
-	27,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
-	28,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
-	29,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
-	39,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	58,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	59,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	60,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	63,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	64,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	65,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	67,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	68,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	69,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	74,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	75,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	76,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	80,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	81,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	82,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	83,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
-	20,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
-	25,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	84,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	85,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	86,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	87,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	96,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	99,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	108, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	106, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	100, // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	104, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	105, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	70,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	77,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	102, // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	103, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	132, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	152, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	153, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	154, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	155, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	156, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	157, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	158, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	159, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	160, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	161, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	162, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	163, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	164, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	165, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	166, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	167, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	169, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	170, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	62,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	71,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	149, // 64: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	148, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	72,  // 66: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	73,  // 67: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
-	61,  // 68: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
-	172, // 69: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	37,  // 70: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	122, // 71: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	123, // 72: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	20,  // 1: baton.wire.v1.Command.init_cluster:type_name -> baton.wire.v1.InitCluster
+	22,  // 2: baton.wire.v1.Command.register_worker:type_name -> baton.wire.v1.RegisterWorker
+	24,  // 3: baton.wire.v1.Command.fence_worker:type_name -> baton.wire.v1.FenceWorker
+	25,  // 4: baton.wire.v1.Command.set_worker_state:type_name -> baton.wire.v1.SetWorkerState
+	27,  // 5: baton.wire.v1.Command.open:type_name -> baton.wire.v1.OpenSession
+	28,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
+	29,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
+	30,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
+	40,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
+	59,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	60,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	61,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	64,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	65,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	66,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	68,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	69,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	70,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	75,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	76,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	77,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	81,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	82,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	83,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	84,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	21,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
+	26,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
+	85,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	86,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	87,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	88,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	97,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	100, // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	109, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	107, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	101, // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	105, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	106, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	71,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	78,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	103, // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	104, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	133, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	153, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	154, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	155, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	156, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	157, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	158, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	159, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	160, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	161, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	162, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	163, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	164, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	165, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	166, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	167, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	168, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	170, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	171, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	63,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	72,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	150, // 64: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	149, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	73,  // 66: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	74,  // 67: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	62,  // 68: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
+	173, // 69: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	38,  // 70: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	123, // 71: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	124, // 72: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	16,  // 73: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	124, // 74: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	90,  // 75: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	144, // 76: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	17,  // 77: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	18,  // 78: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	172, // 79: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	151, // 80: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	18,  // 81: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	22,  // 82: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 83: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	17,  // 84: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	17,  // 85: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	17,  // 86: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	17,  // 87: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	33,  // 88: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	34,  // 89: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	52,  // 90: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	30,  // 91: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	31,  // 92: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	172, // 93: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	17,  // 94: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	40,  // 95: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	41,  // 96: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	42,  // 97: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	43,  // 98: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	44,  // 99: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	37,  // 100: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	30,  // 101: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	50,  // 102: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	45,  // 103: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	47,  // 104: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	32,  // 105: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	17,  // 106: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	38,  // 107: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	52,  // 108: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	48,  // 109: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	172, // 110: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	172, // 111: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	46,  // 112: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 113: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	48,  // 114: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	53,  // 115: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	51,  // 116: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	48,  // 117: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	53,  // 118: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	51,  // 119: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	17,  // 120: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	48,  // 121: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	37,  // 122: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	55,  // 123: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	37,  // 124: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	54,  // 125: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	37,  // 126: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	48,  // 127: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 128: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	52,  // 129: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	37,  // 130: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	54,  // 131: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	17,  // 132: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	17,  // 133: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	17,  // 134: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	38,  // 135: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	17,  // 136: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	17,  // 137: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	17,  // 138: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 139: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	66,  // 140: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	17,  // 141: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	79,  // 142: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	17,  // 143: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	17,  // 144: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	17,  // 145: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	17,  // 146: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	17,  // 147: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 148: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 149: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	79,  // 150: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	17,  // 151: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	78,  // 152: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 153: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 154: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	78,  // 155: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 156: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	172, // 157: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	88,  // 158: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 159: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	172, // 160: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	89,  // 161: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	89,  // 162: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	93,  // 163: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	95,  // 164: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	90,  // 165: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	97,  // 166: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	97,  // 167: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	98,  // 168: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 169: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	173, // 170: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	97,  // 171: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	101, // 172: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	17,  // 173: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	171, // 174: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	17,  // 175: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	115, // 176: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	112, // 177: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	97,  // 178: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	97,  // 179: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	110, // 180: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	111, // 181: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	114, // 182: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	18,  // 183: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 184: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	22,  // 185: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	37,  // 186: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	118, // 187: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	17,  // 188: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	17,  // 189: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	117, // 190: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	30,  // 191: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	119, // 192: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	120, // 193: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	121, // 194: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	49,  // 195: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	46,  // 196: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	31,  // 197: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	17,  // 198: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	17,  // 199: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 200: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 201: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	66,  // 202: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 203: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 204: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	78,  // 205: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 206: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	172, // 207: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	125, // 208: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	79,  // 209: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	17,  // 210: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	172, // 211: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	130, // 212: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	128, // 213: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	98,  // 214: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	94,  // 215: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	92,  // 216: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	91,  // 217: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	131, // 218: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 219: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	135, // 220: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	133, // 221: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	134, // 222: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	134, // 223: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	136, // 224: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	133, // 225: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	142, // 226: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	116, // 227: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	138, // 228: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	115, // 229: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	101, // 230: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	97,  // 231: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	97,  // 232: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	98,  // 233: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	127, // 234: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	137, // 235: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	162, // 236: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	141, // 237: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	143, // 238: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	144, // 239: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	172, // 240: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	45,  // 241: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	45,  // 242: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	127, // 243: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	17,  // 244: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	128, // 245: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	128, // 246: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	134, // 247: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	134, // 248: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 249: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	137, // 250: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	139, // 251: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	134, // 252: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	134, // 253: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	134, // 254: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	150, // 255: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	145, // 256: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	146, // 257: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	128, // 258: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	127, // 259: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	147, // 260: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	134, // 261: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	134, // 262: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	134, // 263: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	45,  // 264: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	144, // 265: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	137, // 266: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	142, // 267: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	168, // 268: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	137, // 269: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	270, // [270:270] is the sub-list for method output_type
-	270, // [270:270] is the sub-list for method input_type
-	270, // [270:270] is the sub-list for extension type_name
-	270, // [270:270] is the sub-list for extension extendee
-	0,   // [0:270] is the sub-list for field type_name
+	125, // 74: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	91,  // 75: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	145, // 76: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	18,  // 77: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	19,  // 78: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	173, // 79: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	17,  // 80: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
+	152, // 81: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	19,  // 82: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	23,  // 83: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 84: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	18,  // 85: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	18,  // 86: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	174, // 87: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	18,  // 88: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	18,  // 89: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	34,  // 90: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	35,  // 91: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	53,  // 92: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 93: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	32,  // 94: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	173, // 95: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	18,  // 96: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	41,  // 97: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	42,  // 98: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	43,  // 99: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	44,  // 100: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	45,  // 101: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	38,  // 102: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	31,  // 103: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	51,  // 104: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	46,  // 105: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	48,  // 106: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	33,  // 107: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	18,  // 108: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	39,  // 109: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	53,  // 110: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	49,  // 111: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	173, // 112: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	173, // 113: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	47,  // 114: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 115: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	49,  // 116: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	54,  // 117: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	52,  // 118: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	49,  // 119: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	54,  // 120: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	52,  // 121: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 122: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	49,  // 123: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 124: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	56,  // 125: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	38,  // 126: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	55,  // 127: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	38,  // 128: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	49,  // 129: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 130: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	53,  // 131: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 132: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	55,  // 133: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	18,  // 134: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 135: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 136: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	39,  // 137: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 138: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	18,  // 139: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 140: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 141: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	67,  // 142: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	18,  // 143: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	80,  // 144: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 145: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 146: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 147: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 148: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 149: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 150: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 151: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	80,  // 152: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 153: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	79,  // 154: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 155: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 156: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	79,  // 157: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 158: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	173, // 159: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	89,  // 160: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 161: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	173, // 162: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	90,  // 163: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	90,  // 164: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	94,  // 165: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	96,  // 166: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	91,  // 167: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	98,  // 168: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	98,  // 169: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	99,  // 170: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 171: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	175, // 172: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	98,  // 173: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	102, // 174: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	18,  // 175: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	172, // 176: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 177: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	116, // 178: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	113, // 179: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	98,  // 180: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	98,  // 181: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	111, // 182: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	112, // 183: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	115, // 184: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 185: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 186: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 187: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 188: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	119, // 189: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 190: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 191: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	118, // 192: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 193: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	120, // 194: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	121, // 195: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	122, // 196: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	50,  // 197: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	47,  // 198: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 199: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	32,  // 200: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 201: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 202: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 203: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 204: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	67,  // 205: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 206: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 207: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	79,  // 208: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 209: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	173, // 210: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	126, // 211: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	80,  // 212: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 213: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	173, // 214: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	131, // 215: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	129, // 216: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	99,  // 217: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	95,  // 218: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	93,  // 219: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	92,  // 220: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	132, // 221: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 222: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	136, // 223: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	134, // 224: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	135, // 225: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	135, // 226: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	137, // 227: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	134, // 228: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	143, // 229: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	117, // 230: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	139, // 231: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	116, // 232: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	102, // 233: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	98,  // 234: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	98,  // 235: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	99,  // 236: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	128, // 237: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	138, // 238: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	163, // 239: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	142, // 240: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	144, // 241: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	145, // 242: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	173, // 243: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	46,  // 244: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	46,  // 245: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	128, // 246: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 247: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	129, // 248: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	129, // 249: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	135, // 250: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	135, // 251: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 252: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	138, // 253: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	140, // 254: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	135, // 255: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	135, // 256: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	135, // 257: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	151, // 258: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	146, // 259: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	147, // 260: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	129, // 261: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	128, // 262: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	148, // 263: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	135, // 264: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	135, // 265: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	135, // 266: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	46,  // 267: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	145, // 268: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	138, // 269: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	143, // 270: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	169, // 271: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	138, // 272: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	273, // [273:273] is the sub-list for method output_type
+	273, // [273:273] is the sub-list for method input_type
+	273, // [273:273] is the sub-list for extension type_name
+	273, // [273:273] is the sub-list for extension extendee
+	0,   // [0:273] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -15926,14 +16022,14 @@ func file_wire_log_proto_init() {
 		(*Command_ReportApps)(nil),
 		(*Command_CloseUnowned)(nil),
 	}
-	file_wire_log_proto_msgTypes[26].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[27].OneofWrappers = []any{
 		(*Write_Client)(nil),
 		(*Write_Node)(nil),
 		(*Write_Timer)(nil),
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[116].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[117].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -15948,7 +16044,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   159,
+			NumMessages:   160,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

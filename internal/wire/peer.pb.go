@@ -2229,6 +2229,141 @@ func (x *LocateResp) GetAttemptEnded() bool {
 	return false
 }
 
+// LoginReq asks a node of a session's cell what the session's type allows a user.
+type LoginReq struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	User          string                 `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
+	Needs         Permission             `protobuf:"varint,3,opt,name=needs,proto3,enum=baton.wire.v1.Permission" json:"needs,omitempty"` // a lower answer is not taken from a state that may lag
+	Open          bool                   `protobuf:"varint,4,opt,name=open,proto3" json:"open,omitempty"`                                 // if there is no session, ask whether the user may open it
+	Current       bool                   `protobuf:"varint,5,opt,name=current,proto3" json:"current,omitempty"`                           // the session has just been opened, so catch up with the log first
+	Forwarded     bool                   `protobuf:"varint,6,opt,name=forwarded,proto3" json:"forwarded,omitempty"`                       // the sender lacks the session's app
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoginReq) Reset() {
+	*x = LoginReq{}
+	mi := &file_wire_peer_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoginReq) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoginReq) ProtoMessage() {}
+
+func (x *LoginReq) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *LoginReq) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *LoginReq) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *LoginReq) GetNeeds() Permission {
+	if x != nil {
+		return x.Needs
+	}
+	return Permission_PERMISSION_UNSPECIFIED
+}
+
+func (x *LoginReq) GetOpen() bool {
+	if x != nil {
+		return x.Open
+	}
+	return false
+}
+
+func (x *LoginReq) GetCurrent() bool {
+	if x != nil {
+		return x.Current
+	}
+	return false
+}
+
+func (x *LoginReq) GetForwarded() bool {
+	if x != nil {
+		return x.Forwarded
+	}
+	return false
+}
+
+type LoginResp struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Location      *Location              `protobuf:"bytes,1,opt,name=location,proto3" json:"location,omitempty"`
+	Login         *Login                 `protobuf:"bytes,2,opt,name=login,proto3" json:"login,omitempty"`               // if the session was found
+	TtlUs         uint64                 `protobuf:"varint,3,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"` // otherwise the TTL with which the user may open it, or 0
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoginResp) Reset() {
+	*x = LoginResp{}
+	mi := &file_wire_peer_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoginResp) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoginResp) ProtoMessage() {}
+
+func (x *LoginResp) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *LoginResp) GetLocation() *Location {
+	if x != nil {
+		return x.Location
+	}
+	return nil
+}
+
+func (x *LoginResp) GetLogin() *Login {
+	if x != nil {
+		return x.Login
+	}
+	return nil
+}
+
+func (x *LoginResp) GetTtlUs() uint64 {
+	if x != nil {
+		return x.TtlUs
+	}
+	return 0
+}
+
 // ConnectionState is the in-memory state that a move transfers in addition to the
 // replicated row. It includes the row's change position, so that it is valid only with
 // that version of the row.
@@ -2255,7 +2390,7 @@ type ConnectionState struct {
 
 func (x *ConnectionState) Reset() {
 	*x = ConnectionState{}
-	mi := &file_wire_peer_proto_msgTypes[35]
+	mi := &file_wire_peer_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2267,7 +2402,7 @@ func (x *ConnectionState) String() string {
 func (*ConnectionState) ProtoMessage() {}
 
 func (x *ConnectionState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[35]
+	mi := &file_wire_peer_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2385,7 +2520,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_wire_peer_proto_msgTypes[36]
+	mi := &file_wire_peer_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2397,7 +2532,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[36]
+	mi := &file_wire_peer_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2462,7 +2597,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_wire_peer_proto_msgTypes[37]
+	mi := &file_wire_peer_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2474,7 +2609,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[37]
+	mi := &file_wire_peer_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2526,7 +2661,7 @@ type StreamState struct {
 
 func (x *StreamState) Reset() {
 	*x = StreamState{}
-	mi := &file_wire_peer_proto_msgTypes[38]
+	mi := &file_wire_peer_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2538,7 +2673,7 @@ func (x *StreamState) String() string {
 func (*StreamState) ProtoMessage() {}
 
 func (x *StreamState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[38]
+	mi := &file_wire_peer_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2641,7 +2776,7 @@ type Transport struct {
 
 func (x *Transport) Reset() {
 	*x = Transport{}
-	mi := &file_wire_peer_proto_msgTypes[39]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2653,7 +2788,7 @@ func (x *Transport) String() string {
 func (*Transport) ProtoMessage() {}
 
 func (x *Transport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[39]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2716,7 +2851,7 @@ type StateHashReq struct {
 
 func (x *StateHashReq) Reset() {
 	*x = StateHashReq{}
-	mi := &file_wire_peer_proto_msgTypes[40]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2728,7 +2863,7 @@ func (x *StateHashReq) String() string {
 func (*StateHashReq) ProtoMessage() {}
 
 func (x *StateHashReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[40]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2756,7 +2891,7 @@ type StateHashResp struct {
 
 func (x *StateHashResp) Reset() {
 	*x = StateHashResp{}
-	mi := &file_wire_peer_proto_msgTypes[41]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2768,7 +2903,7 @@ func (x *StateHashResp) String() string {
 func (*StateHashResp) ProtoMessage() {}
 
 func (x *StateHashResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[41]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2811,7 +2946,7 @@ type MoveOffer struct {
 
 func (x *MoveOffer) Reset() {
 	*x = MoveOffer{}
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2823,7 +2958,7 @@ func (x *MoveOffer) String() string {
 func (*MoveOffer) ProtoMessage() {}
 
 func (x *MoveOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2908,7 +3043,7 @@ type MoveAnswer struct {
 
 func (x *MoveAnswer) Reset() {
 	*x = MoveAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2920,7 +3055,7 @@ func (x *MoveAnswer) String() string {
 func (*MoveAnswer) ProtoMessage() {}
 
 func (x *MoveAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2962,7 +3097,7 @@ type ConfirmReq struct {
 
 func (x *ConfirmReq) Reset() {
 	*x = ConfirmReq{}
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2974,7 +3109,7 @@ func (x *ConfirmReq) String() string {
 func (*ConfirmReq) ProtoMessage() {}
 
 func (x *ConfirmReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3001,7 +3136,7 @@ type ConfirmResp struct {
 
 func (x *ConfirmResp) Reset() {
 	*x = ConfirmResp{}
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3013,7 +3148,7 @@ func (x *ConfirmResp) String() string {
 func (*ConfirmResp) ProtoMessage() {}
 
 func (x *ConfirmResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3046,7 +3181,7 @@ type RenewReq struct {
 
 func (x *RenewReq) Reset() {
 	*x = RenewReq{}
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3058,7 +3193,7 @@ func (x *RenewReq) String() string {
 func (*RenewReq) ProtoMessage() {}
 
 func (x *RenewReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3116,7 +3251,7 @@ type RenewResp struct {
 
 func (x *RenewResp) Reset() {
 	*x = RenewResp{}
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3128,7 +3263,7 @@ func (x *RenewResp) String() string {
 func (*RenewResp) ProtoMessage() {}
 
 func (x *RenewResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3179,7 +3314,7 @@ type PromiseReq struct {
 
 func (x *PromiseReq) Reset() {
 	*x = PromiseReq{}
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3191,7 +3326,7 @@ func (x *PromiseReq) String() string {
 func (*PromiseReq) ProtoMessage() {}
 
 func (x *PromiseReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3227,7 +3362,7 @@ type PromiseResp struct {
 
 func (x *PromiseResp) Reset() {
 	*x = PromiseResp{}
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3239,7 +3374,7 @@ func (x *PromiseResp) String() string {
 func (*PromiseResp) ProtoMessage() {}
 
 func (x *PromiseResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3283,7 +3418,7 @@ type WhereReq struct {
 
 func (x *WhereReq) Reset() {
 	*x = WhereReq{}
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3295,7 +3430,7 @@ func (x *WhereReq) String() string {
 func (*WhereReq) ProtoMessage() {}
 
 func (x *WhereReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3333,7 +3468,7 @@ type WhereResp struct {
 
 func (x *WhereResp) Reset() {
 	*x = WhereResp{}
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3345,7 +3480,7 @@ func (x *WhereResp) String() string {
 func (*WhereResp) ProtoMessage() {}
 
 func (x *WhereResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3404,7 +3539,7 @@ type SucceedReq struct {
 
 func (x *SucceedReq) Reset() {
 	*x = SucceedReq{}
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3416,7 +3551,7 @@ func (x *SucceedReq) String() string {
 func (*SucceedReq) ProtoMessage() {}
 
 func (x *SucceedReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3456,7 +3591,7 @@ type SucceedResp struct {
 
 func (x *SucceedResp) Reset() {
 	*x = SucceedResp{}
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3468,7 +3603,7 @@ func (x *SucceedResp) String() string {
 func (*SucceedResp) ProtoMessage() {}
 
 func (x *SucceedResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3496,7 +3631,7 @@ type EnrolReq struct {
 
 func (x *EnrolReq) Reset() {
 	*x = EnrolReq{}
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3508,7 +3643,7 @@ func (x *EnrolReq) String() string {
 func (*EnrolReq) ProtoMessage() {}
 
 func (x *EnrolReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3574,7 +3709,7 @@ type EnrolResp struct {
 
 func (x *EnrolResp) Reset() {
 	*x = EnrolResp{}
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3586,7 +3721,7 @@ func (x *EnrolResp) String() string {
 func (*EnrolResp) ProtoMessage() {}
 
 func (x *EnrolResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3643,7 +3778,7 @@ type MarkerReq struct {
 
 func (x *MarkerReq) Reset() {
 	*x = MarkerReq{}
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3655,7 +3790,7 @@ func (x *MarkerReq) String() string {
 func (*MarkerReq) ProtoMessage() {}
 
 func (x *MarkerReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3692,7 +3827,7 @@ type PeekReq struct {
 
 func (x *PeekReq) Reset() {
 	*x = PeekReq{}
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3704,7 +3839,7 @@ func (x *PeekReq) String() string {
 func (*PeekReq) ProtoMessage() {}
 
 func (x *PeekReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3738,7 +3873,7 @@ type MarkerResp struct {
 
 func (x *MarkerResp) Reset() {
 	*x = MarkerResp{}
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3750,7 +3885,7 @@ func (x *MarkerResp) String() string {
 func (*MarkerResp) ProtoMessage() {}
 
 func (x *MarkerResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3777,7 +3912,7 @@ type TermReq struct {
 
 func (x *TermReq) Reset() {
 	*x = TermReq{}
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3789,7 +3924,7 @@ func (x *TermReq) String() string {
 func (*TermReq) ProtoMessage() {}
 
 func (x *TermReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3810,7 +3945,7 @@ type TermResp struct {
 
 func (x *TermResp) Reset() {
 	*x = TermResp{}
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3822,7 +3957,7 @@ func (x *TermResp) String() string {
 func (*TermResp) ProtoMessage() {}
 
 func (x *TermResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3859,7 +3994,7 @@ type KeyQueryReq struct {
 
 func (x *KeyQueryReq) Reset() {
 	*x = KeyQueryReq{}
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3871,7 +4006,7 @@ func (x *KeyQueryReq) String() string {
 func (*KeyQueryReq) ProtoMessage() {}
 
 func (x *KeyQueryReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3906,7 +4041,7 @@ type KeyQuery struct {
 
 func (x *KeyQuery) Reset() {
 	*x = KeyQuery{}
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3918,7 +4053,7 @@ func (x *KeyQuery) String() string {
 func (*KeyQuery) ProtoMessage() {}
 
 func (x *KeyQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3954,7 +4089,7 @@ type AgentAnswer struct {
 
 func (x *AgentAnswer) Reset() {
 	*x = AgentAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3966,7 +4101,7 @@ func (x *AgentAnswer) String() string {
 func (*AgentAnswer) ProtoMessage() {}
 
 func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4000,7 +4135,7 @@ type KeyQueryResp struct {
 
 func (x *KeyQueryResp) Reset() {
 	*x = KeyQueryResp{}
-	mi := &file_wire_peer_proto_msgTypes[64]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4012,7 +4147,7 @@ func (x *KeyQueryResp) String() string {
 func (*KeyQueryResp) ProtoMessage() {}
 
 func (x *KeyQueryResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[64]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4040,7 +4175,7 @@ type LevelReq struct {
 
 func (x *LevelReq) Reset() {
 	*x = LevelReq{}
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4052,7 +4187,7 @@ func (x *LevelReq) String() string {
 func (*LevelReq) ProtoMessage() {}
 
 func (x *LevelReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4080,7 +4215,7 @@ type LevelResp struct {
 
 func (x *LevelResp) Reset() {
 	*x = LevelResp{}
-	mi := &file_wire_peer_proto_msgTypes[66]
+	mi := &file_wire_peer_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4092,7 +4227,7 @@ func (x *LevelResp) String() string {
 func (*LevelResp) ProtoMessage() {}
 
 func (x *LevelResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[66]
+	mi := &file_wire_peer_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4140,7 +4275,7 @@ type CallReq struct {
 
 func (x *CallReq) Reset() {
 	*x = CallReq{}
-	mi := &file_wire_peer_proto_msgTypes[67]
+	mi := &file_wire_peer_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4152,7 +4287,7 @@ func (x *CallReq) String() string {
 func (*CallReq) ProtoMessage() {}
 
 func (x *CallReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[67]
+	mi := &file_wire_peer_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4239,7 +4374,7 @@ type NodeCall struct {
 
 func (x *NodeCall) Reset() {
 	*x = NodeCall{}
-	mi := &file_wire_peer_proto_msgTypes[68]
+	mi := &file_wire_peer_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4251,7 +4386,7 @@ func (x *NodeCall) String() string {
 func (*NodeCall) ProtoMessage() {}
 
 func (x *NodeCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[68]
+	mi := &file_wire_peer_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4351,7 +4486,7 @@ type ExternalCaller struct {
 
 func (x *ExternalCaller) Reset() {
 	*x = ExternalCaller{}
-	mi := &file_wire_peer_proto_msgTypes[69]
+	mi := &file_wire_peer_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4363,7 +4498,7 @@ func (x *ExternalCaller) String() string {
 func (*ExternalCaller) ProtoMessage() {}
 
 func (x *ExternalCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[69]
+	mi := &file_wire_peer_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4436,7 +4571,7 @@ type CallResp struct {
 
 func (x *CallResp) Reset() {
 	*x = CallResp{}
-	mi := &file_wire_peer_proto_msgTypes[70]
+	mi := &file_wire_peer_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4448,7 +4583,7 @@ func (x *CallResp) String() string {
 func (*CallResp) ProtoMessage() {}
 
 func (x *CallResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[70]
+	mi := &file_wire_peer_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4697,7 +4832,18 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\n" +
 	"LocateResp\x123\n" +
 	"\blocation\x18\x01 \x01(\v2\x17.baton.wire.v1.LocationR\blocation\x12#\n" +
-	"\rattempt_ended\x18\x02 \x01(\bR\fattemptEnded\"\xd3\x03\n" +
+	"\rattempt_ended\x18\x02 \x01(\bR\fattemptEnded\"\xb5\x01\n" +
+	"\bLoginReq\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\tR\x04user\x12/\n" +
+	"\x05needs\x18\x03 \x01(\x0e2\x19.baton.wire.v1.PermissionR\x05needs\x12\x12\n" +
+	"\x04open\x18\x04 \x01(\bR\x04open\x12\x18\n" +
+	"\acurrent\x18\x05 \x01(\bR\acurrent\x12\x1c\n" +
+	"\tforwarded\x18\x06 \x01(\bR\tforwarded\"\x83\x01\n" +
+	"\tLoginResp\x123\n" +
+	"\blocation\x18\x01 \x01(\v2\x17.baton.wire.v1.LocationR\blocation\x12*\n" +
+	"\x05login\x18\x02 \x01(\v2\x14.baton.wire.v1.LoginR\x05login\x12\x15\n" +
+	"\x06ttl_us\x18\x03 \x01(\x04R\x05ttlUs\"\xd3\x03\n" +
 	"\x0fConnectionState\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -4900,7 +5046,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\rVERDICT_DEFER\x10\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
+var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 73)
 var file_wire_peer_proto_goTypes = []any{
 	(Verdict)(0),            // 0: baton.wire.v1.Verdict
 	(*PeerHello)(nil),       // 1: baton.wire.v1.PeerHello
@@ -4938,108 +5084,115 @@ var file_wire_peer_proto_goTypes = []any{
 	(*AssignReq)(nil),       // 33: baton.wire.v1.AssignReq
 	(*LocateReq)(nil),       // 34: baton.wire.v1.LocateReq
 	(*LocateResp)(nil),      // 35: baton.wire.v1.LocateResp
-	(*ConnectionState)(nil), // 36: baton.wire.v1.ConnectionState
-	(*Connection)(nil),      // 37: baton.wire.v1.Connection
-	(*Cursor)(nil),          // 38: baton.wire.v1.Cursor
-	(*StreamState)(nil),     // 39: baton.wire.v1.StreamState
-	(*Transport)(nil),       // 40: baton.wire.v1.Transport
-	(*StateHashReq)(nil),    // 41: baton.wire.v1.StateHashReq
-	(*StateHashResp)(nil),   // 42: baton.wire.v1.StateHashResp
-	(*MoveOffer)(nil),       // 43: baton.wire.v1.MoveOffer
-	(*MoveAnswer)(nil),      // 44: baton.wire.v1.MoveAnswer
-	(*ConfirmReq)(nil),      // 45: baton.wire.v1.ConfirmReq
-	(*ConfirmResp)(nil),     // 46: baton.wire.v1.ConfirmResp
-	(*RenewReq)(nil),        // 47: baton.wire.v1.RenewReq
-	(*RenewResp)(nil),       // 48: baton.wire.v1.RenewResp
-	(*PromiseReq)(nil),      // 49: baton.wire.v1.PromiseReq
-	(*PromiseResp)(nil),     // 50: baton.wire.v1.PromiseResp
-	(*WhereReq)(nil),        // 51: baton.wire.v1.WhereReq
-	(*WhereResp)(nil),       // 52: baton.wire.v1.WhereResp
-	(*SucceedReq)(nil),      // 53: baton.wire.v1.SucceedReq
-	(*SucceedResp)(nil),     // 54: baton.wire.v1.SucceedResp
-	(*EnrolReq)(nil),        // 55: baton.wire.v1.EnrolReq
-	(*EnrolResp)(nil),       // 56: baton.wire.v1.EnrolResp
-	(*MarkerReq)(nil),       // 57: baton.wire.v1.MarkerReq
-	(*PeekReq)(nil),         // 58: baton.wire.v1.PeekReq
-	(*MarkerResp)(nil),      // 59: baton.wire.v1.MarkerResp
-	(*TermReq)(nil),         // 60: baton.wire.v1.TermReq
-	(*TermResp)(nil),        // 61: baton.wire.v1.TermResp
-	(*KeyQueryReq)(nil),     // 62: baton.wire.v1.KeyQueryReq
-	(*KeyQuery)(nil),        // 63: baton.wire.v1.KeyQuery
-	(*AgentAnswer)(nil),     // 64: baton.wire.v1.AgentAnswer
-	(*KeyQueryResp)(nil),    // 65: baton.wire.v1.KeyQueryResp
-	(*LevelReq)(nil),        // 66: baton.wire.v1.LevelReq
-	(*LevelResp)(nil),       // 67: baton.wire.v1.LevelResp
-	(*CallReq)(nil),         // 68: baton.wire.v1.CallReq
-	(*NodeCall)(nil),        // 69: baton.wire.v1.NodeCall
-	(*ExternalCaller)(nil),  // 70: baton.wire.v1.ExternalCaller
-	(*CallResp)(nil),        // 71: baton.wire.v1.CallResp
-	(Code)(0),               // 72: baton.wire.v1.Code
-	(*Command)(nil),         // 73: baton.wire.v1.Command
-	(*Result)(nil),          // 74: baton.wire.v1.Result
-	(*Migration)(nil),       // 75: baton.wire.v1.Migration
-	(*Endpoint)(nil),        // 76: baton.wire.v1.Endpoint
-	(*MoveIdle)(nil),        // 77: baton.wire.v1.MoveIdle
-	(*AttemptRef)(nil),      // 78: baton.wire.v1.AttemptRef
-	(*Location)(nil),        // 79: baton.wire.v1.Location
-	(*Owner)(nil),           // 80: baton.wire.v1.Owner
-	(Reason)(0),             // 81: baton.wire.v1.Reason
-	(*ReadMarker)(nil),      // 82: baton.wire.v1.ReadMarker
-	(*KeyOp)(nil),           // 83: baton.wire.v1.KeyOp
-	(*KeyAnswer)(nil),       // 84: baton.wire.v1.KeyAnswer
-	(*Grant)(nil),           // 85: baton.wire.v1.Grant
-	(*Reply)(nil),           // 86: baton.wire.v1.Reply
+	(*LoginReq)(nil),        // 36: baton.wire.v1.LoginReq
+	(*LoginResp)(nil),       // 37: baton.wire.v1.LoginResp
+	(*ConnectionState)(nil), // 38: baton.wire.v1.ConnectionState
+	(*Connection)(nil),      // 39: baton.wire.v1.Connection
+	(*Cursor)(nil),          // 40: baton.wire.v1.Cursor
+	(*StreamState)(nil),     // 41: baton.wire.v1.StreamState
+	(*Transport)(nil),       // 42: baton.wire.v1.Transport
+	(*StateHashReq)(nil),    // 43: baton.wire.v1.StateHashReq
+	(*StateHashResp)(nil),   // 44: baton.wire.v1.StateHashResp
+	(*MoveOffer)(nil),       // 45: baton.wire.v1.MoveOffer
+	(*MoveAnswer)(nil),      // 46: baton.wire.v1.MoveAnswer
+	(*ConfirmReq)(nil),      // 47: baton.wire.v1.ConfirmReq
+	(*ConfirmResp)(nil),     // 48: baton.wire.v1.ConfirmResp
+	(*RenewReq)(nil),        // 49: baton.wire.v1.RenewReq
+	(*RenewResp)(nil),       // 50: baton.wire.v1.RenewResp
+	(*PromiseReq)(nil),      // 51: baton.wire.v1.PromiseReq
+	(*PromiseResp)(nil),     // 52: baton.wire.v1.PromiseResp
+	(*WhereReq)(nil),        // 53: baton.wire.v1.WhereReq
+	(*WhereResp)(nil),       // 54: baton.wire.v1.WhereResp
+	(*SucceedReq)(nil),      // 55: baton.wire.v1.SucceedReq
+	(*SucceedResp)(nil),     // 56: baton.wire.v1.SucceedResp
+	(*EnrolReq)(nil),        // 57: baton.wire.v1.EnrolReq
+	(*EnrolResp)(nil),       // 58: baton.wire.v1.EnrolResp
+	(*MarkerReq)(nil),       // 59: baton.wire.v1.MarkerReq
+	(*PeekReq)(nil),         // 60: baton.wire.v1.PeekReq
+	(*MarkerResp)(nil),      // 61: baton.wire.v1.MarkerResp
+	(*TermReq)(nil),         // 62: baton.wire.v1.TermReq
+	(*TermResp)(nil),        // 63: baton.wire.v1.TermResp
+	(*KeyQueryReq)(nil),     // 64: baton.wire.v1.KeyQueryReq
+	(*KeyQuery)(nil),        // 65: baton.wire.v1.KeyQuery
+	(*AgentAnswer)(nil),     // 66: baton.wire.v1.AgentAnswer
+	(*KeyQueryResp)(nil),    // 67: baton.wire.v1.KeyQueryResp
+	(*LevelReq)(nil),        // 68: baton.wire.v1.LevelReq
+	(*LevelResp)(nil),       // 69: baton.wire.v1.LevelResp
+	(*CallReq)(nil),         // 70: baton.wire.v1.CallReq
+	(*NodeCall)(nil),        // 71: baton.wire.v1.NodeCall
+	(*ExternalCaller)(nil),  // 72: baton.wire.v1.ExternalCaller
+	(*CallResp)(nil),        // 73: baton.wire.v1.CallResp
+	(Code)(0),               // 74: baton.wire.v1.Code
+	(*Command)(nil),         // 75: baton.wire.v1.Command
+	(*Result)(nil),          // 76: baton.wire.v1.Result
+	(*Migration)(nil),       // 77: baton.wire.v1.Migration
+	(*Endpoint)(nil),        // 78: baton.wire.v1.Endpoint
+	(*MoveIdle)(nil),        // 79: baton.wire.v1.MoveIdle
+	(*AttemptRef)(nil),      // 80: baton.wire.v1.AttemptRef
+	(*Location)(nil),        // 81: baton.wire.v1.Location
+	(Permission)(0),         // 82: baton.wire.v1.Permission
+	(*Login)(nil),           // 83: baton.wire.v1.Login
+	(*Owner)(nil),           // 84: baton.wire.v1.Owner
+	(Reason)(0),             // 85: baton.wire.v1.Reason
+	(*ReadMarker)(nil),      // 86: baton.wire.v1.ReadMarker
+	(*KeyOp)(nil),           // 87: baton.wire.v1.KeyOp
+	(*KeyAnswer)(nil),       // 88: baton.wire.v1.KeyAnswer
+	(*Grant)(nil),           // 89: baton.wire.v1.Grant
+	(*Reply)(nil),           // 90: baton.wire.v1.Reply
 }
 var file_wire_peer_proto_depIdxs = []int32{
-	72, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
+	74, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
 	3,  // 1: baton.wire.v1.PeerFrame.call:type_name -> baton.wire.v1.PeerCall
 	4,  // 2: baton.wire.v1.PeerFrame.answer:type_name -> baton.wire.v1.PeerAnswer
 	5,  // 3: baton.wire.v1.PeerFrame.cancel:type_name -> baton.wire.v1.PeerCancel
-	72, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
-	73, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
-	74, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
-	73, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
-	75, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
-	75, // 9: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
-	76, // 10: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
-	75, // 11: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
-	75, // 12: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
-	37, // 13: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
-	75, // 14: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
-	72, // 15: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
-	77, // 16: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
-	78, // 17: baton.wire.v1.LocateReq.attempt:type_name -> baton.wire.v1.AttemptRef
-	79, // 18: baton.wire.v1.LocateResp.location:type_name -> baton.wire.v1.Location
-	38, // 19: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
-	39, // 20: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
-	37, // 21: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
-	40, // 22: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
-	72, // 23: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
-	80, // 24: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
-	80, // 25: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
-	81, // 26: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
-	0,  // 27: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
-	43, // 28: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
-	44, // 29: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
-	72, // 30: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
-	72, // 31: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
-	82, // 32: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
-	74, // 33: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
-	63, // 34: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
-	83, // 35: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
-	84, // 36: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
-	84, // 37: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
-	69, // 38: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
-	69, // 39: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
-	70, // 40: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
-	85, // 41: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
-	86, // 42: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
-	86, // 43: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
-	44, // [44:44] is the sub-list for method output_type
-	44, // [44:44] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	74, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
+	75, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
+	76, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
+	75, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
+	77, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
+	77, // 9: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
+	78, // 10: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
+	77, // 11: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
+	77, // 12: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
+	39, // 13: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
+	77, // 14: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
+	74, // 15: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
+	79, // 16: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
+	80, // 17: baton.wire.v1.LocateReq.attempt:type_name -> baton.wire.v1.AttemptRef
+	81, // 18: baton.wire.v1.LocateResp.location:type_name -> baton.wire.v1.Location
+	82, // 19: baton.wire.v1.LoginReq.needs:type_name -> baton.wire.v1.Permission
+	81, // 20: baton.wire.v1.LoginResp.location:type_name -> baton.wire.v1.Location
+	83, // 21: baton.wire.v1.LoginResp.login:type_name -> baton.wire.v1.Login
+	40, // 22: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
+	41, // 23: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
+	39, // 24: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
+	42, // 25: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
+	74, // 26: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
+	84, // 27: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
+	84, // 28: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
+	85, // 29: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
+	0,  // 30: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
+	45, // 31: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
+	46, // 32: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
+	74, // 33: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
+	74, // 34: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
+	86, // 35: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
+	76, // 36: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
+	65, // 37: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
+	87, // 38: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
+	88, // 39: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
+	88, // 40: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
+	71, // 41: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
+	71, // 42: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
+	72, // 43: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
+	89, // 44: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
+	90, // 45: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	90, // 46: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	47, // [47:47] is the sub-list for method output_type
+	47, // [47:47] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_wire_peer_proto_init() }
@@ -5062,7 +5215,7 @@ func file_wire_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_peer_proto_rawDesc), len(file_wire_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   71,
+			NumMessages:   73,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

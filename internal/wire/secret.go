@@ -60,10 +60,13 @@ func GeneratedID(nonce []byte) string {
 }
 
 // RequestedPermission returns the permission that an attach request with a secret
-// requests.
+// or a login requests.
 func (a *AttachReq) RequestedPermission() Permission {
 	if a.GetListen() {
 		return Permission_PERMISSION_LISTEN
+	}
+	if a.GetLogin() {
+		return Permission_PERMISSION_CLOSE
 	}
 	return SecretPermission(a.GetSecret())
 }
