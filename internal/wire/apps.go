@@ -17,6 +17,11 @@ func (w *WorkerRow) HadApp(session string) bool {
 	return w.HasApp(session) || slices.ContainsFunc(w.GetFormerApps(), func(prefix string) bool { return strings.HasPrefix(session, prefix) })
 }
 
+// HasExpiryHook reports whether the app for a session had an expiry hook when the worker last had that app.
+func (w *WorkerRow) HasExpiryHook(session string) bool {
+	return slices.ContainsFunc(w.GetExpiryApps(), func(prefix string) bool { return strings.HasPrefix(session, prefix) })
+}
+
 // ReducePrefixes returns the sorted prefixes, without those that begin with another one. It modifies its argument.
 func ReducePrefixes(prefixes []string) (reduced []string) {
 	slices.Sort(prefixes)

@@ -2187,10 +2187,13 @@ func (x *Response) GetLastPush() uint64 {
 }
 
 type PushFrame struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Seq     uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
+	Epoch   uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Payload []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
+	// If hidden is not 0, the frame is no push. It stands for so many pushes, up to seq, that are private to others. The
+	// client advances its position past them, and acknowledges them.
+	Hidden        uint64 `protobuf:"varint,4,opt,name=hidden,proto3" json:"hidden,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2239,6 +2242,13 @@ func (x *PushFrame) GetPayload() []byte {
 		return x.Payload
 	}
 	return nil
+}
+
+func (x *PushFrame) GetHidden() uint64 {
+	if x != nil {
+		return x.Hidden
+	}
+	return 0
 }
 
 // Pivot announces a move and invites the client to open a warm stream to the target.
@@ -3455,11 +3465,12 @@ const file_wire_client_proto_rawDesc = "" +
 	"\asettled\x18\a \x01(\bR\asettled\x12\x16\n" +
 	"\x06change\x18\b \x01(\x04R\x06change\x12\"\n" +
 	"\rlease_left_us\x18\t \x01(\x04R\vleaseLeftUs\x12\x1b\n" +
-	"\tlast_push\x18\x0f \x01(\x04R\blastPush\"M\n" +
+	"\tlast_push\x18\x0f \x01(\x04R\blastPush\"e\n" +
 	"\tPushFrame\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
-	"\apayload\x18\x03 \x01(\fR\apayload\"\x82\x01\n" +
+	"\apayload\x18\x03 \x01(\fR\apayload\x12\x16\n" +
+	"\x06hidden\x18\x04 \x01(\x04R\x06hidden\"\x82\x01\n" +
 	"\x05Pivot\x12\x1c\n" +
 	"\tmigration\x18\x01 \x01(\x04R\tmigration\x12/\n" +
 	"\x06target\x18\x02 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x06target\x12\x14\n" +

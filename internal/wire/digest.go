@@ -20,6 +20,9 @@ func Digest(w *Write) uint64 {
 		writeBytes(d, p)
 	}
 	writeUint(d, uint64(len(w.GetPushes())))
+	for _, to := range w.GetRecipients() {
+		writeString(d, to)
+	}
 	for _, t := range w.GetTimers() {
 		writeString(d, t.GetId().GetName())
 		writeString(d, t.GetId().GetKey())
@@ -42,6 +45,11 @@ func Digest(w *Write) uint64 {
 		writeString(d, m.GetTo())
 		writeString(d, m.GetMethod())
 		writeBytes(d, m.GetPayload())
+		if o := m.GetOpen(); o != nil {
+			writeUint(d, o.GetTtlUs())
+			writeBool(d, o.GetShared())
+			writeString(d, o.GetIdentity())
+		}
 	}
 	for _, c := range w.GetCollections() {
 		writeCollectionChange(d, c)

@@ -3197,6 +3197,7 @@ type Attach struct {
 	Login         *Login `protobuf:"bytes,154,opt,name=login,proto3" json:"login,omitempty"`                                       // as in Grant; RETRY if the user was expelled since
 	SecretVersion uint64 `protobuf:"varint,142,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"` // version of the secret that the client presented; BAD_SECRET if replaced since
 	Guest         bool   `protobuf:"varint,148,opt,name=guest,proto3" json:"guest,omitempty"`                                      // as in AttachReq. The instance's first Attach decides it
+	Tab           string `protobuf:"bytes,149,opt,name=tab,proto3" json:"tab,omitempty"`                                           // see TabID. It must match the instance's window, if any
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3308,6 +3309,13 @@ func (x *Attach) GetGuest() bool {
 		return x.Guest
 	}
 	return false
+}
+
+func (x *Attach) GetTab() string {
+	if x != nil {
+		return x.Tab
+	}
+	return ""
 }
 
 // Detach ends the attachment with the given number, if it still exists.
@@ -4079,8 +4087,9 @@ type Write struct {
 	Expel         []string            `protobuf:"bytes,36,rep,name=expel,proto3" json:"expel,omitempty"`    // identities whose logins must be authorized again
 	Changes       []*Change           `protobuf:"bytes,8,rep,name=changes,proto3" json:"changes,omitempty"`
 	Pushes        [][]byte            `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
+	Recipients    []string            `protobuf:"bytes,31,rep,name=recipients,proto3" json:"recipients,omitempty"` // as in Push, one for each push; empty if no push is private
 	Timers        []*TimerChange      `protobuf:"bytes,15,rep,name=timers,proto3" json:"timers,omitempty"`
-	Sends         []*Message          `protobuf:"bytes,16,rep,name=sends,proto3" json:"sends,omitempty"` // with the fields to, method, payload and traceparent
+	Sends         []*Message          `protobuf:"bytes,16,rep,name=sends,proto3" json:"sends,omitempty"` // with the fields to, method, payload, traceparent and open
 	Members       []*MemberChange     `protobuf:"bytes,17,rep,name=members,proto3" json:"members,omitempty"`
 	Close         bool                `protobuf:"varint,18,opt,name=close,proto3" json:"close,omitempty"`            // sets SessionRow.closing
 	Collections   []*CollectionChange `protobuf:"bytes,30,rep,name=collections,proto3" json:"collections,omitempty"` // sorted by name
@@ -4231,6 +4240,13 @@ func (x *Write) GetChanges() []*Change {
 func (x *Write) GetPushes() [][]byte {
 	if x != nil {
 		return x.Pushes
+	}
+	return nil
+}
+
+func (x *Write) GetRecipients() []string {
+	if x != nil {
+		return x.Recipients
 	}
 	return nil
 }
@@ -4641,7 +4657,8 @@ type Message struct {
 	SlotRecord     uint64 `protobuf:"varint,601,opt,name=slot_record,json=slotRecord,proto3" json:"slot_record,omitempty"`
 	// cause is the number from which the idempotency keys of the message's handlers derive. Unlike id, it
 	// stays the same in every queue and cell.
-	Cause         uint64 `protobuf:"varint,650,opt,name=cause,proto3" json:"cause,omitempty"`
+	Cause         uint64       `protobuf:"varint,650,opt,name=cause,proto3" json:"cause,omitempty"`
+	Open          *MessageOpen `protobuf:"bytes,651,opt,name=open,proto3" json:"open,omitempty"` // only until the message has reached an inbox
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4762,6 +4779,85 @@ func (x *Message) GetCause() uint64 {
 	return 0
 }
 
+func (x *Message) GetOpen() *MessageOpen {
+	if x != nil {
+		return x.Open
+	}
+	return nil
+}
+
+// MessageOpen lets a message open its receiver, if there is none. The new session has no secret. Fields are as in OpenSession.
+type MessageOpen struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TtlUs         uint64                 `protobuf:"varint,1,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
+	Shared        bool                   `protobuf:"varint,2,opt,name=shared,proto3" json:"shared,omitempty"`
+	Identity      string                 `protobuf:"bytes,3,opt,name=identity,proto3" json:"identity,omitempty"`
+	Token         string                 `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`                                    // of the app that has sent the message
+	StateVersion  uint32                 `protobuf:"varint,5,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"` // the store sets it to the sender's
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MessageOpen) Reset() {
+	*x = MessageOpen{}
+	mi := &file_wire_log_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MessageOpen) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MessageOpen) ProtoMessage() {}
+
+func (x *MessageOpen) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *MessageOpen) GetTtlUs() uint64 {
+	if x != nil {
+		return x.TtlUs
+	}
+	return 0
+}
+
+func (x *MessageOpen) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
+func (x *MessageOpen) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
+}
+
+func (x *MessageOpen) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *MessageOpen) GetStateVersion() uint32 {
+	if x != nil {
+		return x.StateVersion
+	}
+	return 0
+}
+
 // Member is a user of a session whose application has a join or leave hook. It has its row from before its join hook
 // until its leave hook has run. Members are never refused for the byte budget or a quota (S9).
 type Member struct {
@@ -4778,7 +4874,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4790,7 +4886,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4847,7 +4943,7 @@ type MemberChange struct {
 
 func (x *MemberChange) Reset() {
 	*x = MemberChange{}
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4859,7 +4955,7 @@ func (x *MemberChange) String() string {
 func (*MemberChange) ProtoMessage() {}
 
 func (x *MemberChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4889,14 +4985,14 @@ type TimerID struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          TimerKind              `protobuf:"varint,1,opt,name=kind,proto3,enum=baton.wire.v1.TimerKind" json:"kind,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Key           string                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"` // of a task
+	Key           string                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"` // of a task, or of an app's alarm
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TimerID) Reset() {
 	*x = TimerID{}
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4908,7 +5004,7 @@ func (x *TimerID) String() string {
 func (*TimerID) ProtoMessage() {}
 
 func (x *TimerID) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4955,7 +5051,7 @@ type Timer struct {
 
 func (x *Timer) Reset() {
 	*x = Timer{}
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4967,7 +5063,7 @@ func (x *Timer) String() string {
 func (*Timer) ProtoMessage() {}
 
 func (x *Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5037,7 +5133,7 @@ type TimerChange struct {
 
 func (x *TimerChange) Reset() {
 	*x = TimerChange{}
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5049,7 +5145,7 @@ func (x *TimerChange) String() string {
 func (*TimerChange) ProtoMessage() {}
 
 func (x *TimerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5128,7 +5224,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5140,7 +5236,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5176,7 +5272,7 @@ type AttemptRef struct {
 
 func (x *AttemptRef) Reset() {
 	*x = AttemptRef{}
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5188,7 +5284,7 @@ func (x *AttemptRef) String() string {
 func (*AttemptRef) ProtoMessage() {}
 
 func (x *AttemptRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5237,7 +5333,7 @@ type TimerState struct {
 
 func (x *TimerState) Reset() {
 	*x = TimerState{}
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5249,7 +5345,7 @@ func (x *TimerState) String() string {
 func (*TimerState) ProtoMessage() {}
 
 func (x *TimerState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5357,7 +5453,7 @@ type TaskLosses struct {
 
 func (x *TaskLosses) Reset() {
 	*x = TaskLosses{}
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5369,7 +5465,7 @@ func (x *TaskLosses) String() string {
 func (*TaskLosses) ProtoMessage() {}
 
 func (x *TaskLosses) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5424,7 +5520,7 @@ type KeptFailure struct {
 
 func (x *KeptFailure) Reset() {
 	*x = KeptFailure{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5436,7 +5532,7 @@ func (x *KeptFailure) String() string {
 func (*KeptFailure) ProtoMessage() {}
 
 func (x *KeptFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5501,7 +5597,7 @@ type ResolveFailure struct {
 
 func (x *ResolveFailure) Reset() {
 	*x = ResolveFailure{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5513,7 +5609,7 @@ func (x *ResolveFailure) String() string {
 func (*ResolveFailure) ProtoMessage() {}
 
 func (x *ResolveFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5563,7 +5659,7 @@ type TaskReport struct {
 
 func (x *TaskReport) Reset() {
 	*x = TaskReport{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5575,7 +5671,7 @@ func (x *TaskReport) String() string {
 func (*TaskReport) ProtoMessage() {}
 
 func (x *TaskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5666,7 +5762,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5678,7 +5774,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5753,7 +5849,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5765,7 +5861,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5829,7 +5925,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5841,7 +5937,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5885,7 +5981,7 @@ type CloseUnowned struct {
 
 func (x *CloseUnowned) Reset() {
 	*x = CloseUnowned{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5897,7 +5993,7 @@ func (x *CloseUnowned) String() string {
 func (*CloseUnowned) ProtoMessage() {}
 
 func (x *CloseUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5935,7 +6031,7 @@ type BindClose struct {
 
 func (x *BindClose) Reset() {
 	*x = BindClose{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5947,7 +6043,7 @@ func (x *BindClose) String() string {
 func (*BindClose) ProtoMessage() {}
 
 func (x *BindClose) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5997,7 +6093,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6009,7 +6105,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6084,7 +6180,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6096,7 +6192,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6149,7 +6245,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6161,7 +6257,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6267,7 +6363,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6279,7 +6375,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6319,7 +6415,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6331,7 +6427,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6387,7 +6483,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6399,7 +6495,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6435,7 +6531,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6447,7 +6543,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6494,7 +6590,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6506,7 +6602,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6573,7 +6669,7 @@ type Sleep struct {
 
 func (x *Sleep) Reset() {
 	*x = Sleep{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6585,7 +6681,7 @@ func (x *Sleep) String() string {
 func (*Sleep) ProtoMessage() {}
 
 func (x *Sleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6636,7 +6732,7 @@ type ReportDisk struct {
 
 func (x *ReportDisk) Reset() {
 	*x = ReportDisk{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6648,7 +6744,7 @@ func (x *ReportDisk) String() string {
 func (*ReportDisk) ProtoMessage() {}
 
 func (x *ReportDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6676,16 +6772,17 @@ func (x *ReportDisk) GetLow() bool {
 // ReportApps records for which sessions a worker has an app. It guides placement, and no rule of the log depends on it. A
 // late copy is harmless, because the worker reports again whenever its row is wrong. Refusals: BAD_REQUEST, STALE_INCARNATION.
 type ReportApps struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Owner         *Owner                 `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
-	Prefixes      []string               `protobuf:"bytes,2,rep,name=prefixes,proto3" json:"prefixes,omitempty"` // of session ids; at most AppPrefixesMax
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Owner          *Owner                 `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
+	Prefixes       []string               `protobuf:"bytes,2,rep,name=prefixes,proto3" json:"prefixes,omitempty"`                                   // of session ids; at most AppPrefixesMax
+	ExpiryPrefixes []string               `protobuf:"bytes,3,rep,name=expiry_prefixes,json=expiryPrefixes,proto3" json:"expiry_prefixes,omitempty"` // of the sessions whose app has an expiry hook; likewise
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ReportApps) Reset() {
 	*x = ReportApps{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6697,7 +6794,7 @@ func (x *ReportApps) String() string {
 func (*ReportApps) ProtoMessage() {}
 
 func (x *ReportApps) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6722,6 +6819,13 @@ func (x *ReportApps) GetPrefixes() []string {
 	return nil
 }
 
+func (x *ReportApps) GetExpiryPrefixes() []string {
+	if x != nil {
+		return x.ExpiryPrefixes
+	}
+	return nil
+}
+
 // ReadMarker is accepted while the incarnation is current and not fenced.
 type ReadMarker struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6732,7 +6836,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6744,7 +6848,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6771,7 +6875,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6783,7 +6887,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6809,7 +6913,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6821,7 +6925,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6851,7 +6955,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6863,7 +6967,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6921,7 +7025,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6933,7 +7037,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6978,7 +7082,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6990,7 +7094,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7045,7 +7149,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7057,7 +7161,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7166,7 +7270,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7178,7 +7282,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7240,7 +7344,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7252,7 +7356,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7320,7 +7424,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7332,7 +7436,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7395,7 +7499,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7407,7 +7511,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7475,7 +7579,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7487,7 +7591,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7537,7 +7641,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7549,7 +7653,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7588,7 +7692,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7600,7 +7704,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7683,7 +7787,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7695,7 +7799,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7787,7 +7891,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7799,7 +7903,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7855,7 +7959,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7867,7 +7971,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7913,7 +8017,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7925,7 +8029,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8025,7 +8129,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8037,7 +8141,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8079,7 +8183,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8091,7 +8195,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8130,7 +8234,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8142,7 +8246,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8198,7 +8302,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8210,7 +8314,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8252,7 +8356,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8264,7 +8368,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8336,7 +8440,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8348,7 +8452,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8394,7 +8498,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8406,7 +8510,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8452,7 +8556,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8464,7 +8568,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8521,7 +8625,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8533,7 +8637,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8597,7 +8701,7 @@ type APIToken struct {
 	ExpiresUs     uint64                 `protobuf:"varint,6,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`                // log time; 0: never
 	WallUs        int64                  `protobuf:"varint,7,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"`                         // when it was created; only displayed, like by
 	By            string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`
-	Quota         *Quota                 `protobuf:"bytes,19,opt,name=quota,proto3" json:"quota,omitempty"` // of the sessions that a back end opens with it. opens is 0
+	Quota         *Quota                 `protobuf:"bytes,19,opt,name=quota,proto3" json:"quota,omitempty"` // of the sessions that a back end or an app opens with it. opens is 0
 	Rate          uint64                 `protobuf:"varint,20,opt,name=rate,proto3" json:"rate,omitempty"`  // the work that a back end may cause at a node, in bytes a second; 0: no limit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8605,7 +8709,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8617,7 +8721,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8710,7 +8814,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8722,7 +8826,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8757,7 +8861,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8769,7 +8873,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8801,7 +8905,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8813,7 +8917,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8860,7 +8964,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8872,7 +8976,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8926,7 +9030,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8938,7 +9042,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8994,7 +9098,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9006,7 +9110,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9035,7 +9139,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9047,7 +9151,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9089,7 +9193,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9101,7 +9205,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9232,7 +9336,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9244,7 +9348,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9310,7 +9414,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9322,7 +9426,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9371,7 +9475,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9383,7 +9487,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9461,7 +9565,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9473,7 +9577,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9558,7 +9662,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9570,7 +9674,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9613,7 +9717,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9625,7 +9729,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9712,14 +9816,16 @@ type WorkerRow struct {
 	IdleBatch     uint64                 `protobuf:"varint,200,opt,name=idle_batch,json=idleBatch,proto3" json:"idle_batch,omitempty"`          // number of the incarnation's last MoveIdle or Sleep
 	Apps          []string               `protobuf:"bytes,202,rep,name=apps,proto3" json:"apps,omitempty"`                                      // the prefixes of the incarnation's last ReportApps, after ReducePrefixes
 	// The other prefixes that any incarnation has reported, the most recently lost first; at most AppPrefixesMax.
-	FormerApps    []string `protobuf:"bytes,203,rep,name=former_apps,json=formerApps,proto3" json:"former_apps,omitempty"`
+	FormerApps []string `protobuf:"bytes,203,rep,name=former_apps,json=formerApps,proto3" json:"former_apps,omitempty"`
+	// The prefixes whose app had an expiry hook when any incarnation last had that app; at most AppPrefixesMax.
+	ExpiryApps    []string `protobuf:"bytes,204,rep,name=expiry_apps,json=expiryApps,proto3" json:"expiry_apps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9731,7 +9837,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9868,6 +9974,13 @@ func (x *WorkerRow) GetFormerApps() []string {
 	return nil
 }
 
+func (x *WorkerRow) GetExpiryApps() []string {
+	if x != nil {
+		return x.ExpiryApps
+	}
+	return nil
+}
+
 type Attachment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
@@ -9878,7 +9991,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9890,7 +10003,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9925,7 +10038,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9937,7 +10050,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9974,13 +10087,14 @@ type ClientWindow struct {
 	Attached      uint64                 `protobuf:"varint,6,opt,name=attached,proto3" json:"attached,omitempty"` // position of its last Attach
 	Identity      string                 `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`
 	Guest         bool                   `protobuf:"varint,146,opt,name=guest,proto3" json:"guest,omitempty"`
+	Tab           string                 `protobuf:"bytes,147,opt,name=tab,proto3" json:"tab,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9992,7 +10106,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10059,17 +10173,25 @@ func (x *ClientWindow) GetGuest() bool {
 	return false
 }
 
+func (x *ClientWindow) GetTab() string {
+	if x != nil {
+		return x.Tab
+	}
+	return ""
+}
+
 type Push struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
 	Payload       []byte                 `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
+	Recipient     string                 `protobuf:"bytes,3,opt,name=recipient,proto3" json:"recipient,omitempty"` // of a private push: the id of a member or of a tab; see Tab
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10081,7 +10203,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10106,6 +10228,13 @@ func (x *Push) GetPayload() []byte {
 	return nil
 }
 
+func (x *Push) GetRecipient() string {
+	if x != nil {
+		return x.Recipient
+	}
+	return ""
+}
+
 type OwnerChange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
@@ -10124,7 +10253,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10136,7 +10265,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10267,7 +10396,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10279,7 +10408,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10592,7 +10721,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10604,7 +10733,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10795,7 +10924,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10807,7 +10936,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10990,7 +11119,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11002,7 +11131,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11040,7 +11169,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11052,7 +11181,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11105,7 +11234,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11117,7 +11246,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11174,7 +11303,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11186,7 +11315,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11230,7 +11359,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11242,7 +11371,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11379,7 +11508,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11391,7 +11520,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11421,7 +11550,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11433,7 +11562,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11475,7 +11604,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11487,7 +11616,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11510,7 +11639,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11522,7 +11651,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11568,7 +11697,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11580,7 +11709,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11638,7 +11767,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11650,7 +11779,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11701,7 +11830,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11713,7 +11842,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11774,7 +11903,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11786,7 +11915,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11942,7 +12071,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11954,7 +12083,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12047,7 +12176,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12059,7 +12188,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12113,7 +12242,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12125,7 +12254,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12225,7 +12354,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12237,7 +12366,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12288,7 +12417,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12300,7 +12429,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12385,7 +12514,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12397,7 +12526,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12435,7 +12564,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12447,7 +12576,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12494,7 +12623,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12506,7 +12635,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12614,7 +12743,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12626,7 +12755,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12681,7 +12810,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12693,7 +12822,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12763,7 +12892,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12775,7 +12904,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12846,7 +12975,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12858,7 +12987,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12893,7 +13022,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12905,7 +13034,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12943,7 +13072,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12955,7 +13084,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13006,7 +13135,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13018,7 +13147,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13055,7 +13184,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13067,7 +13196,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13102,7 +13231,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13114,7 +13243,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13142,7 +13271,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13154,7 +13283,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13176,7 +13305,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13188,7 +13317,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13221,7 +13350,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13233,7 +13362,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13288,7 +13417,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13300,7 +13429,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13351,7 +13480,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13363,7 +13492,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13413,7 +13542,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13425,7 +13554,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13530,7 +13659,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13542,7 +13671,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13574,7 +13703,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13586,7 +13715,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13636,7 +13765,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13648,7 +13777,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13679,7 +13808,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13691,7 +13820,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13737,7 +13866,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13749,7 +13878,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13801,7 +13930,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13813,7 +13942,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13858,7 +13987,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13870,7 +13999,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13912,7 +14041,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13924,7 +14053,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14004,7 +14133,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14016,7 +14145,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14051,7 +14180,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14063,7 +14192,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14085,7 +14214,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14097,7 +14226,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14347,7 +14476,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"disposable\x12\x15\n" +
 	"\x05token\x18\xc8\x05 \x01(\tR\x05token\x12\x19\n" +
 	"\achecked\x18\xc9\x05 \x01(\bR\achecked\x12\x17\n" +
-	"\x06unused\x18\xca\x05 \x03(\tR\x06unused\"\xeb\x02\n" +
+	"\x06unused\x18\xca\x05 \x03(\tR\x06unused\"\xfe\x02\n" +
 	"\x06Attach\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -14360,7 +14489,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tissued_us\x18\x8d\x01 \x01(\x03R\bissuedUs\x12+\n" +
 	"\x05login\x18\x9a\x01 \x01(\v2\x14.baton.wire.v1.LoginR\x05login\x12&\n" +
 	"\x0esecret_version\x18\x8e\x01 \x01(\x04R\rsecretVersion\x12\x15\n" +
-	"\x05guest\x18\x94\x01 \x01(\bR\x05guest\"\x94\x01\n" +
+	"\x05guest\x18\x94\x01 \x01(\bR\x05guest\x12\x11\n" +
+	"\x03tab\x18\x95\x01 \x01(\tR\x03tab\"\x94\x01\n" +
 	"\x06Detach\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -14425,7 +14555,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\akey_low\x18\x02 \x01(\x04R\x06keyLow\x12\x14\n" +
 	"\x05share\x18\x03 \x01(\x04R\x05share\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\x04R\x06digest\x12\x16\n" +
-	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\xb4\x06\n" +
+	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\xd4\x06\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -14442,7 +14572,10 @@ const file_wire_log_proto_rawDesc = "" +
 	" \x01(\v2\x14.baton.wire.v1.ReplyR\x05reply\x12\x14\n" +
 	"\x05expel\x18$ \x03(\tR\x05expel\x12/\n" +
 	"\achanges\x18\b \x03(\v2\x15.baton.wire.v1.ChangeR\achanges\x12\x16\n" +
-	"\x06pushes\x18\t \x03(\fR\x06pushes\x122\n" +
+	"\x06pushes\x18\t \x03(\fR\x06pushes\x12\x1e\n" +
+	"\n" +
+	"recipients\x18\x1f \x03(\tR\n" +
+	"recipients\x122\n" +
 	"\x06timers\x18\x0f \x03(\v2\x1a.baton.wire.v1.TimerChangeR\x06timers\x12,\n" +
 	"\x05sends\x18\x10 \x03(\v2\x16.baton.wire.v1.MessageR\x05sends\x125\n" +
 	"\amembers\x18\x11 \x03(\v2\x1b.baton.wire.v1.MemberChangeR\amembers\x12\x14\n" +
@@ -14473,7 +14606,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\ffailure_text\x18\x03 \x01(\tR\vfailureText\"&\n" +
 	"\n" +
 	"HookOrigin\x12\x18\n" +
-	"\aupgrade\x18\x01 \x01(\bR\aupgrade\"\x84\x03\n" +
+	"\aupgrade\x18\x01 \x01(\bR\aupgrade\"\xb5\x03\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x1d\n" +
@@ -14491,7 +14624,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0fslot_generation\x18\xd8\x04 \x01(\x04R\x0eslotGeneration\x12 \n" +
 	"\vslot_record\x18\xd9\x04 \x01(\x04R\n" +
 	"slotRecord\x12\x15\n" +
-	"\x05cause\x18\x8a\x05 \x01(\x04R\x05cause\"v\n" +
+	"\x05cause\x18\x8a\x05 \x01(\x04R\x05cause\x12/\n" +
+	"\x04open\x18\x8b\x05 \x01(\v2\x1a.baton.wire.v1.MessageOpenR\x04open\"\x93\x01\n" +
+	"\vMessageOpen\x12\x15\n" +
+	"\x06ttl_us\x18\x01 \x01(\x04R\x05ttlUs\x12\x16\n" +
+	"\x06shared\x18\x02 \x01(\bR\x06shared\x12\x1a\n" +
+	"\bidentity\x18\x03 \x01(\tR\bidentity\x12\x14\n" +
+	"\x05token\x18\x04 \x01(\tR\x05token\x12#\n" +
+	"\rstate_version\x18\x05 \x01(\rR\fstateVersion\"v\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x14\n" +
@@ -14664,11 +14804,12 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"ReportDisk\x12*\n" +
 	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x10\n" +
-	"\x03low\x18\x02 \x01(\bR\x03low\"T\n" +
+	"\x03low\x18\x02 \x01(\bR\x03low\"}\n" +
 	"\n" +
 	"ReportApps\x12*\n" +
 	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x1a\n" +
-	"\bprefixes\x18\x02 \x03(\tR\bprefixes\"8\n" +
+	"\bprefixes\x18\x02 \x03(\tR\bprefixes\x12'\n" +
+	"\x0fexpiry_prefixes\x18\x03 \x03(\tR\x0eexpiryPrefixes\"8\n" +
 	"\n" +
 	"ReadMarker\x12*\n" +
 	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\"\"\n" +
@@ -14950,7 +15091,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\awall_us\x18\x06 \x01(\x03R\x06wallUs\x12\x0e\n" +
 	"\x02by\x18\a \x01(\tR\x02by\x12\x1f\n" +
 	"\vreplaced_us\x18\b \x01(\x04R\n" +
-	"replacedUs\"\xb7\x04\n" +
+	"replacedUs\"\xd9\x04\n" +
 	"\tWorkerRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -14972,14 +15113,16 @@ const file_wire_log_proto_rawDesc = "" +
 	"idle_batch\x18\xc8\x01 \x01(\x04R\tidleBatch\x12\x13\n" +
 	"\x04apps\x18\xca\x01 \x03(\tR\x04apps\x12 \n" +
 	"\vformer_apps\x18\xcb\x01 \x03(\tR\n" +
-	"formerApps\"<\n" +
+	"formerApps\x12 \n" +
+	"\vexpiry_apps\x18\xcc\x01 \x03(\tR\n" +
+	"expiryApps\"<\n" +
 	"\n" +
 	"Attachment\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\fR\x06client\"Q\n" +
 	"\vCachedReply\x12*\n" +
 	"\x05reply\x18\x01 \x01(\v2\x14.baton.wire.v1.ReplyR\x05reply\x12\x16\n" +
-	"\x06digest\x18\x02 \x01(\x04R\x06digest\"\xed\x01\n" +
+	"\x06digest\x18\x02 \x01(\x04R\x06digest\"\x80\x02\n" +
 	"\fClientWindow\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\fR\x06client\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\x04R\x04last\x12\x10\n" +
@@ -14988,10 +15131,12 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bpush_ack\x18\x05 \x01(\x04R\apushAck\x12\x1a\n" +
 	"\battached\x18\x06 \x01(\x04R\battached\x12\x1b\n" +
 	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\x12\x15\n" +
-	"\x05guest\x18\x92\x01 \x01(\bR\x05guest\"2\n" +
+	"\x05guest\x18\x92\x01 \x01(\bR\x05guest\x12\x11\n" +
+	"\x03tab\x18\x93\x01 \x01(\tR\x03tab\"P\n" +
 	"\x04Push\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x18\n" +
-	"\apayload\x18\x02 \x01(\fR\apayload\"\x98\x02\n" +
+	"\apayload\x18\x02 \x01(\fR\apayload\x12\x1c\n" +
+	"\trecipient\x18\x03 \x01(\tR\trecipient\"\x98\x02\n" +
 	"\vOwnerChange\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12*\n" +
 	"\x05owner\x18\x02 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x12\n" +
@@ -15485,7 +15630,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 160)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 161)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
@@ -15534,135 +15679,136 @@ var file_wire_log_proto_goTypes = []any{
 	(*Delivery)(nil),         // 44: baton.wire.v1.Delivery
 	(*HookOrigin)(nil),       // 45: baton.wire.v1.HookOrigin
 	(*Message)(nil),          // 46: baton.wire.v1.Message
-	(*Member)(nil),           // 47: baton.wire.v1.Member
-	(*MemberChange)(nil),     // 48: baton.wire.v1.MemberChange
-	(*TimerID)(nil),          // 49: baton.wire.v1.TimerID
-	(*Timer)(nil),            // 50: baton.wire.v1.Timer
-	(*TimerChange)(nil),      // 51: baton.wire.v1.TimerChange
-	(*Attempt)(nil),          // 52: baton.wire.v1.Attempt
-	(*AttemptRef)(nil),       // 53: baton.wire.v1.AttemptRef
-	(*TimerState)(nil),       // 54: baton.wire.v1.TimerState
-	(*TaskLosses)(nil),       // 55: baton.wire.v1.TaskLosses
-	(*KeptFailure)(nil),      // 56: baton.wire.v1.KeptFailure
-	(*ResolveFailure)(nil),   // 57: baton.wire.v1.ResolveFailure
-	(*TaskReport)(nil),       // 58: baton.wire.v1.TaskReport
-	(*Cancel)(nil),           // 59: baton.wire.v1.Cancel
-	(*Ack)(nil),              // 60: baton.wire.v1.Ack
-	(*CloseSession)(nil),     // 61: baton.wire.v1.CloseSession
-	(*CloseUnowned)(nil),     // 62: baton.wire.v1.CloseUnowned
-	(*BindClose)(nil),        // 63: baton.wire.v1.BindClose
-	(*Assign)(nil),           // 64: baton.wire.v1.Assign
-	(*Expire)(nil),           // 65: baton.wire.v1.Expire
-	(*BeginMigration)(nil),   // 66: baton.wire.v1.BeginMigration
-	(*Label)(nil),            // 67: baton.wire.v1.Label
-	(*CommitPivot)(nil),      // 68: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),   // 69: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),     // 70: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),         // 71: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),            // 72: baton.wire.v1.Sleep
-	(*ReportDisk)(nil),       // 73: baton.wire.v1.ReportDisk
-	(*ReportApps)(nil),       // 74: baton.wire.v1.ReportApps
-	(*ReadMarker)(nil),       // 75: baton.wire.v1.ReadMarker
-	(*Locate)(nil),           // 76: baton.wire.v1.Locate
-	(*Tick)(nil),             // 77: baton.wire.v1.Tick
-	(*SyncTime)(nil),         // 78: baton.wire.v1.SyncTime
-	(*Pace)(nil),             // 79: baton.wire.v1.Pace
-	(*PlannedMove)(nil),      // 80: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),         // 81: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),        // 82: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),           // 83: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),       // 84: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),    // 85: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),     // 86: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),  // 87: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),         // 88: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),            // 89: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),         // 90: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),        // 91: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),           // 92: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),       // 93: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),       // 94: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),        // 95: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),      // 96: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),        // 97: baton.wire.v1.SetLimits
-	(*Quota)(nil),            // 98: baton.wire.v1.Quota
-	(*KeyQuota)(nil),         // 99: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),          // 100: baton.wire.v1.NoteAct
-	(*Revoke)(nil),           // 101: baton.wire.v1.Revoke
-	(*APIToken)(nil),         // 102: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),   // 103: baton.wire.v1.CreateAPIToken
-	(*RevokeAPIToken)(nil),   // 104: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),   // 105: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),    // 106: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),          // 107: baton.wire.v1.NoteRun
-	(*Suspects)(nil),         // 108: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),       // 109: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),       // 110: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),        // 111: baton.wire.v1.WallClock
-	(*TimeJump)(nil),         // 112: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),      // 113: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),        // 114: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),     // 115: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),    // 116: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),        // 117: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),       // 118: baton.wire.v1.Attachment
-	(*CachedReply)(nil),      // 119: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),     // 120: baton.wire.v1.ClientWindow
-	(*Push)(nil),             // 121: baton.wire.v1.Push
-	(*OwnerChange)(nil),      // 122: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),       // 123: baton.wire.v1.SessionRow
-	(*Migration)(nil),        // 124: baton.wire.v1.Migration
-	(*Job)(nil),              // 125: baton.wire.v1.Job
-	(*PauseBucket)(nil),      // 126: baton.wire.v1.PauseBucket
-	(*Closed)(nil),           // 127: baton.wire.v1.Closed
-	(*Revocation)(nil),       // 128: baton.wire.v1.Revocation
-	(*Row)(nil),              // 129: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),   // 130: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),    // 131: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),      // 132: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),       // 133: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),        // 134: baton.wire.v1.SlotRange
-	(*Handoff)(nil),          // 135: baton.wire.v1.Handoff
-	(*CellMember)(nil),       // 136: baton.wire.v1.CellMember
-	(*CellList)(nil),         // 137: baton.wire.v1.CellList
-	(*CellRecord)(nil),       // 138: baton.wire.v1.CellRecord
-	(*Settings)(nil),         // 139: baton.wire.v1.Settings
-	(*RevocationRange)(nil),  // 140: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),          // 141: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),     // 142: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),         // 143: baton.wire.v1.CellLink
-	(*MessageRef)(nil),       // 144: baton.wire.v1.MessageRef
-	(*Receipt)(nil),          // 145: baton.wire.v1.Receipt
-	(*Parcel)(nil),           // 146: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),       // 147: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),        // 148: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),        // 149: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),    // 150: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),      // 151: baton.wire.v1.CellVersion
-	(*NewCell)(nil),          // 152: baton.wire.v1.NewCell
-	(*AddCell)(nil),          // 153: baton.wire.v1.AddCell
-	(*SetCellState)(nil),     // 154: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),    // 155: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),       // 156: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),       // 157: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),       // 158: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),      // 159: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),       // 160: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),   // 161: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),        // 162: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),         // 163: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),      // 164: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil), // 165: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),  // 166: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),   // 167: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),        // 168: baton.wire.v1.FenceCell
-	(*CellReport)(nil),       // 169: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),    // 170: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),    // 171: baton.wire.v1.PurgeSessions
-	(*Suspects_Run)(nil),     // 172: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 173: baton.wire.v1.Code
-	(*Login)(nil),            // 174: baton.wire.v1.Login
-	(Permission)(0),          // 175: baton.wire.v1.Permission
+	(*MessageOpen)(nil),      // 47: baton.wire.v1.MessageOpen
+	(*Member)(nil),           // 48: baton.wire.v1.Member
+	(*MemberChange)(nil),     // 49: baton.wire.v1.MemberChange
+	(*TimerID)(nil),          // 50: baton.wire.v1.TimerID
+	(*Timer)(nil),            // 51: baton.wire.v1.Timer
+	(*TimerChange)(nil),      // 52: baton.wire.v1.TimerChange
+	(*Attempt)(nil),          // 53: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),       // 54: baton.wire.v1.AttemptRef
+	(*TimerState)(nil),       // 55: baton.wire.v1.TimerState
+	(*TaskLosses)(nil),       // 56: baton.wire.v1.TaskLosses
+	(*KeptFailure)(nil),      // 57: baton.wire.v1.KeptFailure
+	(*ResolveFailure)(nil),   // 58: baton.wire.v1.ResolveFailure
+	(*TaskReport)(nil),       // 59: baton.wire.v1.TaskReport
+	(*Cancel)(nil),           // 60: baton.wire.v1.Cancel
+	(*Ack)(nil),              // 61: baton.wire.v1.Ack
+	(*CloseSession)(nil),     // 62: baton.wire.v1.CloseSession
+	(*CloseUnowned)(nil),     // 63: baton.wire.v1.CloseUnowned
+	(*BindClose)(nil),        // 64: baton.wire.v1.BindClose
+	(*Assign)(nil),           // 65: baton.wire.v1.Assign
+	(*Expire)(nil),           // 66: baton.wire.v1.Expire
+	(*BeginMigration)(nil),   // 67: baton.wire.v1.BeginMigration
+	(*Label)(nil),            // 68: baton.wire.v1.Label
+	(*CommitPivot)(nil),      // 69: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),   // 70: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),     // 71: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),         // 72: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),            // 73: baton.wire.v1.Sleep
+	(*ReportDisk)(nil),       // 74: baton.wire.v1.ReportDisk
+	(*ReportApps)(nil),       // 75: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),       // 76: baton.wire.v1.ReadMarker
+	(*Locate)(nil),           // 77: baton.wire.v1.Locate
+	(*Tick)(nil),             // 78: baton.wire.v1.Tick
+	(*SyncTime)(nil),         // 79: baton.wire.v1.SyncTime
+	(*Pace)(nil),             // 80: baton.wire.v1.Pace
+	(*PlannedMove)(nil),      // 81: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),         // 82: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),        // 83: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),           // 84: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),       // 85: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),    // 86: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),     // 87: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),  // 88: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),         // 89: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),            // 90: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),         // 91: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),        // 92: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),           // 93: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),       // 94: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),       // 95: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),        // 96: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),      // 97: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),        // 98: baton.wire.v1.SetLimits
+	(*Quota)(nil),            // 99: baton.wire.v1.Quota
+	(*KeyQuota)(nil),         // 100: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),          // 101: baton.wire.v1.NoteAct
+	(*Revoke)(nil),           // 102: baton.wire.v1.Revoke
+	(*APIToken)(nil),         // 103: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),   // 104: baton.wire.v1.CreateAPIToken
+	(*RevokeAPIToken)(nil),   // 105: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),   // 106: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),    // 107: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),          // 108: baton.wire.v1.NoteRun
+	(*Suspects)(nil),         // 109: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),       // 110: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),       // 111: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),        // 112: baton.wire.v1.WallClock
+	(*TimeJump)(nil),         // 113: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),      // 114: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),        // 115: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),     // 116: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),    // 117: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),        // 118: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),       // 119: baton.wire.v1.Attachment
+	(*CachedReply)(nil),      // 120: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),     // 121: baton.wire.v1.ClientWindow
+	(*Push)(nil),             // 122: baton.wire.v1.Push
+	(*OwnerChange)(nil),      // 123: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),       // 124: baton.wire.v1.SessionRow
+	(*Migration)(nil),        // 125: baton.wire.v1.Migration
+	(*Job)(nil),              // 126: baton.wire.v1.Job
+	(*PauseBucket)(nil),      // 127: baton.wire.v1.PauseBucket
+	(*Closed)(nil),           // 128: baton.wire.v1.Closed
+	(*Revocation)(nil),       // 129: baton.wire.v1.Revocation
+	(*Row)(nil),              // 130: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),   // 131: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),    // 132: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),      // 133: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),       // 134: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),        // 135: baton.wire.v1.SlotRange
+	(*Handoff)(nil),          // 136: baton.wire.v1.Handoff
+	(*CellMember)(nil),       // 137: baton.wire.v1.CellMember
+	(*CellList)(nil),         // 138: baton.wire.v1.CellList
+	(*CellRecord)(nil),       // 139: baton.wire.v1.CellRecord
+	(*Settings)(nil),         // 140: baton.wire.v1.Settings
+	(*RevocationRange)(nil),  // 141: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),          // 142: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),     // 143: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),         // 144: baton.wire.v1.CellLink
+	(*MessageRef)(nil),       // 145: baton.wire.v1.MessageRef
+	(*Receipt)(nil),          // 146: baton.wire.v1.Receipt
+	(*Parcel)(nil),           // 147: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),       // 148: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),        // 149: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),        // 150: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),    // 151: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),      // 152: baton.wire.v1.CellVersion
+	(*NewCell)(nil),          // 153: baton.wire.v1.NewCell
+	(*AddCell)(nil),          // 154: baton.wire.v1.AddCell
+	(*SetCellState)(nil),     // 155: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),    // 156: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),       // 157: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),       // 158: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),       // 159: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),      // 160: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),       // 161: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),   // 162: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),        // 163: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),         // 164: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),      // 165: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil), // 166: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),  // 167: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),   // 168: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),        // 169: baton.wire.v1.FenceCell
+	(*CellReport)(nil),       // 170: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),    // 171: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),    // 172: baton.wire.v1.PurgeSessions
+	(*Suspects_Run)(nil),     // 173: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 174: baton.wire.v1.Code
+	(*Login)(nil),            // 175: baton.wire.v1.Login
+	(Permission)(0),          // 176: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -15675,92 +15821,92 @@ var file_wire_log_proto_depIdxs = []int32{
 	29,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
 	30,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
 	40,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	59,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	60,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	61,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	64,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	65,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	66,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	68,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	69,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	70,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	75,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	76,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	77,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	81,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	82,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	83,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	84,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	60,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	61,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	62,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	65,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	66,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	67,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	69,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	70,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	71,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	76,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	77,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	78,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	82,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	83,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	84,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	85,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	21,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	26,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	85,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	86,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	87,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	88,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	97,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	100, // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	109, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	107, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	101, // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	105, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	106, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	71,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	78,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	103, // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	104, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	133, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	153, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	154, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	155, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	156, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	157, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	158, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	159, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	160, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	161, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	162, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	163, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	164, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	165, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	166, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	167, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	168, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	170, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	171, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	63,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	72,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	150, // 64: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	149, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	73,  // 66: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	74,  // 67: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
-	62,  // 68: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
-	173, // 69: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	86,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	87,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	88,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	89,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	98,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	101, // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	110, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	108, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	102, // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	106, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	107, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	72,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	79,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	104, // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	105, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	134, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	154, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	155, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	156, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	157, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	158, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	159, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	160, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	161, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	162, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	163, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	164, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	165, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	166, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	167, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	168, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	169, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	171, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	172, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	64,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	73,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	151, // 64: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	150, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	74,  // 66: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	75,  // 67: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	63,  // 68: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
+	174, // 69: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	38,  // 70: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	123, // 71: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	124, // 72: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	124, // 71: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	125, // 72: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	16,  // 73: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	125, // 74: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	91,  // 75: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	145, // 76: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	126, // 74: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	92,  // 75: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	146, // 76: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	18,  // 77: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	19,  // 78: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	173, // 79: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	174, // 79: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	17,  // 80: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	152, // 81: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	153, // 81: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
 	19,  // 82: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	23,  // 83: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 84: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
 	18,  // 85: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
 	18,  // 86: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	174, // 87: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	175, // 87: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
 	18,  // 88: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	18,  // 89: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
 	34,  // 90: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
 	35,  // 91: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	53,  // 92: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	54,  // 92: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
 	31,  // 93: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
 	32,  // 94: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	173, // 95: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	174, // 95: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	18,  // 96: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
 	41,  // 97: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
 	42,  // 98: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
@@ -15769,180 +15915,181 @@ var file_wire_log_proto_depIdxs = []int32{
 	45,  // 101: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
 	38,  // 102: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
 	31,  // 103: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	51,  // 104: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	52,  // 104: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
 	46,  // 105: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	48,  // 106: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	49,  // 106: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
 	33,  // 107: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
 	18,  // 108: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
 	39,  // 109: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	53,  // 110: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	49,  // 111: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	173, // 112: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	173, // 113: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	47,  // 114: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 115: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	49,  // 116: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	54,  // 117: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	52,  // 118: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	49,  // 119: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	54,  // 120: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	52,  // 121: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	18,  // 122: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	49,  // 123: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	38,  // 124: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	56,  // 125: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	38,  // 126: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	55,  // 127: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	38,  // 128: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	49,  // 129: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 130: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	53,  // 131: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 132: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	55,  // 133: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	18,  // 134: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 135: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 136: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	39,  // 137: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 138: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	18,  // 139: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 140: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 141: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	67,  // 142: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	18,  // 143: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	80,  // 144: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 145: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 146: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 147: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 148: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 149: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 150: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 151: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	80,  // 152: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 153: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	79,  // 154: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 155: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 156: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	79,  // 157: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 158: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	173, // 159: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	89,  // 160: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 161: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	173, // 162: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	90,  // 163: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	90,  // 164: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	94,  // 165: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	96,  // 166: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	91,  // 167: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	98,  // 168: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	98,  // 169: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	99,  // 170: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 171: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	175, // 172: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	98,  // 173: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	102, // 174: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	18,  // 175: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	172, // 176: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 177: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	116, // 178: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	113, // 179: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	98,  // 180: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	98,  // 181: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	111, // 182: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	112, // 183: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	115, // 184: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 185: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 186: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 187: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 188: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	119, // 189: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 190: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 191: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	118, // 192: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 193: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	120, // 194: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	121, // 195: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	122, // 196: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	50,  // 197: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	47,  // 198: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 199: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	32,  // 200: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 201: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 202: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 203: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 204: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	67,  // 205: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 206: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 207: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	79,  // 208: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 209: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	173, // 210: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	126, // 211: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	80,  // 212: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 213: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	173, // 214: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	131, // 215: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	129, // 216: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	99,  // 217: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	95,  // 218: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	93,  // 219: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	92,  // 220: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	132, // 221: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 222: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	136, // 223: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	134, // 224: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	135, // 225: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	135, // 226: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	137, // 227: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	134, // 228: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	143, // 229: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	117, // 230: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	139, // 231: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	116, // 232: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	102, // 233: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	98,  // 234: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	98,  // 235: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	99,  // 236: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	128, // 237: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	138, // 238: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	163, // 239: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	142, // 240: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	144, // 241: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	145, // 242: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	173, // 243: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	46,  // 244: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	46,  // 245: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	128, // 246: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 247: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	129, // 248: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	129, // 249: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	135, // 250: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	135, // 251: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 252: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	138, // 253: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	140, // 254: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	135, // 255: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	135, // 256: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	135, // 257: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	151, // 258: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	146, // 259: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	147, // 260: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	129, // 261: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	128, // 262: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	148, // 263: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	135, // 264: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	135, // 265: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	135, // 266: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	46,  // 267: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	145, // 268: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	138, // 269: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	143, // 270: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	169, // 271: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	138, // 272: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	273, // [273:273] is the sub-list for method output_type
-	273, // [273:273] is the sub-list for method input_type
-	273, // [273:273] is the sub-list for extension type_name
-	273, // [273:273] is the sub-list for extension extendee
-	0,   // [0:273] is the sub-list for field type_name
+	54,  // 110: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	50,  // 111: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	174, // 112: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	174, // 113: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	47,  // 114: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	48,  // 115: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 116: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	50,  // 117: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	55,  // 118: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	53,  // 119: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	50,  // 120: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	55,  // 121: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	53,  // 122: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 123: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	50,  // 124: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 125: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	57,  // 126: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	38,  // 127: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	56,  // 128: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	38,  // 129: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	50,  // 130: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 131: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	54,  // 132: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 133: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	56,  // 134: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	18,  // 135: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 136: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 137: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	39,  // 138: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 139: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	18,  // 140: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 141: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 142: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	68,  // 143: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	18,  // 144: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	81,  // 145: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 146: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 147: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 148: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 149: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 150: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 151: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 152: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	81,  // 153: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 154: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	80,  // 155: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 156: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 157: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	80,  // 158: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 159: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	174, // 160: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	90,  // 161: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 162: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	174, // 163: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	91,  // 164: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	91,  // 165: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	95,  // 166: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	97,  // 167: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	92,  // 168: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	99,  // 169: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	99,  // 170: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	100, // 171: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 172: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	176, // 173: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	99,  // 174: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	103, // 175: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	18,  // 176: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	173, // 177: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 178: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	117, // 179: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	114, // 180: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	99,  // 181: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	99,  // 182: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	112, // 183: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	113, // 184: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	116, // 185: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 186: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 187: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 188: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 189: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	120, // 190: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 191: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 192: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	119, // 193: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 194: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	121, // 195: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	122, // 196: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	123, // 197: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	51,  // 198: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	48,  // 199: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 200: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	32,  // 201: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 202: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 203: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 204: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 205: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	68,  // 206: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 207: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 208: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	80,  // 209: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 210: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	174, // 211: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	127, // 212: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	81,  // 213: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 214: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	174, // 215: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	132, // 216: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	130, // 217: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	100, // 218: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	96,  // 219: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	94,  // 220: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	93,  // 221: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	133, // 222: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 223: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	137, // 224: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	135, // 225: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	136, // 226: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	136, // 227: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	138, // 228: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	135, // 229: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	144, // 230: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	118, // 231: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	140, // 232: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	117, // 233: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	103, // 234: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	99,  // 235: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	99,  // 236: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	100, // 237: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	129, // 238: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	139, // 239: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	164, // 240: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	143, // 241: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	145, // 242: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	146, // 243: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	174, // 244: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	46,  // 245: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	46,  // 246: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	129, // 247: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 248: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	130, // 249: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	130, // 250: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	136, // 251: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	136, // 252: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 253: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	139, // 254: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	141, // 255: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	136, // 256: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	136, // 257: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	136, // 258: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	152, // 259: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	147, // 260: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	148, // 261: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	130, // 262: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	129, // 263: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	149, // 264: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	136, // 265: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	136, // 266: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	136, // 267: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	46,  // 268: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	146, // 269: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	139, // 270: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	144, // 271: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	170, // 272: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	139, // 273: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	274, // [274:274] is the sub-list for method output_type
+	274, // [274:274] is the sub-list for method input_type
+	274, // [274:274] is the sub-list for extension type_name
+	274, // [274:274] is the sub-list for extension extendee
+	0,   // [0:274] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -16029,7 +16176,7 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[117].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[118].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -16044,7 +16191,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   160,
+			NumMessages:   161,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -4480,6 +4480,7 @@ type ExternalCaller struct {
 	Grant         *Grant `protobuf:"bytes,4,opt,name=grant,proto3" json:"grant,omitempty"`
 	TokenHash     []byte `protobuf:"bytes,5,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`      // SHA-256 of a back end's API token
 	SecretHash    []byte `protobuf:"bytes,600,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"` // HashSecret of the secret in a ticket
+	Tab           string `protobuf:"bytes,601,opt,name=tab,proto3" json:"tab,omitempty"`                                 // see TabID; empty unless a page has named its tab
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4549,6 +4550,13 @@ func (x *ExternalCaller) GetSecretHash() []byte {
 		return x.SecretHash
 	}
 	return nil
+}
+
+func (x *ExternalCaller) GetTab() string {
+	if x != nil {
+		return x.Tab
+	}
+	return ""
 }
 
 // CallResp has the outcomes of the first calls of a CallReq, or of its query. A handler's
@@ -5019,7 +5027,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x03key\x18\a \x01(\tR\x03key\x12 \n" +
 	"\vtraceparent\x18\b \x01(\tR\vtraceparent\x12\x1b\n" +
 	"\tfirst_seq\x18\t \x01(\x04R\bfirstSeq\x12&\n" +
-	"\x0eearlier_owners\x18\x8a\x05 \x01(\rR\rearlierOwners\"\xd3\x01\n" +
+	"\x0eearlier_owners\x18\x8a\x05 \x01(\rR\rearlierOwners\"\xe6\x01\n" +
 	"\x0eExternalCaller\x12\x1e\n" +
 	"\n" +
 	"credential\x18\x01 \x01(\tR\n" +
@@ -5030,7 +5038,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\n" +
 	"token_hash\x18\x05 \x01(\fR\ttokenHash\x12 \n" +
 	"\vsecret_hash\x18\xd8\x04 \x01(\fR\n" +
-	"secretHash\"\xfa\x01\n" +
+	"secretHash\x12\x11\n" +
+	"\x03tab\x18\xd9\x04 \x01(\tR\x03tab\"\xfa\x01\n" +
 	"\bCallResp\x12.\n" +
 	"\areplies\x18\x01 \x03(\v2\x14.baton.wire.v1.ReplyR\areplies\x12.\n" +
 	"\arefusal\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\arefusal\x12\x19\n" +

@@ -1,10 +1,5 @@
 package wire
 
-import (
-	"crypto/sha256"
-	"encoding/hex"
-)
-
 const (
 	// SignalBytesMax bounds the payload of a client's signal, and its presence.
 	SignalBytesMax = 4 << 10
@@ -17,9 +12,3 @@ var ErrSignalTooLarge = Errorf(Code_VALUE_TOO_LARGE, "a signal or a presence has
 
 // RoomCallMethod is the method with which a node passes on a call of the app that runs a session's ticks.
 const RoomCallMethod = "baton.room.call"
-
-// TabID returns the public id of a tab: 24 hexadecimal digits. Only a client with the same identity and secret has it.
-func TabID(identity string, secret []byte) string {
-	sum := sha256.Sum256(append(append([]byte("baton tab"), secret...), identity...))
-	return hex.EncodeToString(sum[:12])
-}

@@ -33,6 +33,9 @@ const ReservedPrefix = "baton."
 func (id *TimerID) Label() string {
 	switch id.GetKind() {
 	case TimerKind_TIMER_KIND_APP_ALARM:
+		if id.GetKey() != "" {
+			return AppPrefix + id.GetName() + "/" + id.GetKey()
+		}
 		return AppPrefix + id.GetName()
 	case TimerKind_TIMER_KIND_TASK:
 		return ReservedPrefix + "task/" + id.GetName() + "/" + id.GetKey()
