@@ -1,4 +1,4 @@
-import { AppError, call, defineSession, list, type ListReader, query, task, type Tx, type View } from 'baton-sdk'
+import { AppError, call, defineSession, list, type ListReader, query, shape, task, type Tx, type View } from 'baton-sdk'
 import { z } from 'zod'
 
 export interface ToolCall { id: string; type: 'function'; function: { name: string; arguments: string } }
@@ -35,6 +35,7 @@ export function defineChat(model: Model, mail: Mailer) {
   return defineSession({
     state: { status: 'idle' } as Chat,
     collections,
+    inputs: { send: shape<string>() },
     calls: {
       ask: call(z.string().min(1), (tx, content) => {
         expectStatus(tx, 'idle')

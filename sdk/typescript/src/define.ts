@@ -1,130 +1,17 @@
-import { Collection, type Readers, type Writers } from './collections.js'
+import { Collection } from './collections.js'
+import type { Declared, FailedWork, Member, TaskContext, TaskOutcome, Tx, View } from './context.js'
 import { checkName } from './protocol.js'
+import { type Accepted, isSchema, type Parsed, type Schema, type Schemas } from './schema.js'
 import { StateShape } from './state.js'
-
-/** The part of Standard Schema v1 (standardschema.dev) that is used. Zod, Valibot and ArkType implement it. */
-export interface Schema<Input = unknown, Output = Input> {
-  readonly '~standard': {
-    readonly version: 1
-    readonly validate: (value: unknown) => Validation<Output> | Promise<Validation<Output>>
-    readonly types?: { readonly input: Input; readonly output: Output } | undefined
-  }
-}
-
-export type Validation<T> = { readonly value: T; readonly issues?: undefined } | { readonly issues: readonly Issue[] }
-
-export interface Issue {
-  readonly message: string
-  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined
-}
-
-/** Lets other systems recognize a repeated or outdated run. */
-export interface Fence {
-  /** A fencing token of the session: it rises with each change of owner. */
-  readonly epoch: bigint
-  /** The same in all runs for one call, one occurrence of an alarm, one task's result, or one failure. */
-  readonly idempotencyKey: string
-}
-
-export interface TaskProgress<Checkpoint = unknown> {
-  /** The number of attempts that have begun. */
-  readonly attempts: number
-  /** The number of values that were emitted up to the checkpoint. */
-  readonly outputs: number
-  /** The last checkpoint. Only queries get it. */
-  readonly checkpoint: Checkpoint | undefined
-}
-
-/** The session as a query sees it. It has a property for each of the collections in `C`. */
-export type View<S, C = {}> = ViewMembers<S> & Readers<C>
-
-export interface ViewMembers<S> {
-  /** This run's own copy of the state. A query's changes to it are dropped. */
-  readonly state: Readonly<S>
-  /** The session's id, such as `cart:7`. */
-  readonly session: string
-  /** The caller's identity, or the empty string. */
-  readonly identity: string
-  /** The handler's span as a W3C traceparent, if the node traces. Make it the parent of your own spans. */
-  readonly traceparent?: string | undefined
-  /** Aborts when the node no longer waits for the result. */
-  readonly signal: AbortSignal
-  /** Returns the progress of a task, or undefined if it is not running. */
-  task<Checkpoint = unknown>(name: string, options?: { key?: string }): TaskProgress<Checkpoint> | undefined
-}
-
-/** A transaction. Its effects are committed together when the handler returns, and dropped if it throws. */
-export type Tx<S, C = {}> = TxMembers<S> & Writers<C>
-
-export interface TxMembers<S> extends ViewMembers<S> {
-  /** Change fields in place, or assign them. Assigning undefined deletes the key, so the default applies again. */
-  readonly state: S
-  readonly fence: Fence
-  /** Sends a value to the session's clients. A topic has 1 to 64 letters, digits and any of `_.-`. */
-  push(topic: string, value?: unknown): void
-  /** Runs the alarm handler `name` after `afterMs`, and then every `everyMs`. It replaces the alarm of that name. */
-  setAlarm(name: string, options: { afterMs: number; everyMs?: number; input?: unknown }): void
-  cancelAlarm(name: string): void
-  /** Starts a task. If a task with this name and key is running, the request fails with `task_running`. */
-  startTask(name: string, input?: unknown, options?: { key?: string }): void
-  /** Cancels a task, and returns whether it was running. Its `done` handler does not run. */
-  cancelTask(name: string, options?: { key?: string }): boolean
-  /** Deletes the session. */
-  close(): void
-}
-
-/** One attempt of a task. It runs beside the session, which may change between any two of its reads. */
-export type TaskContext<Checkpoint = any, S = unknown, C = {}> = TaskMembers<Checkpoint, S> & Readers<C>
-
-export interface TaskMembers<Checkpoint, S> {
-  readonly session: string
-  readonly key: string
-  readonly identity: string
-  /** Counts from 1. */
-  readonly attempt: number
-  /** The same for all attempts. Pass it to services that deduplicate. */
-  readonly idempotencyKey: string
-  /** The attempt's span as a W3C traceparent, if the node traces. */
-  readonly traceparent?: string | undefined
-  /** Aborts when the task is cancelled or times out, or the connection to its node ends. */
-  readonly signal: AbortSignal
-  /** The last checkpoint of the earlier attempts, if any. */
-  readonly resume: Checkpoint | undefined
-  /** Pushes a value of up to 64 KiB to the session's clients. The topic is the task's name. */
-  emit(value: unknown): Promise<void>
-  /** Saves progress for later attempts, and resolves when it is committed. */
-  checkpoint(value: Checkpoint): Promise<void>
-  /** Resolves to a copy of the session's present state. */
-  state(): Promise<S>
-}
-
-/** The result of a task, or the error of its last attempt. */
-export type TaskOutcome<Result> =
-  | { readonly key: string; readonly result: Result; readonly error?: undefined }
-  | { readonly key: string; readonly result?: undefined; readonly error: { readonly code: string; readonly message: string } }
-
-/** An alarm or a task's result whose handler has failed, and will not be retried. */
-export type FailedWork = {
-  /** The name of the alarm or task. */
-  readonly name: string
-  /** The input of the alarm or task. */
-  readonly input: unknown
-  /** The error of the handler's last run. Its message has up to 256 bytes. */
-  readonly error: { readonly code: string; readonly message: string }
-} & (
-  | { readonly kind: 'alarm'; readonly outcome?: undefined }
-  /** `outcome` is the argument with which `done` has failed. */
-  | { readonly kind: 'task'; readonly outcome: TaskOutcome<unknown> }
-)
 
 export interface CallOptions {
   /** Only callers with the permission `internal` may call it. */
   internal?: boolean
 }
 
-export interface TaskOptions<S, Result, C = {}> {
+export interface TaskOptions<Result, Done = Tx<any>> {
   /** Applies the outcome to the session, exactly once. If it throws, it is retried like an alarm, and then goes to `onFailure`. */
-  done?: (tx: Tx<S, C>, outcome: TaskOutcome<Result>) => unknown
+  done?: (tx: Done, outcome: TaskOutcome<Result>) => unknown
   /** The default is 5. */
   attempts?: number
   /** The time limit of one attempt. The default is ten minutes. */
@@ -137,21 +24,21 @@ export interface TaskOptions<S, Result, C = {}> {
 // it, and so infers the type of `tx.state`.
 export type Handler<Context, Input, Reply> = { (context: Context, input: Input): Reply; readonly internal?: boolean; readonly schema?: Schema<any, any> }
 export type Validated<Context, Input, Parsed, Reply> = { (context: Context, input: Parsed): Reply; readonly internal?: boolean; readonly schema: Schema<Input, Parsed> }
-export type Task<S, Input, Result, C = {}> = { (task: TaskContext<any, S, C>, input: Input): Result | Promise<Result>; readonly options?: TaskOptions<S, Result, C> }
+export type Task<Context, Done, Input, Result> = { (task: Context, input: Input): Result | Promise<Result>; readonly options?: TaskOptions<Result, Done> }
 
 /** Declares a handler that may change the session. Input that the schema rejects fails with `bad_payload`. */
-export function call<S, Input, Parsed, Reply, C = {}>(schema: Schema<Input, Parsed>, handler: (tx: Tx<S, C>, input: Parsed) => Reply, options?: CallOptions): Validated<Tx<S, C>, Input, Parsed, Reply>
-export function call<S, Input = void, Reply = void, C = {}>(handler: (tx: Tx<S, C>, input: Input) => Reply, options?: CallOptions): Handler<Tx<S, C>, Input, Reply>
+export function call<Input, Parsed, Reply, Context = Tx<any>>(schema: Schema<Input, Parsed>, handler: (tx: Context, input: Parsed) => Reply, options?: CallOptions): Validated<Context, Input, Parsed, Reply>
+export function call<Input = void, Reply = void, Context = Tx<any>>(handler: (tx: Context, input: Input) => Reply, options?: CallOptions): Handler<Context, Input, Reply>
 export function call(...args: unknown[]): unknown { return declareHandler(args) }
 
 /** Declares a handler that only reads. Input that the schema rejects fails with `bad_payload`. */
-export function query<S, Input, Parsed, Reply, C = {}>(schema: Schema<Input, Parsed>, handler: (view: View<S, C>, input: Parsed) => Reply, options?: CallOptions): Validated<View<S, C>, Input, Parsed, Reply>
-export function query<S, Input = void, Reply = void, C = {}>(handler: (view: View<S, C>, input: Input) => Reply, options?: CallOptions): Handler<View<S, C>, Input, Reply>
+export function query<Input, Parsed, Reply, Context = View<any>>(schema: Schema<Input, Parsed>, handler: (view: Context, input: Parsed) => Reply, options?: CallOptions): Validated<Context, Input, Parsed, Reply>
+export function query<Input = void, Reply = void, Context = View<any>>(handler: (view: Context, input: Input) => Reply, options?: CallOptions): Handler<Context, Input, Reply>
 export function query(...args: unknown[]): unknown { return declareHandler(args) }
 
 function declareHandler(args: unknown[]): unknown {
   // Some schemas are functions, too.
-  const schema = '~standard' in Object(args[0]) ? args.shift() : undefined
+  const schema = isSchema(args[0]) ? args.shift() : undefined
   const [handler, options] = args as [unknown, CallOptions?]
   if (typeof handler !== 'function' || typeof options === 'function') {
     throw new TypeError('expected a handler function, optionally after a Standard Schema')
@@ -160,61 +47,123 @@ function declareHandler(args: unknown[]): unknown {
 }
 
 /** Declares slow work that a handler starts with `tx.startTask`. It runs at least once. */
-export function task<S, Input, Result, C = {}>(run: (task: TaskContext<any, S, C>, input: Input) => Result | Promise<Result>, options: TaskOptions<S, Result, C> = {}): Task<S, Input, Result, C> {
+export function task<Input, Result, Context = TaskContext<any, any>, Done = Tx<any>>(run: (task: Context, input: Input) => Result | Promise<Result>, options: TaskOptions<Result, Done> = {}): Task<Context, Done, Input, Result> {
   return Object.assign(run.bind(undefined), { options })
 }
 
-type Handlers<Context> = Record<string, Handler<Context, any, unknown>>
+// The compiler gives `tx` its type before it has looked at any handler. So that type comes only from the parts of a definition that
+// are data, and from the names of the handlers. This is why the inputs of alarms and tasks are declared apart from their handlers.
 
-export interface Definition<S, Calls, Queries, C> {
+/** The input of an alarm or a task that `inputs` lacks. Add it there: `inputs: { remind: shape<string>() }`. */
+export interface NotDeclaredInInputs { readonly notDeclaredInInputs: never }
+
+/** While the compiler resolves a `call(…)`, a part that the definition lacks is `never`. */
+type Or<Part, Default> = NoInfer<[Part] extends [never] ? Default : Part>
+
+type InputOf<Inputs, Name> = Name extends keyof Inputs ? Parsed<Inputs[Name]> : NotDeclaredInInputs
+type InputsOf<Inputs, Names extends string> = { [Name in Names]: Name extends keyof Inputs ? Accepted<Inputs[Name]> : undefined }
+
+/** What the handlers of a definition may pass. Without `topics`, they may push anything. */
+export interface Declarations<Topics, Inputs, Alarms extends string, Tasks extends string> extends Declared {
+  topics: { [Name in keyof Topics]: Accepted<Topics[Name]> }
+  alarms: InputsOf<Inputs, Alarms>
+  tasks: InputsOf<Inputs, Tasks>
+}
+
+/** The parts of a definition that determine the types of `tx` and `view`. */
+export interface Data<S, C, Topics, Inputs> {
   /** The fields of the state, with their defaults. Each field is one key of the session, and holds JSON. */
   state?: S
   /** Lists and maps, for what is too large for the state. Each is a property of `tx`, `view` and a task's context. */
   collections?: C
-  calls?: Calls & Handlers<Tx<NoInfer<S>, NoInfer<C>>>
-  queries?: Queries & Handlers<View<NoInfer<S>, NoInfer<C>>>
-  alarms?: Handlers<Tx<NoInfer<S>, NoInfer<C>>>
-  tasks?: Record<string, Task<NoInfer<S>, any, any, NoInfer<C>>>
-  /**
-   * Runs once for an alarm or a `done` handler that has failed six times, or permanently. Without this hook, or if it
-   * throws, the session keeps the alarm or result until an operator retries or discards it.
-   */
-  onFailure?: (tx: Tx<NoInfer<S>, NoInfer<C>>, failure: FailedWork) => unknown
+  /** The topics of pushes, each with a schema or a `shape`. If it is present, no other topic can be pushed. */
+  topics?: Topics
+  /** A schema or a `shape` for each alarm and task that takes an input. */
+  inputs?: Inputs
 }
 
+/** The hooks of a definition, whose transactions have the type `Context`. Each takes effect once. */
+export interface Hooks<Context> {
+  /** Runs when a member's first tab attaches, before its calls. If it throws, nothing is changed, but the member has joined. */
+  onJoin?: (tx: Context, member: Member) => unknown
+  /** Runs when a member's last tab has detached, or has been without a connection for three seconds. */
+  onLeave?: (tx: Context, member: Member) => unknown
+  /** Runs when the session's TTL has passed. The session then ends, unless the hook sets an alarm or starts a task. */
+  onExpiry?: (tx: Context) => unknown
+  /**
+   * Runs for an alarm or a `done` handler that has failed six times, or permanently, and for a message that has had no effect.
+   * Without this hook, or if it throws, the session keeps the failure until an operator retries or discards it.
+   */
+  onFailure?: (tx: Context, failure: FailedWork) => unknown
+}
+
+type Handlers<Context> = Record<string, Handler<Context, any, any>>
+type Alarm<Context, Input> = (tx: Context, input: Input, alarm: { readonly key: string }) => unknown
+
+/** The handlers of a definition. `S`, `C` and `D` are as in `Tx`. */
+export interface Code<S, C, D extends Declared, Inputs, Alarms extends string, Tasks extends string, Calls, Queries> extends Hooks<Tx<S, C, D>> {
+  calls?: Calls & Handlers<Tx<S, C, D>>
+  queries?: Queries & Handlers<View<S, C, D>>
+  alarms?: { [Name in Alarms]: Alarm<Tx<S, C, D>, NoInfer<InputOf<Inputs, Name>>> }
+  tasks?: { [Name in Tasks]: Task<TaskContext<any, S, C>, Tx<S, C, D>, NoInfer<InputOf<Inputs, Name>>, any> }
+}
+
+/** The argument of `defineSession`. */
+export interface Definition<S, C, Topics, Inputs, Alarms extends string, Tasks extends string, Calls, Queries> extends Data<S, C, Topics, Inputs>,
+  Code<Or<S, {}>, Or<C, {}>, Declarations<Or<Topics, Schemas>, Or<Inputs, {}>, Or<Alarms, never>, Or<Tasks, never>>, Or<Inputs, {}>, Alarms, Tasks, Calls, Queries> {}
+
+/** The types of a session type, for its clients and tests. `topics` has the values that clients get, and `tasks` is a union of names. */
+export interface Types { state: any; collections: any; calls: any; queries: any; topics: any; tasks: any }
+
+const hookNames = ['onJoin', 'onLeave', 'onExpiry', 'onFailure'] as const
+
 /** The result of `defineSession`. Pass it to `serve`, and its type to `client.session`. */
-export class SessionType<S = any, Calls = any, Queries = any, C = any> {
+export class SessionType<T extends Types = Types> {
   /** Exists only for the compiler. */
-  declare readonly types: { state: S; calls: Calls; queries: Queries; collections: C }
+  declare readonly types: T
   readonly shape: StateShape
   readonly collections: ReadonlyMap<string, Collection>
+  /** Undefined if any topic may be pushed. */
+  readonly topics: ReadonlyMap<string, Schema> | undefined
+  readonly inputs: ReadonlyMap<string, Schema>
   readonly calls: ReadonlyMap<string, Handler<Tx<any>, any, unknown>>
   readonly queries: ReadonlyMap<string, Handler<View<any>, any, unknown>>
-  readonly alarms: ReadonlyMap<string, Handler<Tx<any>, any, unknown>>
-  readonly tasks: ReadonlyMap<string, Task<any, any, any>>
-  readonly onFailure: ((tx: Tx<any>, failure: FailedWork) => unknown) | undefined
+  readonly alarms: ReadonlyMap<string, Alarm<Tx<any>, any>>
+  readonly tasks: ReadonlyMap<string, Task<TaskContext, Tx<any>, any, any>>
+  readonly hooks: Hooks<Tx<any>> = {}
 
-  constructor(definition: Definition<any, unknown, unknown, any>) {
+  constructor(definition: Record<string, any>) {
     this.shape = new StateShape(definition.state ?? {})
     this.collections = indexCollections(definition.collections)
+    this.topics = definition.topics && indexSchemas('topic', definition.topics)
+    this.inputs = indexSchemas('input', definition.inputs)
     this.calls = indexHandlers('call', definition.calls)
     this.queries = indexHandlers('query', definition.queries)
     this.alarms = indexHandlers('alarm', definition.alarms)
     this.tasks = indexHandlers('task', definition.tasks)
-    this.onFailure = definition.onFailure
-    if (this.onFailure !== undefined && typeof this.onFailure !== 'function') throw new TypeError('onFailure is not a function')
+    for (const name of hookNames) {
+      if (definition[name] !== undefined && typeof definition[name] !== 'function') throw new TypeError(`${name} is not a function`)
+      this.hooks[name] = definition[name]
+    }
+    this.#checkNames()
+  }
+
+  #checkNames(): void {
     for (const name of [...this.calls.keys(), ...this.queries.keys()]) {
       if (/^(kv|baton)\./.test(name)) throw new TypeError(`rename "${name}": methods that begin with kv. or baton. are Baton's own`)
     }
     for (const name of this.queries.keys()) {
       if (this.calls.has(name)) throw new TypeError(`"${name}" is both a call and a query: rename one of them`)
     }
+    for (const name of this.inputs.keys()) {
+      if (!this.alarms.has(name) && !this.tasks.has(name)) throw new TypeError(`inputs has "${name}", which is neither an alarm nor a task`)
+    }
   }
 }
 
 // The members of Tx and TaskContext.
-const reservedNames = new Set(('state session identity traceparent signal task fence push setAlarm cancelAlarm startTask cancelTask close ' +
-  'key attempt idempotencyKey resume emit checkpoint').split(' '))
+const reservedNames = new Set(('state session identity member sender traceparent signal task fence push to send setAlarm cancelAlarm ' +
+  'members startTask cancelTask close key attempt idempotencyKey resume emit checkpoint').split(' '))
 
 function indexCollections(collections: Record<string, Collection> = {}): Map<string, Collection> {
   for (const [name, collection] of Object.entries(collections)) {
@@ -234,7 +183,20 @@ function indexHandlers<H>(noun: string, handlers: Record<string, H> = {}): Map<s
   return new Map(Object.entries(handlers))
 }
 
+function indexSchemas(noun: string, schemas: Schemas = {}): Map<string, Schema> {
+  for (const [name, schema] of Object.entries(schemas)) {
+    checkName(noun, name)
+    if (!isSchema(schema)) throw new TypeError(`the ${noun} "${name}" is neither a Standard Schema nor a result of shape()`)
+  }
+  return new Map(Object.entries(schemas))
+}
+
 /** Declares a type of session. It throws a TypeError for an invalid name, or a default that is not JSON. */
-export function defineSession<S extends object = {}, Calls = {}, Queries = {}, C extends Record<string, Collection> = {}>(definition: Definition<S, Calls, Queries, C>): SessionType<S, Calls, Queries, C> {
+export function defineSession<
+  S extends object = {}, C extends Record<string, Collection> = {}, Topics extends Schemas = Schemas, Inputs extends Schemas = {},
+  Alarms extends string = never, Tasks extends string = never, Calls = {}, Queries = {},
+>(definition: Definition<S, C, Topics, Inputs, Alarms, Tasks, Calls, Queries>): SessionType<{
+  state: S; collections: C; calls: Calls; queries: Queries; topics: { [Name in keyof Topics]: Parsed<Topics[Name]> }; tasks: Tasks
+}> {
   return new SessionType(definition)
 }

@@ -11,7 +11,12 @@ interface Work { id: number; session: string; name: string; input?: unknown; key
 
 export interface RunMessage extends Work {
   type: 'run'
-  kind: 'call' | 'query' | 'alarm' | 'task_result' | 'failure'
+  kind: 'call' | 'query' | 'alarm' | 'task_result' | 'failure' | 'join' | 'leave' | 'expiry'
+  member?: string
+  tab?: string
+  members?: string[]
+  sender?: string
+  to?: string
   error?: Failure
   task?: { result?: unknown; error?: Failure }
   version: string

@@ -1,10 +1,13 @@
 import type { Changes, State } from './cache.js'
 import type { Cancellation } from './cancellation.js'
-import type { Handler, Issue, SessionType, TaskOutcome, Tx, Validation } from './define.js'
+import type { FailedWork, TaskOutcome, Tx } from './context.js'
+import type { Handler, SessionType } from './define.js'
 import { Edits, type Fetch } from './edits.js'
 import { AppError } from './errors.js'
 import { encode } from './json.js'
+import { memberOf } from './members.js'
 import type { Failure, RunMessage } from './protocol.js'
+import { describeIssues, type Issue, type Validation } from './schema.js'
 import { Draft } from './state.js'
 import { type Effects, Transaction } from './transaction.js'
 
@@ -51,21 +54,28 @@ export function runHandler(type: SessionType, run: RunMessage, base: State, canc
 }
 
 function invoke(type: SessionType, run: RunMessage, tx: Tx<object>): unknown {
-  if (run.kind === 'task_result') {
-    const task = type.tasks.get(run.name)
-    if (!task) throw unknownHandler(run)
-    return dropReply(task.options?.done?.(tx, taskOutcome(run.key, run.input, run.error)))
+  const { kind, name, key = '', input } = run, { hooks } = type
+  const found = <H>(handler: H | undefined): H => {
+    if (!handler) throw unknownHandler(run)
+    return handler
   }
-  if (run.kind === 'failure') {
-    if (!type.onFailure || !run.error) throw unknownHandler(run)
-    const { name, input, error, task } = run, work = { name, input: input ?? undefined, error }
-    return dropReply(type.onFailure(tx, task ? { kind: 'task', ...work, outcome: taskOutcome(run.key, task.result, task.error) } : { kind: 'alarm', ...work }))
+  switch (kind) {
+    case 'call': return validateAndCall(found(type.calls.get(name)), tx, input)
+    case 'query': return validateAndCall(found(type.queries.get(name)), tx, input)
+    case 'alarm': return dropReply(found(type.alarms.get(name))(tx, input ?? undefined, { key }))
+    case 'task_result': return dropReply(found(type.tasks.get(name)).options?.done?.(tx, taskOutcome(key, input, run.error)))
+    case 'failure': return dropReply(found(hooks.onFailure)(tx, failedWork(run, found(run.error))))
+    case 'join': return dropReply(found(hooks.onJoin)(tx, memberOf(run.member!)))
+    case 'leave': return dropReply(found(hooks.onLeave)(tx, memberOf(run.member!)))
+    case 'expiry': return dropReply(found(hooks.onExpiry)(tx))
+    default: throw unknownHandler(run)
   }
-  const handlers = run.kind === 'call' ? type.calls : run.kind === 'query' ? type.queries : run.kind === 'alarm' ? type.alarms : undefined
-  const handler = handlers?.get(run.name)
-  if (!handler) throw unknownHandler(run)
-  const value = validateAndCall(handler, tx, run.input)
-  return run.kind === 'alarm' ? dropReply(value) : value
+}
+
+function failedWork({ name, key = '', input, task, to }: RunMessage, error: Failure): FailedWork {
+  const work = { name, key, input: input ?? undefined, error }
+  if (to !== undefined) return { kind: 'message', ...work, to }
+  return task ? { kind: 'task', ...work, outcome: taskOutcome(key, task.result, task.error) } : { kind: 'alarm', ...work }
 }
 
 function taskOutcome(key = '', result: unknown, error: Failure | undefined): TaskOutcome<unknown> {
@@ -87,9 +97,7 @@ function validateAndCall(handler: Handler<Tx<object>, unknown, unknown>, tx: Tx<
 }
 
 function badPayload(issues: readonly Issue[]): AppError {
-  const lines = issues.slice(0, 5).map(({ path = [], message }) =>
-    `${['input', ...path.map(step => String(typeof step === 'object' ? step.key : step))].join('.')}: ${message}`)
-  return new AppError('bad_payload', lines.join('; '), { permanent: true })
+  return new AppError('bad_payload', describeIssues('input', issues), { permanent: true })
 }
 
 export function unknownHandler(work: { session: string; name: string }): Error {
@@ -121,6 +129,7 @@ export function encodeResult(id: number, { reply, changes, effects }: Success): 
   if (effects.pushes) text += `,"pushes":[${effects.pushes}]`
   if (effects.alarms) text += `,"alarms":[${effects.alarms}]`
   if (effects.tasks) text += `,"tasks":[${effects.tasks}]`
+  if (effects.messages) text += `,"messages":[${effects.messages}]`
   if (effects.close) text += ',"close":true'
   return text + '}'
 }

@@ -97,7 +97,10 @@ function encodeHello(types: ReadonlyMap<string, SessionType>, options: ServeOpti
         queries: describe(type.queries, access),
         alarms: describe(type.alarms, () => ({})),
         tasks: describe(type.tasks, ({ options }) => ({ attempts: options?.attempts, timeout_ms: options?.timeoutMs, backoff_ms: options?.backoffMs })),
-        ...type.onFailure && { on_failure: true },
+        ...type.hooks.onJoin && { on_join: true },
+        ...type.hooks.onLeave && { on_leave: true },
+        ...type.hooks.onExpiry && { on_expiry: true },
+        ...type.hooks.onFailure && { on_failure: true },
       }
     }),
   })

@@ -170,7 +170,7 @@ export class TestSession<T extends SessionType> {
         const { cause, code, message } = thrown as BatonError
         const error: Failure = cause === undefined ? { code, message } : toFailure(cause)
         if (runs < maxRuns && !error.permanent) continue
-        if (!this.#type.onFailure) throw thrown
+        if (!this.#type.hooks.onFailure) throw thrown
         return this.#run({ ...request, ...failure, kind: 'failure', error: { code: error.code, message: error.message }, request: `failure-of-${request.request}` }, beforeCommit)
       }
     }

@@ -1,13 +1,17 @@
 import type { Cancellation } from './cancellation.js'
 import { addCollections } from './collections.js'
-import type { Fence, SessionType, TaskProgress, TxMembers } from './define.js'
+import type { AlarmOptions, Caller, Fence, Keyed, Member, Pusher, Recipient, SendOptions, TaskProgress, TxMembers } from './context.js'
+import type { SessionType } from './define.js'
 import type { Edits } from './edits.js'
 import { encode } from './json.js'
+import { memberOf, recipientId } from './members.js'
+import { messagesTo } from './messages.js'
 import { checkName, type RunMessage, type TaskEntry } from './protocol.js'
+import { parse } from './schema.js'
 import type { Draft } from './state.js'
 
 /** The effects of a run other than changes of state. The lists hold JSON texts, as `result` carries them. */
-export interface Effects { edits?: readonly string[]; pushes?: string[]; alarms?: string[]; tasks?: string[]; close?: true }
+export interface Effects { edits?: readonly string[]; pushes?: string[]; alarms?: string[]; tasks?: string[]; messages?: string[]; close?: true }
 
 /** The `tx` of a handler. It encodes values at once, so later changes to them have no effect. */
 export class Transaction implements TxMembers<object> {
@@ -17,6 +21,7 @@ export class Transaction implements TxMembers<object> {
   readonly #effects: Effects
   readonly #cancellation: Cancellation
   #state: object | undefined
+  #members: readonly Member[] | undefined
   #tasks: readonly TaskEntry[] | undefined // includes this run's starts and cancellations
 
   constructor(type: SessionType, run: RunMessage, draft: Draft, effects: Effects, cancellation: Cancellation, edits: Edits | undefined) {
@@ -41,39 +46,56 @@ export class Transaction implements TxMembers<object> {
   get traceparent(): string | undefined { return this.#run.traceparent }
   get fence(): Fence { return { epoch: BigInt(this.#run.epoch ?? 0), idempotencyKey: this.#run.request ?? '' } }
 
-  push(topic: string, value?: unknown): void {
-    checkName('topic', topic)
-    this.#add('pushes', `{"topic":"${topic}","value":${encode(value, 'the push') ?? null}}`)
+  get sender(): string | undefined { return this.#run.sender }
+  get members(): readonly Member[] { return this.#members ??= (this.#run.members ?? []).map(memberOf) }
+
+  get member(): Caller | undefined {
+    const { kind, member, tab = '' } = this.#run
+    return member && (kind === 'call' || kind === 'query') ? { ...memberOf(member), tab } : undefined
   }
 
-  setAlarm(name: string, { afterMs, everyMs, input }: { afterMs: number; everyMs?: number; input?: unknown }): void {
+  push(topic: string, value?: unknown): void { this.#push('', topic, value) }
+
+  to(recipient: Recipient): Pusher {
+    const to = `,"to":${JSON.stringify(recipientId(recipient))}`
+    return { push: (topic: string, value?: unknown) => this.#push(to, topic, value) }
+  }
+
+  send(...args: unknown[]): any {
+    const type = typeof args[0] === 'string' ? undefined : args.shift() as SessionType
+    return messagesTo(type, args[0] as string, args[1] as SendOptions | undefined, text => this.#add('messages', text))
+  }
+
+  setAlarm(name: string, options: AlarmOptions): void {
+    const { afterMs, at, everyMs } = options, ms = at instanceof Date ? at.getTime() : at ?? afterMs
     if (!this.#type.alarms.has(name)) throw new TypeError(`no alarm "${name}": add its handler to alarms`)
-    if (!Number.isFinite(afterMs)) throw new TypeError(`afterMs must be a number of milliseconds, not ${afterMs}`)
+    if (at !== undefined && afterMs !== undefined) throw new TypeError('an alarm has either afterMs or at')
+    if (!Number.isFinite(ms)) throw new TypeError(at === undefined ? `afterMs must be a number of milliseconds, not ${afterMs}` : `at must be a Date or a Unix time in milliseconds, not ${at}`)
     if (everyMs !== undefined && !(Number.isFinite(everyMs) && everyMs > 0)) throw new TypeError(`everyMs must be positive, not ${everyMs}`)
-    const alarm = { name, after_ms: Math.max(0, Math.ceil(afterMs)), every_ms: everyMs && Math.ceil(everyMs), input }
-    this.#add('alarms', encode(alarm, "the alarm's input")!)
+    const when = { [at === undefined ? 'after_ms' : 'at_ms']: Math.max(0, Math.ceil(ms!)), every_ms: everyMs && Math.ceil(everyMs) }
+    this.#add('alarms', this.#withInput({ name, key: keyOf(options) || undefined, ...when }, options.input, "the alarm's input"))
   }
 
-  cancelAlarm(name: string): void {
+  cancelAlarm(name: string, options?: Keyed): void {
     checkName('alarm', name)
-    this.#add('alarms', JSON.stringify({ name, cancel: true }))
+    this.#add('alarms', JSON.stringify({ name, key: keyOf(options) || undefined, cancel: true }))
   }
 
-  task<Checkpoint>(name: string, options?: { key?: string }): TaskProgress<Checkpoint> | undefined {
-    const entry = this.#findTask(name, taskKey(options))
+  task<Checkpoint>(name: string, options?: Keyed): TaskProgress<Checkpoint> | undefined {
+    const entry = this.#findTask(name, keyOf(options))
     return entry && { attempts: entry.attempts ?? 0, outputs: Number(entry.outputs ?? 0), checkpoint: entry.checkpoint as Checkpoint }
   }
 
-  startTask(name: string, input?: unknown, options?: { key?: string }): void {
+  startTask(name: string, input?: unknown, options?: Keyed): void {
     if (!this.#type.tasks.has(name)) throw new TypeError(`no task "${name}": add it to tasks`)
-    const key = taskKey(options)
-    this.#add('tasks', encode({ name, key, input }, "the task's input")!)
+    const key = keyOf(options)
+    this.#add('tasks', this.#withInput({ name, key }, input, "the task's input"))
     this.#tasks = [...this.#tasks ?? [], { name, key }]
   }
 
-  cancelTask(name: string, options?: { key?: string }): boolean {
+  cancelTask(name: string, options?: Keyed): boolean {
     checkName('task', name)
-    const key = taskKey(options)
+    const key = keyOf(options)
     this.#add('tasks', JSON.stringify({ name, key, cancel: true }))
     const running = this.#findTask(name, key)
     this.#tasks = this.#tasks?.filter(entry => entry !== running)
@@ -85,11 +107,24 @@ export class Transaction implements TxMembers<object> {
     this.#effects.close = true
   }
 
+  #push(to: string, topic: string, value: unknown): void {
+    const { topics } = this.#type
+    checkName('topic', topic)
+    if (topics && !topics.has(topic)) throw new TypeError(`no topic "${topic}": add it to topics`)
+    this.#add('pushes', `{"topic":"${topic}","value":${encode(parse(topics?.get(topic), value, topic), 'the push') ?? null}${to}}`)
+  }
+
+  // Encodes an alarm or a task.
+  #withInput(fields: Keyed & { name: string }, input: unknown, subject: string): string {
+    const text = encode(parse(this.#type.inputs.get(fields.name), input, 'input'), subject)
+    return text === undefined ? JSON.stringify(fields) : `${JSON.stringify(fields).slice(0, -1)},"input":${text}}`
+  }
+
   #findTask(name: string, key: string): TaskEntry | undefined {
     return this.#tasks?.find(entry => entry.name === name && (entry.key ?? '') === key)
   }
 
-  #add(list: 'pushes' | 'alarms' | 'tasks', text: string): void {
+  #add(list: 'pushes' | 'alarms' | 'tasks' | 'messages', text: string): void {
     this.#checkWritable();
     (this.#effects[list] ??= []).push(text)
   }
@@ -100,6 +135,6 @@ export class Transaction implements TxMembers<object> {
   }
 }
 
-function taskKey(options: { key?: string } | undefined): string {
+function keyOf(options: Keyed | undefined): string {
   return String(options?.key ?? '')
 }

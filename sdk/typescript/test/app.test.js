@@ -49,7 +49,7 @@ test('the cache holds the values of put, and a kept tx cannot change them', asyn
   let kept
   const { peer } = await connectApp(t, defineSession({
     state: { items: [] },
-    calls: { add(tx) { (kept = tx).state.items.push(new Date(0)) } },
+    calls: { add(tx) { (kept = tx).state.items.push('text') } },
     queries: { types: view => view.state.items.map(item => typeof item) },
   }))
   await peer.exchange('add', { state: {}, next: 'v2' })

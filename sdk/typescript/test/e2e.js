@@ -244,7 +244,7 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     await session.call('pay')
     const failures = [await nextValue(pushes, 'failure'), await nextValue(pushes, 'failure')]
     assert.deepEqual(failures.sort((a, b) => a.kind.localeCompare(b.kind)), [
-      { kind: 'alarm', name: 'renew', input: 'r', error }, { kind: 'task', name: 'charge', input: 9, error, outcome: { key: '', result: 'receipt' } }])
+      { kind: 'alarm', name: 'renew', key: '', input: 'r', error }, { kind: 'task', name: 'charge', key: '', input: 9, error, outcome: { key: '', result: 'receipt' } }])
   })
 
   await t.test('without onFailure it is kept, and an operator retries or discards it', async t => {

@@ -12,7 +12,7 @@ export const library = defineSession({
       const before = tx.notes.get(2)
       tx.notes.set(2, 'B')
       tx.notes.trim(1)
-      return Promise.all([before, tx.notes.get(2), tx.notes.get(1), tx.notes.size(), tx.notes.last()])
+      return Promise.all([before, tx.notes.get(2), tx.notes.get(1).then(note => note ?? null), tx.notes.size(), tx.notes.last()])
     },
     async regret(tx) {
       tx.notes.clear()

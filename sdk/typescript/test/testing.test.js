@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { call, defineSession, task } from 'baton-sdk'
+import { runInNewContext } from 'node:vm'
+import { call, defineSession, list, shape, task } from 'baton-sdk'
+import { connect } from 'baton-sdk/client'
 import { testSession } from 'baton-sdk/testing'
 import { z } from 'zod'
 import { counter } from './counter.js'
@@ -59,7 +61,7 @@ test('a failing handler keeps its key, goes to onFailure, and is otherwise kept'
   await hooked.advance(1)
   const error = { code: 'handler_error', message: 'a bug' }
   assert.deepEqual(hooked.pushes.map(push => push.value), [
-    { kind: 'task', name: 'charge', input: 9, error, outcome: { key: '', result: 2 } }, { kind: 'alarm', name: 'renew', input: 'r', error }])
+    { kind: 'task', name: 'charge', key: '', input: 9, error, outcome: { key: '', result: 2 } }, { kind: 'alarm', name: 'renew', key: '', input: 'r', error }])
   assert.deepEqual([hooked.tasks, hooked.alarms], [[], []])
 })
 
@@ -103,16 +105,53 @@ test('input is validated, also by an asynchronous schema', async () => {
   assert.deepEqual(await Promise.all([session.call('optional'), session.call('nullable'), session.call('slow', 'ok'), session.call('plain')]), [7, true, 'ok', 3])
 })
 
-test('a value that JSON would lose fails the handler', async () => {
+test('a value that would not come back as it is, is refused everywhere', async () => {
   const cycle = []
   cycle.push(cycle)
-  for (const value of [NaN, [Infinity], 1n, { a: new Map([[1, 2]]) }, new Set([1]), [Promise.resolve()], cycle]) {
+  const values = [NaN, [Infinity], 1n, { a: new Map([[1, 2]]) }, new Set([1]), [Promise.resolve()], cycle, { at: new Date(0) }, [new Uint8Array(1)],
+    { a: Buffer.from('a') }, new (class Point { x = 1 })(), new (class extends Array {})(), [undefined], Array(1), { f() {} }, { toJSON: () => 1 }, [Symbol()], /a/]
+  for (const value of values) {
+    const calls = {
+      store: tx => { tx.state.field = value },
+      item: tx => tx.items.append(value),
+      push: tx => tx.push('topic', value),
+      reply: () => value,
+      alarm: tx => tx.setAlarm('alarm', { afterMs: 1, input: value }),
+      task: tx => tx.startTask('emit', value),
+      message: tx => tx.send('other:1').call(value),
+    }
+    const tasks = { emit: t => t.emit(value), checkpoint: t => t.checkpoint(value), result: () => value }
     const session = testSession(defineSession({
-      state: { field: 0 },
-      calls: { store: tx => { tx.state.field = value }, push: tx => tx.push('topic', value), reply: () => value },
+      state: { field: 0 }, collections: { items: list() }, alarms: { alarm() {} },
+      calls: { ...calls, start(tx) { for (const name in tasks) tx.startTask(name) } },
+      tasks: Object.fromEntries(Object.entries(tasks).map(([name, run]) => [name, task(run, { attempts: 1, done: (tx, { error }) => tx.push('failed', error.message) })])),
     }))
-    for (const name of ['store', 'push', 'reply']) await assert.rejects(session.call(name), { code: 'handler_error', message: /is not JSON/ })
+    for (const name in calls) await assert.rejects(session.call(name), { code: 'handler_error', message: /is not JSON/ })
+    await session.call('start')
+    await session.runTasks()
+    assert.deepEqual(session.pushes.map(push => /is not JSON/.test(push.value)), [true, true, true])
+    if (!Array.isArray(value) || value.length > 0) await assert.rejects(connect({ nodes: 'http://127.0.0.1:1', token: 't' }).session('s:1').call('a', value), TypeError)
   }
+  const plain = [{ a: undefined, b: [null, -1.5, '\ud800', false] }, Object.create(null), runInNewContext('({ a: [{}] })')]
+  const session = testSession(defineSession({ calls: { reply: () => plain, date: () => ({ list: [{ at: new Date() }] }) } }))
+  assert.deepEqual(await session.call('reply'), [{ b: plain[0].b }, {}, { a: [{}] }])
+  await assert.rejects(session.call('date'), { message: 'the reply is not JSON: at .list[0].at it contains a Date; use its getTime() or toISOString()' })
+})
+
+test('topics and inputs with a schema are checked where a handler passes them', async () => {
+  const session = testSession(defineSession({
+    topics: { item: z.object({ count: z.number().default(1) }), any: shape() },
+    inputs: { alarm: z.number() },
+    alarms: { alarm() {} },
+    calls: { push: (tx, [topic, value]) => tx.push(topic, value), set: (tx, input) => tx.setAlarm('alarm', { afterMs: 1, input }) },
+  }))
+  await session.call('push', ['item', {}])
+  await session.call('push', ['any', 1])
+  assert.deepEqual(session.pushes, [{ topic: 'item', value: { count: 1 } }, { topic: 'any', value: 1 }])
+  await assert.rejects(session.call('push', ['item', { count: '' }]), { message: /^item\.count: / })
+  await assert.rejects(session.call('push', ['other']), { message: 'no topic "other": add it to topics' })
+  await assert.rejects(session.call('set', 'text'), { message: /^input: / })
+  assert.throws(() => defineSession({ inputs: { other: shape() } }), /neither an alarm nor a task/)
 })
 
 test('mistakes in a handler fail it', async () => {

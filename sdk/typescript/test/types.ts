@@ -1,5 +1,5 @@
 // Type tests: this file is compiled, and never runs.
-import { call, defineSession, list, map, query, serve, task } from 'baton-sdk'
+import { call, defineSession, list, map, type Member, query, serve, shape, task, type Tx } from 'baton-sdk'
 import { connect } from 'baton-sdk/client'
 import { testSession } from 'baton-sdk/testing'
 import { z } from 'zod'
@@ -35,6 +35,7 @@ const cart = defineSession({
     }),
     size: view => view.state.items.length,
   },
+  inputs: { charge: shape<number>() },
   alarms: { empty: tx => { expectType<Item[]>()(tx.state.items) } },
   tasks: {
     charge: task(async (t, cents: number) => ({ receipt: t.idempotencyKey, cents }), {
@@ -109,3 +110,130 @@ expectType<Item | undefined>()((await connect().session<typeof chat>('chat:1').q
 expectType<{ number: number; value: Item }[]>()(testSession(chat).items('messages'))
 
 defineSession({ collections: { notes: list<string>() }, calls: { add: call(z.string(), (tx, note) => expectType<number>()(tx.notes.append(note))) } })
+
+// Topics, alarms and tasks are typed wherever they stand in the definition, and two types may send to each other.
+const lobby = defineSession({
+  state: { tables: 0 },
+  calls: {
+    enter(tx) {
+      tx.send(table, `table:${++tx.state.tables}`, { open: { ttlSeconds: 60 } }).seat({ players: ['ada'] })
+      // @ts-expect-error: wrong input
+      tx.send(table, 'table:1').seat({ players: 'ada' })
+      return tx.state.tables
+    },
+    finished: call(z.number(), tx => {
+      tx.send<typeof table>(tx.sender!).play()
+      // @ts-expect-error: not a call
+      tx.send<typeof table>(tx.sender!).hand()
+      tx.send('other:1').anything(1)
+      tx.push('any', 'without topics')
+      // @ts-expect-error: it has no alarms
+      tx.setAlarm('any', { afterMs: 1 })
+    }),
+  },
+})
+
+function helper(tx: Tx<{ round: number }>): void { tx.push('over') }
+
+const table = defineSession({
+  state: { round: 0 },
+  calls: {
+    seat: call(z.object({ players: z.array(z.string()) }), (tx, { players }) => {
+      tx.to(players[0]!).push('hand', [1])
+      tx.setAlarm('turn', { afterMs: 1, key: 'ada', input: { round: 1 } })
+      tx.startTask('rate', ['ada'], { key: 'a' })
+      // @ts-expect-error: wrong input
+      tx.startTask('rate', 1)
+      // @ts-expect-error: wrong value
+      tx.push('hand', 'text')
+    }),
+    play(tx) {
+      helper(tx)
+      tx.push('over')
+      tx.push('item', { sku: 'tea' })
+      tx.to({ tab: tx.member!.tab }).push('hand', [])
+      tx.setAlarm('daily', { at: new Date(), everyMs: 86_400_000 })
+      tx.startTask('sweep')
+      tx.send(lobby, 'lobby:main').finished(1)
+      // @ts-expect-error: missing input
+      tx.send(lobby, 'lobby:main').finished()
+      // @ts-expect-error: not a topic
+      tx.push('hands', [])
+      // @ts-expect-error: missing value
+      tx.to(tx.member!).push('hand')
+      // @ts-expect-error: a back end is no member
+      tx.to(tx.member)
+      // @ts-expect-error: not an alarm
+      tx.setAlarm('rate', { afterMs: 1 })
+      // @ts-expect-error: not an alarm
+      tx.cancelAlarm('turns')
+      // @ts-expect-error: missing input
+      tx.setAlarm('turn', { afterMs: 1 })
+      // @ts-expect-error: it takes no input
+      tx.setAlarm('daily', { afterMs: 1, input: 1 })
+      // @ts-expect-error: two times
+      tx.setAlarm('daily', { afterMs: 1, at: 1 })
+      // @ts-expect-error: not a task
+      tx.cancelTask('turn')
+      // @ts-expect-error: missing input
+      tx.startTask('rate')
+    },
+  },
+  queries: {
+    hand(view) {
+      // @ts-expect-error: not a task
+      view.task('rates')
+      return view.members.length
+    },
+  },
+  topics: { hand: shape<number[]>(), over: shape(), item: Item },
+  inputs: { turn: shape<{ round: number }>(), rate: z.array(z.string()) },
+  alarms: {
+    turn(tx, { round }, { key }) {
+      expectType<number>()(round)
+      tx.setAlarm('turn', { afterMs: 1, key, input: { round: round + 1 } })
+      // @ts-expect-error: wrong input
+      tx.setAlarm('turn', { afterMs: 1, input: round })
+    },
+    daily: tx => tx.close(),
+  },
+  tasks: {
+    rate: task(async (t, players) => players.length + (await t.state()).round, {
+      done(tx, { result }) {
+        expectType<number | undefined>()(result)
+        // @ts-expect-error: wrong input
+        tx.startTask('rate', result)
+      },
+    }),
+    sweep: async () => {},
+  },
+  onJoin(tx, member) {
+    expectType<Member>()(member)
+    tx.to(member).push('hand', [tx.state.round])
+    // @ts-expect-error: wrong value
+    tx.to(member).push('hand', 1)
+  },
+  onFailure(_tx, failure) { if (failure.kind === 'message') expectType<string>()(failure.to) },
+})
+
+// @ts-expect-error: the input is not declared
+defineSession({ alarms: { remind: (tx, text: string) => tx.push('a', text) } })
+// @ts-expect-error: the input is not declared
+defineSession({ tasks: { remind: task(async (t, text: string) => t.emit(text)) } })
+// @ts-expect-error: the handler takes another input
+defineSession({ inputs: { remind: shape<number>() }, tasks: { remind: task(async (t, text: string) => t.emit(text)) } })
+
+const apart = task(async (t, text: string) => t.emit(text), { done: tx => { tx.state.sent = true } })
+await serve({ lobby, table, apart: defineSession({ state: { sent: false }, inputs: { apart: shape<string>() }, tasks: { apart } }) })
+
+for await (const event of connect().session<typeof table>('table:1').pushes()) {
+  if (event.type === 'gap') expectType<number>()(event.missed)
+  else if (event.topic === 'hand') expectType<number[]>()(event.value)
+  else if (event.topic === 'item') expectType<Item>()(event.value)
+  else if (event.topic === 'over') expectType<null>()(event.value)
+  else expectType<number>()(event.value.index)
+  // @ts-expect-error: not a topic
+  if (event.type === 'push' && event.topic === 'hands') break
+}
+for await (const event of session.pushes()) if (event.type === 'push') expectType<any>()(event.value)
+for await (const event of untyped.pushes()) if (event.type === 'push') expectType<any>()(event.value)

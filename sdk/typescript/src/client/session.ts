@@ -5,8 +5,8 @@ import { BatonError, hasCode } from './errors.js'
 import type { Answer, HTTPTransport } from './http.js'
 import { Page } from './page.js'
 import type { Limit } from './time.js'
-import type { AnyType, Arguments, Calls, Queries, Reply } from './types.js'
-import { copyBytes, decodeReply, encodeJSON, isBinary, packFields, type PushEvent, readTicket, type Ticket, unpackValue, writeTicket } from './values.js'
+import type { AnyType, Arguments, Calls, EventOf, Queries, Reply } from './types.js'
+import { copyBytes, decodeReply, encodeJSON, isBinary, packFields, readTicket, type Ticket, unpackValue, writeTicket } from './values.js'
 
 export interface RequestOptions {
   /** The time limit, with all retries. The default is the client's. */
@@ -164,9 +164,9 @@ export class Session<T extends AnyType = AnyType> {
    * It reconnects at any node, without a time limit. It ends when the session is closed or the
    * signal aborts, and throws a BatonError if the session expires or the access ends.
    */
-  async *pushes({ after, signal }: { after?: string | 0; signal?: AbortSignal } = {}): AsyncGenerator<PushEvent, void> {
-    const rest = this.#page && !signal?.aborted ? yield* this.#page.pushes(after, signal) : { after }
-    if (rest) yield* this.#shared.http.pushes(this.#path, () => this.#headers(), rest.after, signal)
+  async *pushes({ after, signal }: { after?: string | 0; signal?: AbortSignal } = {}): AsyncGenerator<EventOf<T>, void> {
+    const rest = this.#page && !signal?.aborted ? yield* this.#page.pushes(after, signal) as AsyncGenerator<any, { after?: string } | undefined> : { after }
+    if (rest) yield* this.#shared.http.pushes(this.#path, () => this.#headers(), rest.after, signal) as AsyncGenerator<any>
   }
 
   /** Returns the value of a key of the built-in key-value methods, or undefined. They never reach an app's state. */

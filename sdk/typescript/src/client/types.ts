@@ -1,5 +1,7 @@
-// The types that a session type gives to the inputs and replies of its handlers.
-export type AnyType = { types: { calls: any; queries: any } }
+// The types that a session type gives to the inputs and replies of its handlers, and to its pushes.
+import type { PushEvent } from './values.js'
+
+export type AnyType = { types: { calls: any; queries: any; topics?: any; tasks?: any } }
 type InputOf<H> = H extends { schema: { '~standard': { types?: { input: infer Input } | undefined } } } ? Input
   : H extends (context: any, ...input: infer Input) => any ? (Input extends [] ? void : Input[0]) : unknown
 
@@ -11,3 +13,13 @@ export type Arguments<H, Options> = undefined extends InputOf<H> ? [input?: Inpu
 /** A handler's reply. Undefined arrives as null. */
 export type Reply<H> = 0 extends 1 & H ? any : H extends (...args: any) => infer R ? NullIfVoid<Awaited<R>> : unknown
 type NullIfVoid<R> = R extends void ? null : R
+
+/** A push of a task: its value number `index`, or with `discard` the notice that the values from `index` on are void. */
+export interface TaskOutput { key?: string; attempt: number; index: number; discard?: true; value?: any }
+
+type Push<Topic, Value> = { type: 'push'; id: string; topic: Topic; value: Value }
+type PushOf<Topics, Tasks> = { [Name in keyof Topics]: Push<Name, NullIfVoid<Topics[Name]>> }[keyof Topics] | (Tasks extends string ? Push<Tasks, TaskOutput> : never)
+
+/** The events of `pushes`. If the session type declares `topics`, a check of `topic` gives `value` its type. */
+export type EventOf<T extends AnyType> = string extends keyof T['types']['topics'] ? PushEvent : unknown extends T['types']['topics'] ? PushEvent
+  : PushOf<T['types']['topics'], T['types']['tasks']> | Extract<PushEvent, { type: 'gap' }>

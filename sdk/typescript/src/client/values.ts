@@ -9,20 +9,20 @@ export type PushEvent =
   | { type: 'push'; id: string; topic?: string; value?: any; text?: string; base64?: string }
   | { type: 'gap'; id: string; missed: number }
 
-/** Returns the JSON of a value, or no bytes for undefined. */
+/** Returns the JSON of a value, or no bytes for undefined. It throws a TypeError if JSON would change the value. */
 export function encodeJSON(input: unknown): Uint8Array {
-  return toBytes(JSON.stringify(input, (_key, value: unknown) => {
-    if (typeof value === 'number' && !Number.isFinite(value)) throw new TypeError(`the input contains ${value}, which is not JSON`)
-    if (isBinary(value) || isTagged(value, /^(Blob|File|Promise)$/)) throw new TypeError(`the input contains ${Object.prototype.toString.call(value)}, which is not JSON`)
+  return toBytes(JSON.stringify(input, function (this: Record<string, any>, key: string) {
+    const value = this[key], prototype = value && Object.getPrototypeOf(value) // as it was before its toJSON
+    const isJSON = typeof value === 'number' ? isFinite(value) : value === undefined ? !Array.isArray(this)
+      : !prototype || Array.isArray(value) || typeof value === 'string' || value === true || !Object.getPrototypeOf(prototype)
+    if (!isJSON) throw new TypeError(`the input contains ${value && typeof value !== 'number' ? `a ${value.constructor.name}` : value}, which is not JSON`)
     return value
   }) ?? '')
 }
 
-// Unlike instanceof, tags also match the values of other realms.
-const isTagged = (value: unknown, tag: RegExp) => tag.test((value as { [Symbol.toStringTag]?: string })?.[Symbol.toStringTag] ?? '')
-
+// Unlike instanceof, a tag also matches the values of other realms.
 export function isBinary(value: unknown): value is ArrayBufferLike | ArrayBufferView {
-  return typeof value === 'object' && (ArrayBuffer.isView(value) || isTagged(value, /ArrayBuffer$/))
+  return typeof value === 'object' && (ArrayBuffer.isView(value) || /ArrayBuffer$/.test((value as ArrayBuffer)?.[Symbol.toStringTag]))
 }
 
 /** Returns a copy, because a call may be sent again after the application has reused its memory. */

@@ -1,0 +1,181 @@
+// What handlers and tasks get: `view`, `tx` and a task's context.
+
+import type { AnyType, Arguments, Calls } from './client/types.js'
+import type { Readers, Writers } from './collections.js'
+
+/** Lets other systems recognize a repeated or outdated run. */
+export interface Fence {
+  /** A fencing token of the session: it rises with each change of owner. */
+  readonly epoch: bigint
+  /** The same in all runs for one call, one occurrence of an alarm, one task's result, or one failure. */
+  readonly idempotencyKey: string
+}
+
+export interface TaskProgress<Checkpoint = unknown> {
+  /** The number of attempts that have begun. */
+  readonly attempts: number
+  /** The number of values that were emitted up to the checkpoint. */
+  readonly outputs: number
+  /** The last checkpoint. Only queries get it. */
+  readonly checkpoint: Checkpoint | undefined
+}
+
+/** A user of a session with all its tabs, or one anonymous tab. */
+export interface Member {
+  /** Unique within the session, and the same in all sessions for a user. For most users it equals `identity`. */
+  readonly id: string
+  /** The user's name, or the empty string. */
+  readonly identity: string
+}
+
+/** The member that makes a request, and the id of its tab. `tab` is empty for a request over HTTP that names no tab. */
+export interface Caller extends Member { readonly tab: string }
+
+/** All tabs of a member, one tab, or the id of either. A `Caller` stands for its member. */
+export type Recipient = Member | { readonly tab: string } | string
+
+/** The names that a session type declares, each with the type of the values that a handler passes. */
+export interface Declared { topics: object; alarms: object; tasks: object }
+
+/** Accepts all names and values. It is the default, so that a function with a `Tx<State>` takes the `tx` of any type. */
+export interface Undeclared { topics: any; alarms: any; tasks: any }
+
+type NameIn<Values> = keyof Values & string
+type Optional<Value, Rest extends unknown[] = []> = undefined extends Value ? [value?: Value, ...Rest] : [value: Value, ...Rest]
+
+/** The session as a query sees it. It has a property for each of the collections in `C`. */
+export type View<S, C = {}, D extends Declared = Undeclared> = ViewMembers<S, D> & Readers<C>
+
+export interface ViewMembers<S, D extends Declared = Undeclared> {
+  /** This run's own copy of the state. A query's changes to it are dropped. */
+  readonly state: Readonly<S>
+  /** The session's id, such as `cart:7`. */
+  readonly session: string
+  /** The caller's identity, or the empty string. */
+  readonly identity: string
+  /** Who has made the call or query. It is undefined for a back end, a message, an alarm, a task and a hook. */
+  readonly member: Caller | undefined
+  /**
+   * The session's members, sorted by id. With `onJoin` or `onLeave` they are those that have joined and not left. Otherwise they
+   * are those that are attached at this moment.
+   */
+  readonly members: readonly Member[]
+  /** The handler's span as a W3C traceparent, if the node traces. Make it the parent of your own spans. */
+  readonly traceparent?: string | undefined
+  /** Aborts when the node no longer waits for the result. */
+  readonly signal: AbortSignal
+  /** Returns the progress of a task, or undefined if it is not running. */
+  task<Checkpoint = unknown>(name: NameIn<D['tasks']>, options?: Keyed): TaskProgress<Checkpoint> | undefined
+}
+
+/** Tells apart the alarms or tasks of one handler. */
+export interface Keyed {
+  /** Any text of up to 256 bytes. The default is empty. */
+  key?: string
+}
+
+/** When an alarm runs: after `afterMs`, or `at` a date or Unix time in milliseconds; and then every `everyMs`. */
+export type AlarmOptions<Input = unknown> = Keyed & { everyMs?: number }
+  & ({ afterMs: number; at?: undefined } | { at: Date | number; afterMs?: undefined })
+  & (undefined extends Input ? { input?: Input } : { input: Input })
+
+export interface Pusher<Topics = any> {
+  /** Sends a value with a topic, durably and in order. A topic has 1 to 64 letters, digits and any of `_.-`. */
+  push<Name extends NameIn<Topics>>(topic: Name, ...value: Optional<Topics[Name]>): void
+}
+
+/** The session that a message opens. */
+export interface NewSession {
+  /** It expires after it has been unused for so long: 90 days at most, or 'never'. The default is an hour. */
+  ttlSeconds?: number | 'never'
+  /** The user to whom it belongs. */
+  identity?: string
+  /** Lets in other users than `identity`, and several clients in Go at once. */
+  shared?: boolean
+}
+
+export interface SendOptions {
+  /** Opens the receiver if it does not exist. */
+  open?: boolean | NewSession
+}
+
+/** Has a function for each call of another session, which sends it a message. */
+export type Messages<T extends AnyType> = 0 extends 1 & Calls<T> ? any
+  : { readonly [Name in keyof T['types']['calls']]: (...input: Input<Arguments<T['types']['calls'][Name], never>>) => void }
+type Input<A extends unknown[]> = A extends [unknown, ...unknown[]] ? [input: A[0]] : [input?: A[0]]
+
+/** A transaction. Its effects are committed together when the handler returns, and dropped if it throws. */
+export type Tx<S, C = {}, D extends Declared = Undeclared> = TxMembers<S, D> & Writers<C>
+
+export interface TxMembers<S, D extends Declared = Undeclared> extends ViewMembers<S, D>, Pusher<D['topics']> {
+  /** Change fields in place, or assign them. Assigning undefined deletes the key, so the default applies again. */
+  readonly state: S
+  readonly fence: Fence
+  /** The id of the session that has sent the message that this handler runs. Otherwise it is undefined. */
+  readonly sender: string | undefined
+  /** Makes private pushes, which only the recipient can read: `tx.to(member).push('hand', cards)`. */
+  to(recipient: Recipient): Pusher<D['topics']>
+  /**
+   * Sends messages, which run calls of the session `id`: `tx.send(lobby, 'lobby:main').finished(score)`. A message takes effect
+   * once and in order, after this transaction, or else returns to `onFailure`. Its reply is dropped.
+   */
+  send<T extends AnyType>(type: T, id: string, options?: SendOptions): Messages<T>
+  /** Sends messages to a session whose type this app does not import: `tx.send<typeof lobby>('lobby:main')`. */
+  send<T extends AnyType = AnyType>(id: string, options?: SendOptions): Messages<T>
+  /** Runs the alarm handler `name` later. It replaces the alarm with the same name and key. */
+  setAlarm<Name extends NameIn<D['alarms']>>(name: Name, options: AlarmOptions<D['alarms'][Name]>): void
+  cancelAlarm(name: NameIn<D['alarms']>, options?: Keyed): void
+  /** Starts a task. If a task with this name and key is running, the request fails with `task_running`. */
+  startTask<Name extends NameIn<D['tasks']>>(name: Name, ...input: Optional<D['tasks'][Name], [options?: Keyed]>): void
+  /** Cancels a task, and returns whether it was running. Its `done` handler does not run. */
+  cancelTask(name: NameIn<D['tasks']>, options?: Keyed): boolean
+  /** Deletes the session. */
+  close(): void
+}
+
+/** One attempt of a task. It runs beside the session, which may change between any two of its reads. */
+export type TaskContext<Checkpoint = any, S = unknown, C = {}> = TaskMembers<Checkpoint, S> & Readers<C>
+
+export interface TaskMembers<Checkpoint, S> {
+  readonly session: string
+  readonly key: string
+  readonly identity: string
+  /** Counts from 1. */
+  readonly attempt: number
+  /** The same for all attempts. Pass it to services that deduplicate. */
+  readonly idempotencyKey: string
+  /** The attempt's span as a W3C traceparent, if the node traces. */
+  readonly traceparent?: string | undefined
+  /** Aborts when the task is cancelled or times out, or the connection to its node ends. */
+  readonly signal: AbortSignal
+  /** The last checkpoint of the earlier attempts, if any. */
+  readonly resume: Checkpoint | undefined
+  /** Pushes a value of up to 64 KiB to the session's clients. The topic is the task's name. */
+  emit(value: unknown): Promise<void>
+  /** Saves progress for later attempts, and resolves when it is committed. */
+  checkpoint(value: Checkpoint): Promise<void>
+  /** Resolves to a copy of the session's present state. */
+  state(): Promise<S>
+}
+
+/** The result of a task, or the error of its last attempt. */
+export type TaskOutcome<Result> =
+  | { readonly key: string; readonly result: Result; readonly error?: undefined }
+  | { readonly key: string; readonly result?: undefined; readonly error: { readonly code: string; readonly message: string } }
+
+/** An alarm or a task's result whose handler has failed, and will not be retried; or a message that has had no effect. */
+export type FailedWork = {
+  /** The name of the alarm, the task, or the receiver's call. */
+  readonly name: string
+  /** The key of the alarm or task, or the empty string. */
+  readonly key: string
+  readonly input: unknown
+  /** The error of the handler's last run, or why the message has returned. Its message has up to 256 bytes. */
+  readonly error: { readonly code: string; readonly message: string }
+} & (
+  | { readonly kind: 'alarm'; readonly outcome?: undefined; readonly to?: undefined }
+  /** `outcome` is the argument with which `done` has failed. */
+  | { readonly kind: 'task'; readonly outcome: TaskOutcome<unknown>; readonly to?: undefined }
+  /** `to` is the id of the receiver. */
+  | { readonly kind: 'message'; readonly outcome?: undefined; readonly to: string }
+)

@@ -1,0 +1,15 @@
+import type { Member, Recipient } from './context.js'
+
+// The id of a tab, and so of an anonymous member, begins with ~. The id of a user is the identity, with another ~ in front if it
+// begins with one.
+
+export function memberOf(id: string): Member {
+  return { id, identity: id.startsWith('~~') ? id.slice(1) : id.startsWith('~') ? '' : id }
+}
+
+/** Returns the id of a recipient's member or tab. It throws a TypeError for anything else, which must never reach all members. */
+export function recipientId(recipient: Recipient): string {
+  const id = typeof recipient === 'string' ? recipient : 'id' in Object(recipient) ? (recipient as Member).id : (recipient as { tab: string } | undefined)?.tab
+  if (typeof id !== 'string' || id === '') throw new TypeError(`invalid recipient ${JSON.stringify(recipient)}: pass a member, { tab }, or the id of either`)
+  return id
+}

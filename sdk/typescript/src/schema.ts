@@ -1,0 +1,47 @@
+/** The part of Standard Schema v1 (standardschema.dev) that is used. Zod, Valibot and ArkType implement it. */
+export interface Schema<Input = unknown, Output = Input> {
+  readonly '~standard': {
+    readonly version: 1
+    readonly validate: (value: unknown) => Validation<Output> | Promise<Validation<Output>>
+    readonly types?: { readonly input: Input; readonly output: Output } | undefined
+  }
+}
+
+export type Validation<T> = { readonly value: T; readonly issues?: undefined } | { readonly issues: readonly Issue[] }
+
+export interface Issue {
+  readonly message: string
+  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined
+}
+
+/** Schemas by name. */
+export type Schemas = Record<string, Schema<any, any>>
+
+/** The values that a schema accepts, and the values that it turns them into. */
+export type Accepted<S> = S extends Schema<infer Input, any> ? Input : never
+export type Parsed<S> = S extends Schema<any, infer Output> ? Output : never
+
+const unchecked: Schema<any> = { '~standard': { version: 1, validate: value => ({ value: value ?? undefined }) } }
+
+/** Declares a type for the compiler, where a Standard Schema would do too. Nothing checks the values at run time. */
+export function shape<T = void>(): Schema<NoInfer<T>> { return unchecked }
+
+export function isSchema(value: unknown): value is Schema { return '~standard' in Object(value) }
+
+/** Describes the first issues of the value `subject`. */
+export function describeIssues(subject: string, issues: readonly Issue[]): string {
+  return issues.slice(0, 5).map(({ path = [], message }) =>
+    `${[subject, ...path.map(step => String(typeof step === 'object' ? step.key : step))].join('.')}: ${message}`).join('; ')
+}
+
+/** Returns what a schema, if there is one, makes of a value of the application. It throws a TypeError if the schema rejects it. */
+export function parse(schema: Schema | undefined, value: unknown, subject: string): unknown {
+  if (!schema || schema === unchecked) return value
+  const result = schema['~standard'].validate(value)
+  if (result instanceof Promise) {
+    result.catch(() => {})
+    throw new TypeError(`the schema of ${subject} must not be asynchronous`)
+  }
+  if (result.issues) throw new TypeError(describeIssues(subject, result.issues))
+  return result.value
+}
