@@ -7,6 +7,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/app"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/room"
 	"github.com/baton-cluster/baton/internal/worker/task"
 	"github.com/baton-cluster/baton/store"
 )
@@ -21,10 +22,18 @@ func (n *Node) openApps() (handler.Application, task.Apps) {
 	if n.cfg.Web.CertFile != "" {
 		scheme = "https://"
 	}
-	n.apps = app.NewPool(app.Config{Self: n.cfg.Name, View: view, Gate: n.gate, FindToken: n.findAPIToken, Log: n.cfg.Log, HandlerTimeout: n.cfg.HandlerTimeout, Nodes: func() (nodes []app.Node) {
-		view(func(st *store.Reader) { nodes = listWebPorts(st, scheme) })
-		return nodes
-	}})
+	n.apps = app.NewPool(app.Config{
+		Self: n.cfg.Name, View: view, Gate: n.gate, FindToken: n.findAPIToken, Log: n.cfg.Log, HandlerTimeout: n.cfg.HandlerTimeout,
+		Nodes: func() (nodes []app.Node) {
+			view(func(st *store.Reader) { nodes = listWebPorts(st, scheme) })
+			return nodes
+		},
+		// The worker and the back end are constructed later, and before the first app connects.
+		Rooms: func() []*room.Room { return n.worker.OccupiedRooms() },
+		Call: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
+			return n.backend.Call(ctx, session, method, payload)
+		},
+	})
 	n.onClose.add(n.apps.Close)
 	return app.Router{Application: application{n.cfg.Mux}, Pool: n.apps}, n.apps
 }

@@ -74,13 +74,13 @@ type clientMeter struct{ caller *admission.Caller }
 
 func (m clientMeter) AwaitFrame(ctx context.Context, f *wire.ClientFrame) error {
 	work, req := admission.WorkQuery, f.GetRequest()
-	if req != nil {
+	if req != nil || f.GetSignal() != nil {
 		m.caller.Use()
 	}
 	if f.GetCancel() != nil || req != nil && !req.GetReadOnly() {
 		work = admission.WorkCall
 	}
-	return m.caller.Await(ctx, work+len(req.GetPayload()))
+	return m.caller.Await(ctx, work+len(req.GetPayload())+len(f.GetSignal().GetPayload()))
 }
 
 func (m clientMeter) ChargeResponse(bytes int) { m.caller.Charge(admission.WorkOfReading(bytes)) }

@@ -13,6 +13,7 @@ import (
 type Mux struct {
 	methods    map[string]*method
 	tasks      map[string]*taskDefinition
+	signals    map[string]SignalHandler // nil for a signal that is relayed
 	middleware []Middleware
 	invoke     Invoker // dispatch, wrapped in the middleware
 
@@ -64,7 +65,7 @@ type StreamHandler func(st *ServerStream) error
 
 // NewMux returns an empty Mux.
 func NewMux() *Mux {
-	m := &Mux{methods: map[string]*method{}, tasks: map[string]*taskDefinition{}}
+	m := &Mux{methods: map[string]*method{}, tasks: map[string]*taskDefinition{}, signals: map[string]SignalHandler{}}
 	m.invoke = m.dispatch
 	return m
 }

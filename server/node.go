@@ -400,7 +400,7 @@ func (n *Node) openWorker(context.Context) error {
 		Cells: n.cells, App: handlers, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, Alive: n.liveness.alive,
 		CatchUp: n.catchUpBriefly, Leader: n.cluster, Unused: n.findUnused, WaitApplied: n.cluster.WaitApplied, LogTime: n.cluster.LogTimeUS,
-		SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
+		Signals: signalHandlers{n.cfg.Mux, n.apps, n.cfg.Log}, SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
 	})
 	n.backend = backend.New(n.ctx, backend.Config{
 		ID: n.id, Worker: n.worker.Backend(), Router: n.worker.Router(), Peers: calls, Clock: n.cfg.Clock, Rand: rand.Reader, Meter: n.meter, Log: n.cfg.Log,

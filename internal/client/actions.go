@@ -17,6 +17,7 @@ const (
 	actDrop                               // finish route's stream and forget it
 	actRelease                            // wake call's caller
 	actPush                               // hand push to the application
+	actSignals                            // hand signals from route to the application
 	actGap                                // report gap to the application
 	actMove                               // notify the application of a move
 	actAttempt                            // report attempt
@@ -36,6 +37,7 @@ type action struct {
 	frame   *wire.ClientFrame
 	call    *call
 	push    Push
+	signals *wire.Signals
 	gap     Gap
 	move    Move
 	attempt Attempt

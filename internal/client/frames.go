@@ -134,6 +134,8 @@ func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFr
 			m.lastActivity = now
 			m.pushes.receive(k.Push)
 		}
+	case *wire.ServerFrame_Signals:
+		m.handleSignals(r, k.Signals)
 	case *wire.ServerFrame_Pivot:
 		m.handlePivot(now, r, k.Pivot)
 	case *wire.ServerFrame_Warm:
@@ -221,6 +223,7 @@ func (m *sessionMachine) handleAttached(now time.Duration, r *route, a *wire.Att
 	m.pushes.reportGapOnAttach(a)
 	m.admitCalls(now)
 	m.pushes.repeatAck(now)
+	m.resumeSignals(now)
 	m.sendLeave()
 }
 

@@ -45,9 +45,10 @@ type sessionMachine struct {
 	frameLimit int
 	cluster    []byte // from the first Attached
 
-	calls  requestTable
-	pushes pushTracker
-	boot   bootClock
+	calls   requestTable
+	pushes  pushTracker
+	signals signalSender
+	boot    bootClock
 
 	nextRoute int
 	serving   *route // set if and only if state.hasOwner
@@ -170,6 +171,7 @@ func (m *sessionMachine) tick(now time.Duration) {
 	m.tickStandby(now)
 	m.stepLookup(now)
 	m.tickOwner(now)
+	m.flushSignals(now)
 	if m.out.reached(now, m.pushes.ackAt) {
 		m.sendPushAck()
 	}

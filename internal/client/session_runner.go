@@ -56,6 +56,7 @@ type runner struct {
 	onPush  func(Push)
 	onMove  func(Move)
 	onGap   func(Gap)
+	signals signalReceiver
 	bytes   byteStreams
 }
 
@@ -249,7 +250,7 @@ func (r *runner) runAction(a *action) {
 		if r.pushes > pushesMax {
 			r.dropPush()
 		}
-	case actGap, actMove, actAttempt:
+	case actGap, actMove, actAttempt, actSignals:
 		r.queueEvent(*a)
 	case actHello:
 		addr := a.addr
@@ -495,12 +496,14 @@ func (r *runner) dropPush() {
 
 // runCallback runs the callback for a. It releases r.mu meanwhile.
 func (r *runner) runCallback(a action) {
-	onPush, onMove, onGap := r.onPush, r.onMove, r.onGap
+	onPush, onMove, onGap, signals := r.onPush, r.onMove, r.onGap, r.signals
 	r.inPush = a.kind == actPush
 	r.mu.Unlock()
 	switch a.kind {
 	case actPush:
 		onPush(a.push)
+	case actSignals:
+		signals.deliver(a.signals)
 	case actGap:
 		if onGap == nil {
 			r.client.log.Warn("pushes are missing", "session", r.machine.cfg.session, "from", a.gap.From, "to", a.gap.To)
@@ -522,6 +525,9 @@ func (r *runner) runCallback(a action) {
 	if a.kind == actPush && r.machine.ended == nil {
 		r.pushes--
 		r.doLocked(func(now time.Duration) { r.machine.pushes.markDelivered(now, a.push.Seq) })
+	}
+	if mark, from := a.signals.GetMark(), r.machine.serving; mark != 0 && from != nil && from.id == a.route {
+		r.doLocked(func(time.Duration) { r.machine.wantSignals(mark) })
 	}
 	if r.pushed != nil {
 		close(r.pushed)

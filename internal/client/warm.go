@@ -118,6 +118,7 @@ func (m *sessionMachine) resumeAfterAbort(now time.Duration) {
 	m.calls.resend()
 	m.flush(now)
 	m.pushes.repeatAck(now)
+	m.flushSignals(now)
 	m.sendLeave()
 }
 

@@ -358,6 +358,7 @@ func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 	}
 	if !att.listens { // a listener has no byte streams
 		att.streamToken = s.w.newStreamToken()
+		s.joinRoom(att)
 	}
 	_ = att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{
 		Session: s.id, Epoch: s.act.epoch, Number: att.number, Node: s.w.cfg.Self(),
@@ -376,6 +377,7 @@ func (w *Worker) detachClient(att *attachment, id string) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.leaveRoom(att)
 	// Cancel the client's running queries: their responses cannot be delivered.
 	for _, r := range att.queries {
 		r.caller.abandon(errGaveUp)
@@ -398,6 +400,7 @@ func (s *session) expelClient(att *attachment, why *wire.Error) {
 func (s *session) disconnectClient(att *attachment, why *wire.Error) {
 	att.link.Bye(why.Code, why.Message)
 	att.streamToken = nil
+	s.leaveRoom(att)
 	if q := s.queues[att.name]; q != nil && q.att == att && !att.listens {
 		s.w.streams.DisconnectLinks(s.id, att.name, wire.Code_RETRY, why.Message)
 	}

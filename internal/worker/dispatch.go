@@ -38,7 +38,7 @@ func (w *Worker) mayCrashNode(r *request) bool {
 func (w *Worker) runsInApp(r *request) bool {
 	switch r.origin {
 	case handler.FromClient, handler.FromNode, handler.FromMessage:
-		return w.app.Method(r.method).Remote && !wire.IsReservedMethod(r.method)
+		return w.app.Method(r.method).Remote && (!wire.IsReservedMethod(r.method) || r.method == wire.RoomCallMethod)
 	case handler.FromAlarm, handler.FromAlarmFailure, handler.FromTaskResult:
 		return r.event.timer.BelongsToApp()
 	}
@@ -49,7 +49,7 @@ func (w *Worker) runsInApp(r *request) bool {
 func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte, err error) {
 	defer w.app.RecoverPanic(r.method, &err)
 	switch {
-	case r.origin >= handler.FromAlarm:
+	case r.origin >= handler.FromAlarm, r.origin == handler.FromNode && r.method == wire.RoomCallMethod:
 	case r.origin == handler.FromClient && r.method == wire.StreamCommitMethod:
 		return w.streams.RunCommit(tx, payload)
 	case r.origin == handler.FromNode && r.method == wire.PushMethod:

@@ -168,6 +168,7 @@ func (s *session) commitBatch(b *batch) {
 		if b.settle(res, err); b.overtime.hasBegun.Load() {
 			s.answerListsEarly(nil)
 		}
+		s.settleRoom()
 		if !s.isIdle() {
 			s.w.spawn(s.runActor)
 			return

@@ -34,7 +34,7 @@ func (run *handlerRun) handlerRequest() handler.Request {
 // Write, to which the caller adds the request's origin. It fails if the request has no outcome: with a
 // handler.NotRunError, or with errNotServed if the next owner runs it.
 func (b *batch) invokeHandler(r *request, client, identity string) (w *wire.Write, err error) {
-	r.report = nil
+	r.report, r.signals = nil, nil
 	run := &handlerRun{w: b.s.w, req: r, batch: b, fence: handler.Fence{
 		Session: b.s.id, Epoch: b.act.epoch, Client: client, Seq: cmp.Or(r.cause, r.seq), Identity: identity,
 	}}
@@ -85,6 +85,7 @@ func (run *handlerRun) runHandler() (*wire.Write, error) {
 	if err != nil {
 		return r.failWith(err), nil
 	}
+	r.signals = tx.Signals()
 	w.Reply = &wire.Reply{Seq: r.seq, Payload: bytes.Clone(payload)} // copied, because the handler may reuse its buffer
 	return w, nil
 }

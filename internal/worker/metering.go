@@ -42,7 +42,7 @@ func (r *request) ownMeterName() (meter.Kind, string) {
 // worker's own, and not an invention of the caller.
 func isKnownMethod(r *request) bool {
 	switch r.method {
-	case wire.StreamCommitMethod, wire.PushMethod, wire.TaskReportMethod, wire.ResolveMethod, wire.ReadMethod:
+	case wire.StreamCommitMethod, wire.PushMethod, wire.TaskReportMethod, wire.ResolveMethod, wire.ReadMethod, wire.RoomCallMethod:
 		return true
 	}
 	return r.origin >= handler.FromAlarm || r.hasHandler()

@@ -36,6 +36,12 @@ func (s *session) handleFrame(att *attachment, f *wire.ClientFrame) bool {
 		s.mu.Unlock()
 		return false
 	}
+	if isAboutSignals(f) {
+		peer := s.peerOf(att)
+		s.mu.Unlock()
+		passToRoom(peer, f)
+		return true
+	}
 	rd := s.dispatchFrame(q, f)
 	s.mu.Unlock()
 	switch {
@@ -79,6 +85,8 @@ func (s *session) dispatchFrame(q *queue, f *wire.ClientFrame) *read {
 		s.enqueueLeave(q, closeOp(q.att))
 	case *wire.ClientFrame_Detach:
 		s.enqueueLeave(q, detachOp(q.att, true))
+	case *wire.ClientFrame_Signal, *wire.ClientFrame_SignalsWanted:
+		// It was sent on a warm stream before the pivot, and is dropped.
 	case *wire.ClientFrame_Confirm:
 		// The client confirms that it has switched to this node. No action is needed.
 	default:
@@ -93,6 +101,7 @@ func (s *session) enqueueLeave(q *queue, o op) {
 		return
 	}
 	q.leaving = true
+	s.leaveRoom(q.att)
 	// Cancel the running handlers: the client has already failed its pending calls.
 	for _, r := range q.bySeq {
 		s.abandonRequest(q, r)

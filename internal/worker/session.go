@@ -8,6 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/room"
 )
 
 // session is the actor of one session on this worker.
@@ -42,6 +43,7 @@ type session struct {
 	calls       []*callList // calls of nodes, in order of arrival
 	inbox       inbox
 	guard       *crashGuard // see guardFor
+	room        *room.Room  // of the activation's epoch; nil until a client needs it
 	// activeUntil is when a session without clients may be deactivated, by the worker's clock.
 	activeUntil time.Duration
 }
@@ -91,7 +93,8 @@ type attachment struct {
 	listens bool
 	// guest is set if the stream carries no pushes; see wire.AttachReq.
 	guest bool
-	tab   string // see wire.TabID
+	tab   string     // see wire.TabID
+	peer  *room.Peer // nil until the client has joined the room
 	// grant is the result of the client's authorization, and permission is
 	// derived from it for this session. Both are constant once the client is
 	// served.
@@ -171,6 +174,7 @@ type request struct {
 	permanent   bool
 	reply       *wire.Reply      // of the last run
 	label       uint64           // of the state after the last run
+	signals     []room.Addressed // of the last run
 	report      *wire.AttemptRef // the attempt whose output the last run has applied
 	traceparent string           // of the caller's span; see trace.go
 	att         *attachment      // of a client's request, once it is in a batch
@@ -288,6 +292,7 @@ func (s *session) runNextBatch() {
 	}
 	b.spans.endCommit(nil, nil)
 	b.settle(nil, nil)
+	s.settleRoom()
 }
 
 // commitCommands proposes commands. With the results it calls before, if set,
@@ -452,6 +457,7 @@ func (s *session) replaceActivation(res *wire.Result) {
 		act.presence.missing = s.act.presence.missing
 	} else {
 		s.dismissListeners()
+		s.closeRoom()
 		s.recordServedInterval()
 		s.w.streams.EndEarlierEpochs(s.id, act.epoch)
 	}
@@ -459,6 +465,7 @@ func (s *session) replaceActivation(res *wire.Result) {
 	act.recentItems.base = baseIndex(res)
 	act.first, act.streamsSince = first, since
 	s.act, s.stale = act, false
+	s.settleRoom()
 }
 
 // disconnectDisplacedClient ends the streams of a client that another client has replaced.
@@ -496,6 +503,7 @@ func (s *session) deactivateAfterRefusal(code wire.Code) {
 
 // deactivate ends the activation and all its streams. s.mu is held.
 func (s *session) deactivate(code wire.Code, message string) {
+	s.closeRoom()
 	s.disconnectAllClients(code, message)
 	s.w.streams.HandleDeactivation(s.id, code, message)
 	s.recordServedInterval()

@@ -93,6 +93,7 @@ func (src *Source) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire
 	if err := src.awaitMigrationBegun(ctx, m); err != nil {
 		return nil, err
 	}
+	defer src.w.rooms.Handlers.Suspend(m.GetSession())()
 	if err := src.w.streams.StopHandlers(m); err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"log/slog"
@@ -31,6 +32,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/live"
 	"github.com/baton-cluster/baton/internal/worker/locate"
+	"github.com/baton-cluster/baton/internal/worker/room"
 	"github.com/baton-cluster/baton/internal/worker/streams"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
@@ -111,6 +113,8 @@ type Config struct {
 	SourceCells SourceCells
 	// Tasks, if set, runs the application's tasks.
 	Tasks handler.TaskRunner
+	// Signals, if set, handles the signals of members.
+	Signals room.Handlers
 	// Lease returns how long the worker's lease for incarnation still lasts. While ok,
 	// reads of the incarnation's activations need no confirmation by the log. It reads
 	// the clock when it is called: call it after the request arrived, for each request,
@@ -189,6 +193,7 @@ type Worker struct {
 	served   servedRing
 	live     *live.Table
 	streams  *streams.Table
+	rooms    room.Config
 	wakeups  wakeups
 	counters counters
 	changed  *broadcast // wakes goroutines that wait for the local state machine
@@ -231,6 +236,7 @@ func New(cfg Config) *Worker {
 	})
 	w.live = live.New(w.ctx, live.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})
 	w.streams = streams.New(w.ctx, streams.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})
+	w.rooms = room.Config{Handlers: cmp.Or[room.Handlers](cfg.Signals, noSignalHandlers{}), Clock: cfg.Clock, Spawn: w.spawn}
 	w.spawn(w.watchProgress)
 	w.wakeups.start()
 	if cfg.SleepAfter > 0 {

@@ -14,6 +14,7 @@ var (
 	metricTasks          = newMetricDesc("tasks_running", "Attempts of tasks that run on this node now.")
 	metricTasksPostponed = newMetricDesc("tasks_postponed_total", "Starts of attempts that had to wait, because this node ran as many as it may.")
 	metricHookFailures   = newMetricDesc("hook_failures_total", "Failed runs of hooks that have a transaction, such as OnJoin or the upgrade hook.")
+	metricSignals        = newMetricDesc("signals_total", "Signals and changes of presence in the sessions of this node: received, delivered to a client or handler, replaced under load, or refused.", "outcome")
 	metricTimeouts       = newMetricDesc("handler_timeouts_total", "Handlers that exceeded the time limit.")
 
 	metricRecords      = newMetricDesc("idempotency_records", "Idempotency records in the cluster, as this node has applied it.")
@@ -45,6 +46,11 @@ func (src *Sources) collectApplication(to sink) {
 	to.counter(metricTasksPostponed, tasks.Postponed)
 	to.counter(metricHookFailures, count(worker.HookFailed))
 	to.counter(metricTimeouts, count(worker.HandlerTimedOut))
+	signals := src.Worker.SignalCounts()
+	to.counter(metricSignals, signals.Received.Load(), "received")
+	to.counter(metricSignals, signals.Delivered.Load(), "delivered")
+	to.counter(metricSignals, signals.Replaced.Load(), "replaced")
+	to.counter(metricSignals, signals.Refused.Load(), "refused")
 	src.collectRecords(to)
 }
 

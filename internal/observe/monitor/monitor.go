@@ -20,6 +20,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/app"
+	"github.com/baton-cluster/baton/internal/worker/room"
 	"github.com/baton-cluster/baton/internal/worker/task"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/store"
@@ -61,6 +62,7 @@ type Sources struct {
 		Stalled() bool
 		Outcomes() map[wire.Code]uint64
 		Count(worker.Outcome) uint64
+		SignalCounts() *room.Counts
 	}
 	Database  func() cluster.DatabaseStats
 	Meter     *meter.Meter

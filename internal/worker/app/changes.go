@@ -25,7 +25,11 @@ type changes struct {
 }
 
 func (c changes) apply(m *message) error {
-	err := cmp.Or(c.applyState(m.Delete, m.Put), applyEdits(c.tx, m.Edits), c.applyPushes(m.Pushes), c.applyAlarms(m.Alarms), c.applyTasks(m.Tasks))
+	err := cmp.Or(c.applyState(m.Delete, m.Put), applyEdits(c.tx, m.Edits), c.applyPushes(m.Pushes), c.applyAlarms(m.Alarms), c.applyTasks(m.Tasks),
+		c.applySignals(m.Signals))
+	if m.Advance {
+		c.tx.AdvanceLabel()
+	}
 	if err == nil && m.Close {
 		return c.tx.Close()
 	}
@@ -124,4 +128,12 @@ func (c changes) applyTasks(list []byte) error {
 		}
 	}
 	return nil
+}
+
+func (c changes) applySignals(list []byte) error {
+	signals, err := parseSignals(list)
+	for _, s := range signals {
+		err = cmp.Or(err, c.tx.SendSignal(s.To, s.Name, s.Payload))
+	}
+	return err
 }

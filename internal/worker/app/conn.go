@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,19 +45,41 @@ type conn struct {
 
 	ctx     context.Context // ends with the connection; its cause is the reason
 	end     context.CancelCauseFunc
-	out     chan []byte // encoded messages
-	leaving atomic.Bool // set under mu
+	out     chan []byte   // encoded messages
+	leaving atomic.Bool   // set under mu
+	left    chan struct{} // closed when leaving is set
+	fullAt  atomic.Int64  // when the app last refused a room, in Unix nanoseconds
 	pulse   pulse
 
 	mu      sync.Mutex
 	lastID  uint64
 	pending map[uint64]*exchange
+	rooms   map[string]*exchange // those of pending that host a room, by session
 }
 
-// exchange is a run or a task that waits for its result.
+// typeServing returns the handlers with which the app serves a session of the type typ, or nil.
+func (c *conn) typeServing(typ, session string) *sessionType {
+	if !strings.HasPrefix(session, c.prefix) {
+		return nil
+	}
+	return c.types[typ]
+}
+
+// hosts reports whether the app hosts a session's room.
+func (c *conn) hosts(session string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.rooms[session] != nil
+}
+
+// isFull reports whether the app has recently refused a room for lack of memory.
+func (c *conn) isFull() bool { return time.Since(time.Unix(0, c.fullAt.Load())) < 5*hostRetry }
+
+// exchange is a run, a task or a room that waits for its result.
 type exchange struct {
 	conn *conn
 	id   uint64
+	room string // the session, if the exchange hosts its room
 	// in has room for an output or a read that has no response yet, and the result.
 	in        chan *message
 	started   atomic.Bool     // the app has sent "started"
@@ -67,13 +90,15 @@ type exchange struct {
 // caller must close.
 func (c *conn) begin(ctx context.Context, r *request) (*exchange, error) {
 	c.mu.Lock()
-	if c.leaving.Load() || c.ctx.Err() != nil {
+	if c.leaving.Load() && (r.Type != "run" || c.rooms[r.Session] == nil) || c.ctx.Err() != nil {
 		c.mu.Unlock()
 		return nil, nil
 	}
 	c.lastID++
 	x := &exchange{conn: c, id: c.lastID, in: make(chan *message, 2), nextHello: c.process.nextHello()}
-	c.pending[x.id] = x
+	if c.pending[x.id] = x; r.Type == kindRoom {
+		x.room, x.in, c.rooms[r.Session] = r.Session, make(chan *message, 2*(roomSignalsMax+roomCallsMax)), x
+	}
 	c.mu.Unlock()
 	r.ID = x.id
 	data, err := encode(r)
@@ -139,10 +164,18 @@ func (c *conn) remove(id uint64) *exchange {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	x := c.pending[id]
-	if delete(c.pending, id); x != nil {
-		c.reportIfDrained()
+	if x != nil {
+		c.forget(x)
 	}
 	return x
+}
+
+// forget removes a pending exchange. c.mu is held.
+func (c *conn) forget(x *exchange) {
+	if delete(c.pending, x.id); c.rooms[x.room] == x {
+		delete(c.rooms, x.room)
+	}
+	c.reportIfDrained()
 }
 
 // reportIfDrained tells an app that is leaving when it has no work left. c.mu is held.
@@ -256,10 +289,11 @@ func (c *conn) handleMessage(m *message) error {
 	switch m.Type {
 	case "leaving":
 		if !c.leaving.Swap(true) {
+			close(c.left)
 			c.reportIfDrained()
 		}
 		return nil
-	case "started", "result", "miss", "busy", "emit", "checkpoint", "read":
+	case "started", "result", "miss", "busy", "emit", "checkpoint", "read", "signals", "mark", "call":
 	default:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "unexpected message of type %q", wire.Clip(m.Type, labelBytesMax))
 	}
@@ -269,13 +303,13 @@ func (c *conn) handleMessage(m *message) error {
 	case x == nil: // cancelled
 	case m.Type == "started":
 		x.started.Store(true)
+	case m.Type == "signals" && len(x.in) >= roomSignalsMax: // the node is behind
 	case len(x.in) == cap(x.in):
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a task must wait for the ack, and a read for its page, before the next message with the same id")
 	default:
 		x.in <- m
 		if m.Type == "result" || m.Type == "miss" || m.Type == "busy" {
-			delete(c.pending, m.ID)
-			c.reportIfDrained()
+			c.forget(x)
 		}
 	}
 	return nil

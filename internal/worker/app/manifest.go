@@ -30,12 +30,15 @@ type sessionType struct {
 	Queries   map[string]handlerSpec `json:"queries"`
 	Alarms    map[string]handlerSpec `json:"alarms"`
 	Tasks     map[string]handlerSpec `json:"tasks"`
+	Signals   map[string]handlerSpec `json:"signals"`
+	Room      bool                   `json:"room"` // it has memory, ticks or signal handlers
 	OnFailure bool                   `json:"on_failure"`
 }
 
 // handler holds the options of a call, a query, an alarm or a task. Zero selects the default.
 type handlerSpec struct {
 	Internal  bool    `json:"internal"`
+	Relay     bool    `json:"relay"` // of a signal without a handler
 	Attempts  uint32  `json:"attempts"`
 	TimeoutMS float64 `json:"timeout_ms"`
 	BackoffMS float64 `json:"backoff_ms"`
@@ -99,7 +102,7 @@ func errBadName(kind, name string) error {
 
 func (t *sessionType) check() error {
 	const day = float64(24 * time.Hour / time.Millisecond)
-	for _, handlers := range [...]map[string]handlerSpec{t.Calls, t.Queries, t.Alarms, t.Tasks} {
+	for _, handlers := range [...]map[string]handlerSpec{t.Calls, t.Queries, t.Alarms, t.Tasks, t.Signals} {
 		for name, h := range handlers {
 			switch {
 			case !topic.IsName(name):
@@ -130,6 +133,8 @@ func (t *sessionType) find(kind, name string) (h handlerSpec, found string, ok b
 		h, ok = t.Alarms[name]
 	case kindFailure:
 		ok = t.OnFailure
+	case kindRoom, kindLoad, kindSave:
+		ok = t.Room
 	case kindTask, kindTaskResult:
 		h, ok = t.Tasks[name]
 	default:

@@ -30,9 +30,12 @@ const (
 	kindTaskResult = "task_result"
 	kindTask       = "task"
 	kindFailure    = "failure"
+	kindRoom       = "room"
+	kindLoad       = "load" // builds a session's memory
+	kindSave       = "save"
 )
 
-// request is a message "run" or "task" to an app.
+// request is a message "run", "task" or "room" to an app.
 type request struct {
 	Type        string          `json:"type"`
 	ID          uint64          `json:"id"`
@@ -133,6 +136,11 @@ type message struct {
 	Alarms json.RawMessage `json:"alarms"`
 	Tasks  json.RawMessage `json:"tasks"`
 	Close  bool            `json:"close"`
+
+	Signals json.RawMessage `json:"signals"`
+	Advance bool            `json:"advance"`
+	Kind    string          `json:"kind"`
+	Mark    uint64          `json:"mark"`
 }
 
 // parseFrame decodes a WebSocket message from an app. It fails with BAD_REQUEST.

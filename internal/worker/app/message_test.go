@@ -17,7 +17,7 @@ func FuzzFrame(f *testing.F) {
 	f.Fuzz(func(t *testing.T, frame []byte) {
 		messages, err := parseFrame(frame)
 		if err == nil {
-			c := &conn{ctx: t.Context(), out: make(chan []byte, 1), lastID: 1}
+			c := &conn{ctx: t.Context(), out: make(chan []byte, 1), left: make(chan struct{}), lastID: 1}
 			c.pending = map[uint64]*exchange{1: {conn: c, id: 1, in: make(chan *message, 2)}}
 			err = c.handleMessages(messages)
 		}

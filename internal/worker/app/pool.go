@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"math"
 	"math/bits"
 	"math/rand/v2"
 	"net/http"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/room"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -46,6 +48,10 @@ type Config struct {
 	FindToken func(hash []byte) (*wire.APIToken, error)
 	// HandlerTimeout bounds each run at an app that responds; 0: no limit.
 	HandlerTimeout time.Duration
+	// Rooms returns the rooms that have members.
+	Rooms func() []*room.Room
+	// Call runs a method of a session once, as backend.Caller does.
+	Call func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
 }
 
 // Stats counts a node's apps and their runs.
@@ -55,6 +61,9 @@ type Stats struct {
 	// runs whose app disconnected, Crashed the requests that failed with APP_CRASHED, and Postponed the
 	// attempts that found no app.
 	OK, Failed, Missed, Lost, Crashed, Postponed uint64
+	// Rooms is the number of rooms that apps host now. Unsaved counts the rooms that have stopped without a commit of their memory.
+	Rooms   int
+	Unsaved uint64
 }
 
 // Pool holds the connections of the apps to one node, and chooses the app for each run.
@@ -68,7 +77,9 @@ type Pool struct {
 	changed  chan struct{}    // holds an element after an app has come or gone
 	warned   atomic.Int64     // Unix nanoseconds
 
-	ok, failed, missed, lost, crashed, postponed atomic.Uint64
+	ok, failed, missed, lost, crashed, postponed, unsaved atomic.Uint64
+	hosted                                                atomic.Int64
+	hostings                                              hostings
 
 	mu        sync.Mutex
 	conns     []*conn // replaced, never modified
@@ -93,7 +104,8 @@ func (p *Pool) Close() {
 
 // Stats returns the counts since the Pool was made.
 func (p *Pool) Stats() Stats {
-	return Stats{len(p.connections()), p.ok.Load(), p.failed.Load(), p.missed.Load(), p.lost.Load(), p.crashed.Load(), p.postponed.Load()}
+	return Stats{len(p.connections()), p.ok.Load(), p.failed.Load(), p.missed.Load(), p.lost.Load(), p.crashed.Load(), p.postponed.Load(),
+		int(p.hosted.Load()), p.unsaved.Load()}
 }
 
 // connections returns the connected apps.
@@ -143,6 +155,7 @@ func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ws.SetReadLimit(-1) // readFrame has the limit, and reports it as a typed error
 	c := &conn{
 		ws: ws, tokenHash: hash, prefix: token.GetPrefix(), since: time.Now(), seed: rand.Uint64(), out: make(chan []byte, queuedMax), pending: map[uint64]*exchange{},
+		rooms: map[string]*exchange{}, left: make(chan struct{}),
 		log: p.cfg.Log.With("token", token.GetName(), "remote", r.RemoteAddr),
 	}
 	c.ctx, c.end = context.WithCancelCause(p.ctx)
@@ -188,6 +201,7 @@ func (p *Pool) serve(c *conn) {
 	c.log.Info("an app has connected", "types", slices.Sorted(maps.Keys(c.types)))
 	running.Go(c.writeMessages)
 	running.Go(func() { p.watch(c) })
+	running.Go(func() { p.offerRooms(c) })
 	c.end(c.readMessages())
 	if c.leaving.Load() || p.ctx.Err() != nil {
 		c.log.Info("an app has left")
@@ -270,20 +284,27 @@ type choice struct {
 var errNoHandler = errors.New("no app has the handler")
 
 // choose returns the app for a run. A session stays with one app while the set of apps is unchanged, so
-// that the app's cache has its state (rendezvous hashing: Thaler and Ravishankar, 1996). choose fails with
-// errNoHandler if apps serve the session but none has the handler, and with NO_APP if none serves it, or those
+// that the app's cache has its state (rendezvous hashing: Thaler and Ravishankar, 1996). The app that hosts its room
+// comes first. choose fails with errNoHandler if apps serve the session but none has the handler, and with NO_APP if none serves it, or those
 // that have the handler are silent.
 func (p *Pool) choose(session, kind, name string) (best choice, err error) {
 	typ, _ := typeOf(session)
 	hash, highest, isSilent := xxhash.Sum64String(session), uint64(0), false
 	for _, c := range p.connections() {
-		t := c.types[typ]
-		if t == nil || !strings.HasPrefix(session, c.prefix) || c.leaving.Load() || c.ctx.Err() != nil {
+		t := c.typeServing(typ, session)
+		hosts := t != nil && t.Room && kind != kindRoom && kind != kindTask && c.hosts(session)
+		if t == nil || c.leaving.Load() && !hosts || c.ctx.Err() != nil {
 			continue
 		}
 		h, found, ok := t.find(kind, name)
 		hi, lo := bits.Mul64(hash^c.seed, 0x9e3779b97f4a7c15) // mixes the bits, so that each pair has its own weight
-		if weight := hi ^ lo; !ok {
+		weight := hi ^ lo
+		if hosts {
+			weight = math.MaxUint64
+		} else if kind == kindRoom && c.isFull() {
+			weight = 0
+		}
+		if !ok {
 			err = errNoHandler
 		} else if c.pulse.isSilent() {
 			isSilent = true

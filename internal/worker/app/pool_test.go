@@ -22,6 +22,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/handler/handlertest"
+	"github.com/baton-cluster/baton/internal/worker/room"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -34,6 +35,8 @@ type testPool struct {
 	log   *memlog.Log
 	self  *wire.Owner
 	pipes pipeListener
+	rooms []*room.Room
+	call  func(context.Context, []byte) ([]byte, error)
 }
 
 type pipeListener chan net.Conn
@@ -58,6 +61,8 @@ func newTestPool(t *testing.T) *testPool {
 	p.Pool = NewPool(Config{
 		Self: "n1", Nodes: func() []Node { return nil }, View: p.log.View, Log: slog.New(slog.DiscardHandler), HandlerTimeout: testHandlerTimeout,
 		Gate:      admission.NewGate(admission.Config{View: p.log.View, Clock: env.OSClock{}, Wall: time.Now}),
+		Rooms:     func() []*room.Room { return p.rooms },
+		Call:      func(ctx context.Context, _, _ string, payload []byte) ([]byte, error) { return p.call(ctx, payload) },
 		FindToken: func([]byte) (*wire.APIToken, error) { return token, nil },
 	})
 	server := &http.Server{Handler: p.Pool}

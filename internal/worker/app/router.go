@@ -44,7 +44,13 @@ func (r Router) Invoke(tx *handler.Tx, call handler.Call) ([]byte, error) {
 	switch call.Origin {
 	case handler.FromClient, handler.FromNode, handler.FromMessage:
 		var err error
-		if toApp, err = r.routeMethod(tx.View(), call.Method); err != nil {
+		if call.Origin == handler.FromNode && call.Method == wire.RoomCallMethod {
+			req, err = r.Pool.roomRequest(tx, call.Payload)
+			toApp = true
+		} else {
+			toApp, err = r.routeMethod(tx.View(), call.Method)
+		}
+		if err != nil {
 			return nil, err
 		}
 	case handler.FromAlarm:

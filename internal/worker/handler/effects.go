@@ -65,7 +65,7 @@ func (tx *Tx) Keep() (*wire.Write, error) {
 	clear(o.own)
 	o.drafts.keep()
 	o.last, o.keptBytes, o.timers, o.closing = w.Changes, o.bytes, append(o.timers, tx.timers...), o.closing || tx.closes
-	if len(w.Changes) > 0 {
+	if len(w.Changes) > 0 || tx.advances {
 		o.label = cmp.Or(tx.label, NewLabel())
 	}
 	return w, nil

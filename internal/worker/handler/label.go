@@ -23,3 +23,7 @@ func (tx *Tx) NextLabel() uint64 {
 	tx.label = NewLabel()
 	return tx.label
 }
+
+// AdvanceLabel gives the state the label from NextLabel even if no key changes. An app can then tell whether a run that has
+// changed only its memory was committed.
+func (tx *Tx) AdvanceLabel() { tx.advances = true }

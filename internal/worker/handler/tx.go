@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/room"
 )
 
 // Tx is a write-class handler's view of its session: the committed state with
@@ -23,15 +24,17 @@ type Tx struct {
 	// next handlers.
 	ended bool
 
-	over   *Overlay
-	req    Request
-	pushes [][]byte
-	pushed int // bytes of pushes
-	timers []*wire.TimerChange
-	sends  []*wire.Message
-	sent   int // bytes of sends
-	closes bool
-	label  uint64 // the last result of NextLabel, or 0
+	over     *Overlay
+	req      Request
+	pushes   [][]byte
+	pushed   int // bytes of pushes
+	timers   []*wire.TimerChange
+	sends    []*wire.Message
+	sent     int // bytes of sends
+	closes   bool
+	signals  []room.Addressed
+	advances bool   // see AdvanceLabel
+	label    uint64 // the last result of NextLabel, or 0
 
 	itemChanges, itemBytes int // of all changes of items, also of those that later ones have replaced
 	reads                  readBudget

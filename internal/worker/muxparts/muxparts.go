@@ -4,13 +4,15 @@ package muxparts
 
 import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/room"
 	"github.com/baton-cluster/baton/internal/worker/task"
 )
 
 // Parts is an application in the form that a worker and a task runner take.
 type Parts struct {
-	App   handler.Application
-	Tasks map[string]*task.Definition
+	App     handler.Application
+	Signals room.Handlers
+	Tasks   map[string]*task.Definition
 }
 
 // Of returns the parts of a *server.Mux. Package server sets it when it is initialized.

@@ -1,0 +1,175 @@
+package room
+
+import (
+	"slices"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// A member's allowance is about 120 small signals a second, or 25 of the largest.
+const (
+	allowanceBytesPerSecond = 128 << 10
+	allowanceBurst          = 250 * time.Millisecond
+	signalCharge            = 1 << 10 // beside the payload
+	// heldMax bounds the names of a member's signals that wait for its allowance.
+	heldMax = 16
+)
+
+// Link is a client's stream. Send does not block.
+type Link interface {
+	Send(*wire.ServerFrame) error
+}
+
+// Peer is one stream of a client in a room.
+type Peer struct {
+	room     *Room
+	link     Link
+	tab      wire.Tab
+	isMember bool
+
+	// The room's mutex guards the other fields.
+	hasLeft   bool
+	presence  *wire.Signal   // nil if it has none
+	paidUntil time.Duration  // when the allowance is full again
+	held      []*wire.Signal // beyond the allowance; a timer runs while there are any
+	refusedAt time.Duration  // when the client was last told of a refusal
+	receiver  *receiver      // nil until the client wants signals
+}
+
+// Leave removes the client, and ends its presence. It may be called again.
+func (p *Peer) Leave() {
+	r := p.room
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if p.hasLeft {
+		return
+	}
+	p.hasLeft, p.held = true, nil
+	r.feed.remove(p)
+	if p.isMember {
+		p.setPresence(&wire.Signal{Tab: p.tab.ID, Identity: p.tab.Identity})
+		r.members = slices.DeleteFunc(r.members, func(other *Peer) bool { return other == p })
+		r.roster++
+		r.notifyHost()
+	}
+}
+
+func (p *Peer) setPresence(s *wire.Signal) {
+	if len(s.Payload) == 0 && p.presence == nil {
+		return
+	}
+	if p.presence = s; len(s.Payload) == 0 {
+		p.presence = nil
+	}
+	p.room.publish(Addressed{Signal: s})
+}
+
+// Receive handles a signal or a presence of the client. It keeps only the name and the payload of f.
+func (p *Peer) Receive(f *wire.Signal) {
+	r := p.room
+	route, err := p.findRoute(f)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if route == Unknown {
+		route = r.routes[f.Name] // members go on seeing each other while their app restarts
+	}
+	switch {
+	case p.hasLeft || r.closed:
+		return
+	case err != nil || route == Refused:
+		p.refuse(f.Name, err)
+		return
+	case f.Name != "" && r.routes[f.Name] != route:
+		if r.routes == nil {
+			r.routes = map[string]Route{}
+		}
+		r.routes[f.Name] = route
+	}
+	r.cfg.Counts.Received.Add(1)
+	p.hold(&wire.Signal{Name: f.Name, Payload: f.Payload, Tab: p.tab.ID, Identity: p.tab.Identity})
+}
+
+func (p *Peer) findRoute(f *wire.Signal) (Route, error) {
+	switch {
+	case !p.isMember:
+		return Refused, wire.Errorf(wire.Code_PERMISSION_DENIED, "signals and presence need the permission call")
+	case len(f.Payload) > wire.SignalBytesMax:
+		return Refused, wire.ErrSignalTooLarge
+	case f.Name == "":
+		return ToMembers, nil
+	}
+	if err := CheckName(f.Name); err != nil {
+		return Refused, err
+	}
+	route, err := p.room.cfg.Handlers.Route(p.room.Session, f.Name, f.Payload)
+	if route == Refused && err == nil {
+		err = wire.Errorf(wire.Code_UNKNOWN_METHOD, "the application has not declared the signal %q for this session", f.Name)
+	}
+	return route, err
+}
+
+// refuse drops a signal. It tells the client of err at most once a second, so that refusals fill no queue.
+func (p *Peer) refuse(name string, err error) {
+	cfg := p.room.cfg
+	cfg.Counts.Refused.Add(1)
+	if now := cfg.Clock.Now(); err != nil && (p.refusedAt == 0 || now-p.refusedAt >= time.Second) {
+		e := wire.AsError(err)
+		p.refusedAt = max(now, 1)
+		_ = p.link.Send(p.room.newFrame(&wire.Signals{Signals: []*wire.Signal{{Name: wire.Clip(name, 64), Code: e.Code, Message: e.Message}}}))
+	}
+}
+
+// hold passes a signal on as soon as the allowance admits it.
+func (p *Peer) hold(s *wire.Signal) {
+	if len(p.held) == 0 {
+		p.held = append(p.held, s)
+		p.release()
+		return
+	}
+	switch i := slices.IndexFunc(p.held, func(old *wire.Signal) bool { return old.Name == s.Name }); {
+	case i >= 0:
+		p.held[i] = s // in the same place, so that a busy name does not starve
+	case len(p.held) < heldMax || s.Name == "":
+		p.held = append(p.held, s)
+		return
+	}
+	p.room.cfg.Counts.Replaced.Add(1)
+}
+
+// release passes on the held signals that the allowance admits, and sets a timer for the rest.
+func (p *Peer) release() {
+	r := p.room
+	now := r.cfg.Clock.Now()
+	for p.paidUntil = max(p.paidUntil, now); len(p.held) > 0 && p.paidUntil-now <= allowanceBurst; {
+		s := p.held[0]
+		p.held = slices.Delete(p.held, 0, 1)
+		p.paidUntil += time.Duration(signalCharge+len(s.Payload)) * time.Second / allowanceBytesPerSecond
+		r.dispatch(p, s)
+	}
+	if len(p.held) > 0 {
+		r.cfg.Clock.AfterFunc(p.paidUntil-now-allowanceBurst, func() {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			if !r.closed {
+				p.release()
+			}
+		})
+	}
+}
+
+// Want makes the client a receiver, or opens its window up to a mark that it has returned.
+func (p *Peer) Want(mark uint64) {
+	r := p.room
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if p.hasLeft || r.closed {
+		return
+	}
+	if p.receiver == nil {
+		r.feed.add(p)
+	}
+	if p.receiver.Acknowledge(mark); p.receiver.isBehind && p.receiver.IsOpen() {
+		r.scheduleFlush()
+	}
+}

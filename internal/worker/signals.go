@@ -1,0 +1,92 @@
+package worker
+
+import (
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/room"
+)
+
+// noSignalHandlers is the room.Handlers of an application without any. Its members have only presence.
+type noSignalHandlers struct{}
+
+func (noSignalHandlers) Route(string, string, []byte) (room.Route, error) { return room.Refused, nil }
+func (noSignalHandlers) Handle(*room.Room, *wire.Signal)                  {}
+func (noSignalHandlers) Occupied(*room.Room)                              {}
+func (noSignalHandlers) Suspend(string) func()                            { return func() {} }
+
+// SignalCounts returns the counts of all rooms.
+func (w *Worker) SignalCounts() *room.Counts { return &w.rooms.Counts }
+
+// OccupiedRooms returns the rooms that have members.
+func (w *Worker) OccupiedRooms() (rooms []*room.Room) {
+	for _, s := range w.allSessions() {
+		s.mu.Lock()
+		if s.room != nil && s.room.HasMembers() {
+			rooms = append(rooms, s.room)
+		}
+		s.mu.Unlock()
+	}
+	return rooms
+}
+
+// joinRoom adds a client that is served to the activation's room. A listener joins only with its first frame about signals.
+// s.mu is held.
+func (s *session) joinRoom(att *attachment) {
+	if s.room == nil {
+		s.room = room.New(&s.w.rooms, s.id, s.act.epoch, s.act.label)
+	}
+	att.peer = s.room.Join(att.link, wire.Tab{ID: att.tab, Identity: att.grant.GetIdentity()}, !att.listens)
+}
+
+// leaveRoom ends a client's presence and signals. It does not wait for the actor. s.mu is held.
+func (s *session) leaveRoom(att *attachment) {
+	if att.peer == nil {
+		return
+	}
+	if !att.listens && s.room != nil && s.room.IsHosted() {
+		s.keepActive() // the app commits its memory, which is valid only for this activation
+	}
+	att.peer.Leave()
+}
+
+// closeRoom ends the room of an epoch that is no longer served. s.mu is held.
+func (s *session) closeRoom() {
+	if s.room != nil {
+		s.room.Close()
+		s.room = nil
+	}
+}
+
+// settleRoom tells the room's app which state is committed. s.mu is held, and no batch is under way.
+func (s *session) settleRoom() {
+	if s.room != nil && s.act != nil {
+		s.room.Settle(s.act.label)
+	}
+}
+
+// sendSignals sends the signals of a handler whose Write has taken effect. s.mu is held.
+func (s *session) sendSignals(signals []room.Addressed) {
+	if s.room != nil && len(signals) > 0 {
+		s.room.Send(signals...)
+	}
+}
+
+func isAboutSignals(f *wire.ClientFrame) bool {
+	return f.GetSignal() != nil || f.GetSignalsWanted() != nil
+}
+
+// peerOf returns a client's place in the room. s.mu is held.
+func (s *session) peerOf(att *attachment) *room.Peer {
+	if att.peer == nil {
+		s.joinRoom(att)
+	}
+	return att.peer
+}
+
+// passToRoom handles a frame about signals. It does not need the session's mutex, so it delays no commit.
+func passToRoom(p *room.Peer, f *wire.ClientFrame) {
+	if signal := f.GetSignal(); signal != nil {
+		p.Receive(signal)
+	} else {
+		p.Want(f.GetSignalsWanted().GetMark())
+	}
+}
