@@ -34,6 +34,8 @@ func clientFrames() []*wire.ClientFrame {
 		{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Seq: 9}}},
 		{Kind: &wire.ClientFrame_Close{Close: &wire.CloseReq{}}},
 		{Kind: &wire.ClientFrame_Detach{Detach: &wire.DetachReq{}}},
+		{Kind: &wire.ClientFrame_Signal{Signal: &wire.Signal{Name: "cursor", Payload: []byte("1")}}},
+		{Kind: &wire.ClientFrame_SignalsWanted{SignalsWanted: &wire.SignalsWanted{Mark: 4}}},
 		{Kind: &wire.ClientFrame_Confirm{Confirm: &wire.Confirm{Epoch: 4}}},
 		{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{Version: wire.Version, Session: "s", Instance: id, Token: id, Stream: 1, Method: "m", Argument: []byte("a"), Born: 5, Received: 9, Read: 8}}},
 		{Kind: &wire.ClientFrame_StreamData{StreamData: &wire.StreamData{Offset: 7, Payload: []byte("p"), Fin: true}}},
@@ -60,6 +62,7 @@ func serverFrames() []*wire.ServerFrame {
 		{Kind: &wire.ServerFrame_StreamOpened{StreamOpened: &wire.StreamOpened{Received: 9, Acked: 8}}},
 		{Kind: &wire.ServerFrame_StreamData{StreamData: &wire.StreamData{Offset: 7, Payload: []byte("p"), Fin: true, Code: wire.Code_HANDLER_ERROR, Message: "m"}}},
 		{Kind: &wire.ServerFrame_StreamAck{StreamAck: &wire.StreamAck{Offset: 7}}},
+		{Kind: &wire.ServerFrame_Signals{Signals: &wire.Signals{Epoch: 5, Signals: []*wire.Signal{{Name: "cursor", Tab: "~1"}}, Mark: 4}}},
 		standingFrame(), successorFrame("b", time.Second),
 		{Kind: &wire.ServerFrame_StreamCommit{StreamCommit: &wire.StreamCommit{Stream: 1, Epoch: 5, Number: 2}}},
 	}

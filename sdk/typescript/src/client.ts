@@ -8,7 +8,8 @@ import { readTicket } from './client/values.js'
 export type { State } from './client/attachment.js'
 export { BatonError } from './client/errors.js'
 export { type OpenOptions, type RequestOptions, Session, type WriteOptions } from './client/session.js'
-export type { Arguments, Calls, EventOf, Queries, Reply, TaskOutput } from './client/types.js'
+export type { Presence, Sender } from './client/signals.js'
+export type { Arguments, Calls, EventOf, PresenceOf, Queries, Reply, Signals, TaskOutput } from './client/types.js'
 export { narrow, type PushEvent } from './client/values.js'
 
 export interface ConnectOptions {

@@ -35,10 +35,10 @@ export interface Caller extends Member { readonly tab: string }
 export type Recipient = Member | { readonly tab: string } | string
 
 /** The names that a session type declares, each with the type of the values that a handler passes. */
-export interface Declared { topics: object; alarms: object; tasks: object }
+export interface Declared { topics: object; alarms: object; tasks: object; signals: object; memory: unknown }
 
 /** Accepts all names and values. It is the default, so that a function with a `Tx<State>` takes the `tx` of any type. */
-export interface Undeclared { topics: any; alarms: any; tasks: any }
+export interface Undeclared { topics: any; alarms: any; tasks: any; signals: any; memory: any }
 
 type NameIn<Values> = keyof Values & string
 type Optional<Value, Rest extends unknown[] = []> = undefined extends Value ? [value?: Value, ...Rest] : [value: Value, ...Rest]
@@ -84,6 +84,27 @@ export interface Pusher<Topics = any> {
   push<Name extends NameIn<Topics>>(topic: Name, ...value: Optional<Topics[Name]>): void
 }
 
+export interface Signaller<Signals = any> {
+  /** Sends a value of up to 32 KiB that skips the log. It is not durable: a client gets it once or never. */
+  sendSignal<Name extends NameIn<Signals>>(name: Name, ...value: Optional<Signals[Name]>): void
+}
+
+/** What a tick and a signal handler get. They have no transaction, so a crash loses what they change. */
+export interface Live<D extends Declared = Undeclared> extends Signaller<D['signals']> {
+  readonly session: string
+  /** The session's memory. Read this property in each run, because the memory may have been built again. */
+  readonly memory: D['memory']
+  /** The members that are connected at this moment, with one entry for each tab. */
+  readonly members: readonly Caller[]
+  /** Sends signals to one member or tab. */
+  to(recipient: Recipient): Signaller<D['signals']>
+  /**
+   * Runs one of the session's `calls`, also an internal one, and so commits. Calls run in order, each at most once. It rejects with an
+   * AppError: that of the handler; `too_many` if 30 calls wait; or `client_gone` if the app has lost the session, and the outcome is unknown.
+   */
+  call(name: string, input?: unknown): Promise<any>
+}
+
 /** The session that a message opens. */
 export interface NewSession {
   /** It expires after it has been unused for so long: 90 days at most, or 'never'. The default is an hour. */
@@ -107,14 +128,18 @@ type Input<A extends unknown[]> = A extends [unknown, ...unknown[]] ? [input: A[
 /** A transaction. Its effects are committed together when the handler returns, and dropped if it throws. */
 export type Tx<S, C = {}, D extends Declared = Undeclared> = TxMembers<S, D> & Writers<C>
 
-export interface TxMembers<S, D extends Declared = Undeclared> extends ViewMembers<S, D>, Pusher<D['topics']> {
+export interface TxMembers<S, D extends Declared = Undeclared> extends ViewMembers<S, D>, Pusher<D['topics']>, Signaller<D['signals']> {
   /** Change fields in place, or assign them. Assigning undefined deletes the key, so the default applies again. */
   readonly state: S
+  /** The session's memory, for a change. If this run then throws or is not committed, the memory is built again from the state. */
+  readonly memory: D['memory']
+  /** Returns the memory for reading. Use it for the checks before a handler may throw. */
+  peekMemory(): D['memory']
   readonly fence: Fence
   /** The id of the session that has sent the message that this handler runs. Otherwise it is undefined. */
   readonly sender: string | undefined
   /** Makes private pushes, which only the recipient can read: `tx.to(member).push('hand', cards)`. */
-  to(recipient: Recipient): Pusher<D['topics']>
+  to(recipient: Recipient): Pusher<D['topics']> & Signaller<D['signals']>
   /**
    * Sends messages, which run calls of the session `id`: `tx.send(lobby, 'lobby:main').finished(score)`. A message takes effect
    * once and in order, after this transaction, or else returns to `onFailure`. Its reply is dropped.

@@ -1,5 +1,5 @@
 import { Collection } from './collections.js'
-import type { Declared, FailedWork, Member, TaskContext, TaskOutcome, Tx, View } from './context.js'
+import type { Caller, Declared, FailedWork, Live, Member, TaskContext, TaskOutcome, Tx, View } from './context.js'
 import { checkName } from './protocol.js'
 import { type Accepted, isSchema, type Parsed, type Schema, type Schemas } from './schema.js'
 import { StateShape } from './state.js'
@@ -64,14 +64,16 @@ type InputOf<Inputs, Name> = Name extends keyof Inputs ? Parsed<Inputs[Name]> : 
 type InputsOf<Inputs, Names extends string> = { [Name in Names]: Name extends keyof Inputs ? Accepted<Inputs[Name]> : undefined }
 
 /** What the handlers of a definition may pass. Without `topics`, they may push anything. */
-export interface Declarations<Topics, Inputs, Alarms extends string, Tasks extends string> extends Declared {
+export interface Declarations<Topics, Inputs, Alarms extends string, Tasks extends string, Signals, M> extends Declared {
+  signals: { [Name in keyof Signals]: Accepted<Signals[Name]> }
+  memory: M
   topics: { [Name in keyof Topics]: Accepted<Topics[Name]> }
   alarms: InputsOf<Inputs, Alarms>
   tasks: InputsOf<Inputs, Tasks>
 }
 
 /** The parts of a definition that determine the types of `tx` and `view`. */
-export interface Data<S, C, Topics, Inputs> {
+export interface Data<S, C, Topics, Inputs, Signals, Presence, M> {
   /** The fields of the state, with their defaults. Each field is one key of the session, and holds JSON. */
   state?: S
   /** Lists and maps, for what is too large for the state. Each is a property of `tx`, `view` and a task's context. */
@@ -80,6 +82,15 @@ export interface Data<S, C, Topics, Inputs> {
   topics?: Topics
   /** A schema or a `shape` for each alarm and task that takes an input. */
   inputs?: Inputs
+  /** The signals, each with a schema, a `shape` or `relay()`. Members may send those that are relayed or have a handler in `onSignal`. */
+  signals?: Signals
+  /** The `shape` of the presence of a tab. Presence does not pass through the app, so nothing checks its values. */
+  presence?: Presence
+  /**
+   * Builds an object that the app keeps for the session, and that handlers get as `tx.memory` and `live.memory`. It runs again after
+   * a crash, a move, or a change that was not committed. Put it before the handlers, so that the compiler knows its type in them.
+   */
+  memory?: (view: View<Or<S, {}>, Or<C, {}>>) => M | Promise<M>
 }
 
 /** The hooks of a definition, whose transactions have the type `Context`. Each takes effect once. */
@@ -108,12 +119,29 @@ export interface Code<S, C, D extends Declared, Inputs, Alarms extends string, T
   tasks?: { [Name in Tasks]: Task<TaskContext<any, S, C>, Tx<S, C, D>, NoInfer<InputOf<Inputs, Name>>, any> }
 }
 
+type SignalHandler<Context, Value> = (live: Context, value: Value, from: Caller) => unknown
+
+/** The handlers that run beside the log, while the session has members. */
+export interface LiveCode<S, C, D extends Declared, Signals> {
+  /** Handles the signals of members. A value that its schema rejects is dropped and logged. */
+  onSignal?: { [Name in keyof Signals]?: SignalHandler<Live<D>, Parsed<Signals[Name]>> }
+  /** `run` is called `hz` times a second, at most 120. */
+  tick?: { hz: number; run: (live: Live<D>) => unknown }
+  /** Copies the memory into the state. It runs before a planned move, before the app leaves, and after the last member has left. */
+  saveMemory?: (tx: Tx<S, C, D>) => unknown
+}
+
+type DeclaredBy<Topics, Inputs, Alarms extends string, Tasks extends string, Signals, M> =
+  Declarations<Or<Topics, Schemas>, Or<Inputs, {}>, Or<Alarms, never>, Or<Tasks, never>, Or<Signals, {}>, Or<M, any>>
+
 /** The argument of `defineSession`. */
-export interface Definition<S, C, Topics, Inputs, Alarms extends string, Tasks extends string, Calls, Queries> extends Data<S, C, Topics, Inputs>,
-  Code<Or<S, {}>, Or<C, {}>, Declarations<Or<Topics, Schemas>, Or<Inputs, {}>, Or<Alarms, never>, Or<Tasks, never>>, Or<Inputs, {}>, Alarms, Tasks, Calls, Queries> {}
+export interface Definition<S, C, Topics, Inputs, Alarms extends string, Tasks extends string, Calls, Queries, Signals, Presence, M> extends
+  Data<S, C, Topics, Inputs, Signals, Presence, M>,
+  Code<Or<S, {}>, Or<C, {}>, DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, M>, Or<Inputs, {}>, Alarms, Tasks, Calls, Queries>,
+  LiveCode<Or<S, {}>, Or<C, {}>, DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, M>, Or<Signals, {}>> {}
 
 /** The types of a session type, for its clients and tests. `topics` has the values that clients get, and `tasks` is a union of names. */
-export interface Types { state: any; collections: any; calls: any; queries: any; topics: any; tasks: any }
+export interface Types { state: any; collections: any; calls: any; queries: any; topics: any; tasks: any; signals: any; presence: any; memory: any }
 
 const hookNames = ['onJoin', 'onLeave', 'onExpiry', 'onFailure'] as const
 
@@ -131,6 +159,11 @@ export class SessionType<T extends Types = Types> {
   readonly alarms: ReadonlyMap<string, Alarm<Tx<any>, any>>
   readonly tasks: ReadonlyMap<string, Task<TaskContext, Tx<any>, any, any>>
   readonly hooks: Hooks<Tx<any>> = {}
+  readonly signals: ReadonlyMap<string, Schema>
+  readonly signalHandlers: ReadonlyMap<string, SignalHandler<Live, unknown>>
+  readonly memory: ((view: View<any>) => unknown) | undefined
+  readonly saveMemory: ((tx: Tx<any>) => unknown) | undefined
+  readonly tick: { hz: number; run: (live: Live) => unknown } | undefined
 
   constructor(definition: Record<string, any>) {
     this.shape = new StateShape(definition.state ?? {})
@@ -145,7 +178,25 @@ export class SessionType<T extends Types = Types> {
       if (definition[name] !== undefined && typeof definition[name] !== 'function') throw new TypeError(`${name} is not a function`)
       this.hooks[name] = definition[name]
     }
+    this.signals = indexSchemas('signal', definition.signals)
+    this.signalHandlers = indexHandlers('signal', definition.onSignal)
+    this.memory = definition.memory
+    this.saveMemory = definition.saveMemory
+    this.tick = definition.tick
     this.#checkNames()
+    this.#checkLiveCode()
+  }
+
+  #checkLiveCode(): void {
+    const { memory, saveMemory, tick } = this
+    if (memory !== undefined && typeof memory !== 'function') throw new TypeError('memory is not a function')
+    if (saveMemory !== undefined && (typeof saveMemory !== 'function' || !memory)) throw new TypeError('saveMemory must be a function, and needs memory')
+    if (tick !== undefined && !(tick.hz > 0 && tick.hz <= 120 && typeof tick.run === 'function')) throw new TypeError('tick needs a function run, and hz of up to 120')
+    for (const name of this.signalHandlers.keys()) {
+      const schema = this.signals.get(name)
+      if (!schema) throw new TypeError(`onSignal has "${name}": add it to signals`)
+      if ('relayed' in schema) throw new TypeError(`the signal "${name}" is relayed, so it cannot have a handler`)
+    }
   }
 
   #checkNames(): void {
@@ -163,7 +214,7 @@ export class SessionType<T extends Types = Types> {
 
 // The members of Tx and TaskContext.
 const reservedNames = new Set(('state session identity member sender traceparent signal task fence push to send setAlarm cancelAlarm ' +
-  'members startTask cancelTask close key attempt idempotencyKey resume emit checkpoint').split(' '))
+  'memory peekMemory sendSignal members startTask cancelTask close key attempt idempotencyKey resume emit checkpoint').split(' '))
 
 function indexCollections(collections: Record<string, Collection> = {}): Map<string, Collection> {
   for (const [name, collection] of Object.entries(collections)) {
@@ -194,9 +245,10 @@ function indexSchemas(noun: string, schemas: Schemas = {}): Map<string, Schema> 
 /** Declares a type of session. It throws a TypeError for an invalid name, or a default that is not JSON. */
 export function defineSession<
   S extends object = {}, C extends Record<string, Collection> = {}, Topics extends Schemas = Schemas, Inputs extends Schemas = {},
-  Alarms extends string = never, Tasks extends string = never, Calls = {}, Queries = {},
->(definition: Definition<S, C, Topics, Inputs, Alarms, Tasks, Calls, Queries>): SessionType<{
+  Alarms extends string = never, Tasks extends string = never, Calls = {}, Queries = {}, Signals extends Schemas = {}, Presence = Schema<any>, M = undefined,
+>(definition: Definition<S, C, Topics, Inputs, Alarms, Tasks, Calls, Queries, Signals, Presence, M>): SessionType<{
   state: S; collections: C; calls: Calls; queries: Queries; topics: { [Name in keyof Topics]: Parsed<Topics[Name]> }; tasks: Tasks
+  signals: Signals; presence: Accepted<Presence>; memory: M
 }> {
   return new SessionType(definition)
 }

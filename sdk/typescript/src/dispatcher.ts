@@ -4,15 +4,20 @@ import { Cancellation } from './cancellation.js'
 import type { SessionType } from './define.js'
 import type { Fetch } from './edits.js'
 import { AppError, toFailure } from './errors.js'
+import type { Memories } from './memory.js'
 import type { Outbox } from './outbox.js'
-import { type Failure, maxMessageBytes, type Page, type RunMessage, type TaskMessage } from './protocol.js'
+import { type Failure, maxMessageBytes, type Page, type RoomMessage, type RunMessage, type TaskMessage } from './protocol.js'
+import { Rooms } from './rooms.js'
 import { encodeResult, runHandler } from './run.js'
 import type { Logger } from './serve.js'
+import type { Ticker } from './ticker.js'
 
 /** The parts of an app that all of its connections share. */
 export interface Runtime {
   readonly types: ReadonlyMap<string, SessionType>
   readonly cache: StateCache
+  readonly memories: Memories
+  readonly ticker: Ticker
   readonly log: Logger
   /** Resolves when the last of the queued isolated runs has ended. */
   isolated: Promise<void>
@@ -20,14 +25,17 @@ export interface Runtime {
   readonly suspects: Set<TaskMessage>
 }
 
-/** Executes the runs and tasks of one connection. */
+/** Executes the runs, tasks and rooms of one connection. */
 export class Dispatcher {
+  readonly rooms: Rooms
   readonly #active = new Map<number, Cancellation>()
   // A run or a task waits for at most one ack or page.
   readonly #pending = new Map<number, (error?: Error, page?: Page) => void>()
 
   /** `onIdle` is called whenever the last active run or task ends. */
-  constructor(private readonly runtime: Runtime, private readonly outbox: Outbox, private readonly onIdle: () => void) {}
+  constructor(private readonly runtime: Runtime, private readonly outbox: Outbox, private readonly onIdle: () => void) {
+    this.rooms = new Rooms(runtime, outbox)
+  }
 
   get idle(): boolean { return this.#active.size === 0 }
 
@@ -58,6 +66,8 @@ export class Dispatcher {
     void this.#attempt(message, cancellation).then(release)
   }
 
+  startRoom(message: RoomMessage): void { this.rooms.start(message, this.#typeOf(message)) }
+
   acknowledge(id: number, failure: Failure | undefined): void {
     this.#settle(id, failure && new AppError(failure.code, failure.message))
   }
@@ -65,6 +75,7 @@ export class Dispatcher {
   deliverPage(id: number, page: Page): void { this.#settle(id, undefined, page) }
 
   cancel(id: number, why: string): void {
+    this.rooms.end(id)
     const cancellation = this.#active.get(id)
     if (!cancellation) return void this.#pending.delete(id) // a read that the handler did not await
     this.#end(id)
@@ -73,6 +84,7 @@ export class Dispatcher {
   }
 
   cancelAll(why: string): void {
+    this.rooms.endAll()
     for (const id of this.#active.keys()) this.cancel(id, why)
   }
 
@@ -101,11 +113,11 @@ export class Dispatcher {
     }
     runHandler(type, run, state, cancellation, this.#fetchFor(run.id, cancellation), outcome => {
       if (!outcome.ok) this.#fail(run, outcome.thrown)
-      else if (this.#succeed(run, encodeResult(run.id, outcome)) && outcome.changes.size > 0 && run.next) {
+      else if (this.#succeed(run, encodeResult(run.id, outcome)) && (outcome.changes.size > 0 || outcome.effects.advance) && run.next) {
         this.runtime.cache.set(run.session, run.next, applyChanges(state, outcome.changes))
       }
       onEnd?.()
-    })
+    }, type.memory && run.kind !== 'query' ? this.runtime.memories.get(run) : undefined)
   }
 
   // If the process dies, the node blames the run that has started and has no result. So both messages are

@@ -11,7 +11,7 @@ interface Work { id: number; session: string; name: string; input?: unknown; key
 
 export interface RunMessage extends Work {
   type: 'run'
-  kind: 'call' | 'query' | 'alarm' | 'task_result' | 'failure' | 'join' | 'leave' | 'expiry'
+  kind: 'call' | 'query' | 'alarm' | 'task_result' | 'failure' | 'join' | 'leave' | 'expiry' | 'load' | 'save'
   member?: string
   tab?: string
   members?: string[]
@@ -28,6 +28,12 @@ export interface RunMessage extends Work {
 }
 
 export interface TaskMessage extends Work { type: 'task'; attempt: number; checkpoint?: unknown; suspect?: boolean; isolate?: boolean }
+
+export interface RoomMessage { type: 'room'; id: number; session: string; epoch: string }
+
+interface RoomMember { id: string; identity: string; tab: string }
+export interface RoomSignal { name: string; value: unknown; from: RoomMember }
+export interface RoomUpdate { type: 'update'; id: number; members?: RoomMember[]; version?: string; signals?: RoomSignal[]; mark?: number; stop?: boolean }
 
 export interface NodesMessage { type: 'nodes'; self: string; nodes?: { name: string; url: string }[] }
 
@@ -53,6 +59,9 @@ export type NodeMessage =
   | RunMessage
   | TaskMessage
   | NodesMessage
+  | RoomMessage
+  | RoomUpdate
+  | { type: 'reply'; id: number; reply?: unknown; error?: Failure }
   | { type: 'cancel'; id: number }
   | { type: 'ack'; id: number; error?: Failure }
   | { type: 'page'; id: number } & Page

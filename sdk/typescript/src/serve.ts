@@ -5,7 +5,9 @@ import { StateCache } from './cache.js'
 import { Connection } from './connection.js'
 import { SessionType } from './define.js'
 import type { Runtime } from './dispatcher.js'
+import { Memories } from './memory.js'
 import { checkName, type NodesMessage } from './protocol.js'
+import { Ticker } from './ticker.js'
 
 export interface Logger {
   info(message: string): void
@@ -26,6 +28,11 @@ export interface ServeOptions {
   version?: string
   /** Bounds the cache of states. The default is 128 MiB. */
   cacheBytes?: number
+  /**
+   * Bounds the `memory` of all sessions. Each counts as 64 KiB and four times the JSON from which it was built, or that its handlers
+   * have written since. At the bound, the app takes no further session with members. The default is 512 MiB.
+   */
+  memoryBytes?: number
   /** How long a leaving app lets its runs and tasks finish. The default is 90 seconds. */
   graceMs?: number
   /** By default, SIGTERM and SIGINT close the app and then end the process. If false, call `close` yourself. */
@@ -57,6 +64,8 @@ export async function serve(types: Record<string, SessionType>, options: ServeOp
   const runtime: Runtime = {
     types: new Map(Object.entries(types)),
     cache: new StateCache(options.cacheBytes ?? 128 << 20),
+    memories: new Memories(options.memoryBytes ?? 512 << 20),
+    ticker: new Ticker(),
     log: options.log ?? console,
     isolated: Promise.resolve(),
     suspects: new Set(),
@@ -97,6 +106,8 @@ function encodeHello(types: ReadonlyMap<string, SessionType>, options: ServeOpti
         queries: describe(type.queries, access),
         alarms: describe(type.alarms, () => ({})),
         tasks: describe(type.tasks, ({ options }) => ({ attempts: options?.attempts, timeout_ms: options?.timeoutMs, backoff_ms: options?.backoffMs })),
+        ...type.signals.size > 0 && { signals: describeSignals(type) },
+        ...(type.memory || type.tick || type.signalHandlers.size > 0) && { room: true },
         ...type.hooks.onJoin && { on_join: true },
         ...type.hooks.onLeave && { on_leave: true },
         ...type.hooks.onExpiry && { on_expiry: true },
@@ -104,6 +115,12 @@ function encodeHello(types: ReadonlyMap<string, SessionType>, options: ServeOpti
       }
     }),
   })
+}
+
+/** Lists the signals that members may send. */
+function describeSignals({ signals, signalHandlers }: SessionType): object {
+  const relayed = [...signals].filter(([, schema]) => 'relayed' in schema).map(([name]) => [name, { relay: true }])
+  return Object.fromEntries([...relayed, ...[...signalHandlers.keys()].map(name => [name, {}])])
 }
 
 // The longest delays before a reconnect: while a node is down, and while it rejects the app.

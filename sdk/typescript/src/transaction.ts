@@ -1,17 +1,19 @@
 import type { Cancellation } from './cancellation.js'
 import { addCollections } from './collections.js'
-import type { AlarmOptions, Caller, Fence, Keyed, Member, Pusher, Recipient, SendOptions, TaskProgress, TxMembers } from './context.js'
+import type { AlarmOptions, Caller, Fence, Keyed, Member, Pusher, Recipient, SendOptions, Signaller, TaskProgress, TxMembers } from './context.js'
 import type { SessionType } from './define.js'
 import type { Edits } from './edits.js'
 import { encode } from './json.js'
 import { memberOf, recipientId } from './members.js'
+import type { Loan } from './memory.js'
 import { messagesTo } from './messages.js'
 import { checkName, type RunMessage, type TaskEntry } from './protocol.js'
 import { parse } from './schema.js'
+import { encodeSignal, maxSignals } from './signals.js'
 import type { Draft } from './state.js'
 
 /** The effects of a run other than changes of state. The lists hold JSON texts, as `result` carries them. */
-export interface Effects { edits?: readonly string[]; pushes?: string[]; alarms?: string[]; tasks?: string[]; messages?: string[]; close?: true }
+export interface Effects { edits?: readonly string[]; pushes?: string[]; alarms?: string[]; tasks?: string[]; messages?: string[]; signals?: string[]; close?: true; advance?: true }
 
 /** The `tx` of a handler. It encodes values at once, so later changes to them have no effect. */
 export class Transaction implements TxMembers<object> {
@@ -20,11 +22,13 @@ export class Transaction implements TxMembers<object> {
   readonly #draft: Draft
   readonly #effects: Effects
   readonly #cancellation: Cancellation
+  readonly #loan: Loan | undefined
   #state: object | undefined
   #members: readonly Member[] | undefined
   #tasks: readonly TaskEntry[] | undefined // includes this run's starts and cancellations
 
-  constructor(type: SessionType, run: RunMessage, draft: Draft, effects: Effects, cancellation: Cancellation, edits: Edits | undefined) {
+  constructor(type: SessionType, run: RunMessage, draft: Draft, effects: Effects, cancellation: Cancellation, edits: Edits | undefined, loan?: Loan) {
+    this.#loan = loan
     this.#type = type
     this.#run = run
     this.#draft = draft
@@ -56,9 +60,24 @@ export class Transaction implements TxMembers<object> {
 
   push(topic: string, value?: unknown): void { this.#push('', topic, value) }
 
-  to(recipient: Recipient): Pusher {
-    const to = `,"to":${JSON.stringify(recipientId(recipient))}`
-    return { push: (topic: string, value?: unknown) => this.#push(to, topic, value) }
+  to(recipient: Recipient): Pusher & Signaller {
+    const id = recipientId(recipient), to = `,"to":${JSON.stringify(id)}`
+    return { push: (topic: string, value?: unknown) => this.#push(to, topic, value), sendSignal: (name: string, value?: unknown) => this.#sendSignal(id, name, value) }
+  }
+
+  sendSignal(name: string, value?: unknown): void { this.#sendSignal(undefined, name, value) }
+
+  get memory(): unknown {
+    const value = this.peekMemory()
+    if (this.#run.kind !== 'save') this.#loan!.change()
+    return value
+  }
+
+  peekMemory(): unknown {
+    if (!this.#loan) throw new TypeError(this.#type.memory ? 'a query has no memory: read the state, or declare the handler in calls' : 'the session type has no memory')
+    this.#draft.checkOpen()
+    if (this.#cancellation.cancelled) throw this.signal.reason
+    return this.#loan.value
   }
 
   send(...args: unknown[]): any {
@@ -114,6 +133,11 @@ export class Transaction implements TxMembers<object> {
     this.#add('pushes', `{"topic":"${topic}","value":${encode(parse(topics?.get(topic), value, topic), 'the push') ?? null}${to}}`)
   }
 
+  #sendSignal(to: string | undefined, name: string, value: unknown): void {
+    if (this.#effects.signals?.length === maxSignals) throw new RangeError(`a handler sends at most ${maxSignals} signals`)
+    this.#add('signals', encodeSignal(this.#type, to, name, value))
+  }
+
   // Encodes an alarm or a task.
   #withInput(fields: Keyed & { name: string }, input: unknown, subject: string): string {
     const text = encode(parse(this.#type.inputs.get(fields.name), input, 'input'), subject)
@@ -124,7 +148,7 @@ export class Transaction implements TxMembers<object> {
     return this.#tasks?.find(entry => entry.name === name && (entry.key ?? '') === key)
   }
 
-  #add(list: 'pushes' | 'alarms' | 'tasks' | 'messages', text: string): void {
+  #add(list: 'pushes' | 'alarms' | 'tasks' | 'messages' | 'signals', text: string): void {
     this.#checkWritable();
     (this.#effects[list] ??= []).push(text)
   }

@@ -1,5 +1,5 @@
 // Type tests: this file is compiled, and never runs.
-import { call, defineSession, list, map, type Member, query, serve, shape, task, type Tx } from 'baton-sdk'
+import { call, defineSession, list, map, type Member, query, relay, serve, shape, task, type Tx } from 'baton-sdk'
 import { connect } from 'baton-sdk/client'
 import { testSession } from 'baton-sdk/testing'
 import { z } from 'zod'
@@ -237,3 +237,37 @@ for await (const event of connect().session<typeof table>('table:1').pushes()) {
 }
 for await (const event of session.pushes()) if (event.type === 'push') expectType<any>()(event.value)
 for await (const event of untyped.pushes()) if (event.type === 'push') expectType<any>()(event.value)
+
+const arena = defineSession({
+  state: { x: 0 },
+  signals: { steer: z.number(), frame: shape<{ x: number }>(), cursor: relay<[number, number]>() },
+  presence: shape<string>(),
+  memory: view => ({ x: view.state.x }),
+  saveMemory(tx) { tx.state.x = tx.memory.x },
+  onSignal: { steer(live, by, from) { live.to(from).sendSignal('frame', { x: live.memory.x += by }) } },
+  tick: {
+    hz: 20,
+    run(live) {
+      // @ts-expect-error: wrong value
+      live.sendSignal('frame', live.memory.x)
+      // @ts-expect-error: not a signal
+      live.sendSignal('frames', live.memory)
+    },
+  },
+  calls: {
+    reset(tx) {
+      // @ts-expect-error: not a field of the memory
+      tx.memory.y = 0
+      tx.sendSignal('frame', tx.peekMemory())
+    },
+  },
+})
+
+const player = connect().session<typeof arena>('arena:1')
+player.onSignal('cursor', at => expectType<[number, number]>()(at))
+player.onPresence(([other]) => other && expectType<string>()(other.value))
+// @ts-expect-error: wrong value
+player.sendSignal('steer', 'left')
+// @ts-expect-error: wrong value
+player.setPresence(1)
+untyped.sendSignal('anything', 1)

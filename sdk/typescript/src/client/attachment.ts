@@ -56,7 +56,8 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   hasBeenLive = false
   /** The last Attached frame of this instance. */
   protected attached: Frame<'attached'> | undefined
-  protected epoch = 0
+  /** The highest that this instance has seen. */
+  epoch = 0
   readonly #pause = new Pause()
   #instance = randomBytes(16)
   #credentials: { value: string | undefined } | undefined
@@ -88,6 +89,9 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
 
   /** The channel for requests, if there is one at present. */
   protected get outlet(): Channel | undefined { return this.#frozenAt === undefined ? this.#serving : this.#warm?.channel }
+  /** The channel to the owner, unless the owner has frozen the session for a move. */
+  get unfrozen(): Channel | undefined { return this.#frozenAt === undefined ? this.#serving : undefined }
+
   protected get isEnded(): boolean { return this.state.is === 'ended' || this.state.is === 'idle' }
 
   /** Ends the attachment: with an error, or because the page no longer needs it. */

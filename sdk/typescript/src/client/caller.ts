@@ -34,6 +34,7 @@ interface Call extends Request {
  * session can release them. A caller is a guest of its session or, if it only queries, a listener without pushes.
  */
 export class Caller extends Attachment {
+  onsignals: ((frame: Frame<'signals'>) => void) | undefined
   readonly #sent = new Map<number, Call>()
   readonly #outcomes = new Set<Promise<unknown>>()
   readonly #attachWaiters = new Set<(error?: unknown) => void>()
@@ -83,6 +84,13 @@ export class Caller extends Attachment {
       stopLimit?.()
       this.#attachWaiters.delete(settle)
     })
+  }
+
+  /** Keeps the caller from leaving when it is idle. */
+  stay(): this {
+    this.#isPinned = true
+    this.#stopIdle()
+    return this
   }
 
   /** Resolves when all earlier requests have an outcome. */
@@ -180,6 +188,7 @@ export class Caller extends Attachment {
   protected acknowledge(channel: Channel): void { channel.send('pushAck', { ack: this.#unanswered }) }
 
   protected receive(frame: Frame): void {
+    if (frame.kind === 'signals') this.onsignals?.(frame)
     const call = frame.kind === 'response' && frame.epoch >= this.epoch && this.#sent.get(frame.seq)
     if (!call) return
     this.epoch = frame.epoch

@@ -14,6 +14,8 @@ const clientFrames = {
   pushAck: [6, { seq: 1, ack: 30, query: 31 }],
   detach: [8, {}],
   confirm: [9, { epoch: 1 }],
+  signal: [14, { name: 1, payload: 2 }],
+  signalsWanted: [15, { mark: 1 }],
 } as const
 
 export type ClientKind = keyof typeof clientFrames
@@ -72,6 +74,10 @@ const serverFrames = {
   10: () => ({ kind: 'bounced' as const }),
   11: (m: Message) => ({
     kind: 'bye' as const, code: m.number(1), message: m.text(2), retryAfterUs: m.number(3), clusterId: m.bytes(5), otherSession: m.text(520), otherNonce: m.bytes(521),
+  }),
+  15: (m: Message) => ({
+    kind: 'signals' as const, epoch: m.number(1), allPresence: m.number(3) > 0, mark: m.number(4),
+    signals: m.messages(2).map(m => ({ name: m.text(1), payload: m.bytes(2), tab: m.text(3), identity: m.text(4), code: m.number(5), message: m.text(6) })),
   }),
   30: () => ({ kind: 'ackWanted' as const }),
 }

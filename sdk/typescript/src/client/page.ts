@@ -2,17 +2,20 @@ import { type Access, type Attachment, noPlaceCodes, type Opening, type State } 
 import { Caller, type Request, type Response } from './caller.js'
 import { hasCode } from './errors.js'
 import { Follower } from './follower.js'
+import { type Listener, SignalReceiver, SignalSender } from './signals.js'
 import { type Limit, now } from './time.js'
 import type { PushEvent } from './values.js'
 
 /** After a refusal for lack of a place, requests go over HTTP for so long. */
 const noPlaceMs = 10_000
 
-/** The attachments of one handle over the WebSocket: a guest for calls, a listener for queries, and one for each `pushes`. */
+/** The attachments of one handle over the WebSocket: a guest for calls, a listener for queries, one for signals, and one for each `pushes`. */
 export class Page {
   readonly #followers = new Set<Follower>()
   readonly #callers: { guest?: Caller; reader?: Caller } = {}
   readonly #noPlaceAt = { guest: -Infinity, reader: -Infinity }
+  readonly #sender = new SignalSender()
+  #receiver: SignalReceiver | undefined
   #reported: State | undefined
 
   constructor(readonly access: Access, private readonly onstate: (state: State) => void) {}
@@ -39,6 +42,17 @@ export class Page {
 
   async settled(): Promise<void> { await this.#callers.guest?.settled() }
 
+  sendSignal(name: string, payload: Uint8Array): void { this.#sender.send(name, payload, () => this.#caller('guest').stay()) }
+
+  /** Returns a function that removes the listener. */
+  listen(listener: Listener): () => void {
+    if (this.#receiver) this.#receiver.emit('', this.#receiver.others)
+    else this.#watch(this.#receiver = new SignalReceiver(this.access, () => this.#callers.guest?.epoch ?? 0), () => { this.#receiver = undefined })
+    const receiver = this.#receiver, { listeners } = receiver
+    listeners.add(listener)
+    return () => { if (listeners.delete(listener) && listeners.size === 0) receiver.end() }
+  }
+
   /** Yields the pushes. If the connection has no place for them, it returns the position from which HTTP must go on. */
   async *pushes(after: string | 0 | undefined, signal: AbortSignal | undefined): AsyncGenerator<PushEvent, { after: string | undefined } | undefined> {
     const follower = Follower.start(this.access, after), stop = () => follower.end()
@@ -63,6 +77,7 @@ export class Page {
     if (role === 'guest') void this.#leave('reader') // the guest takes the queries too
     const isCurrent = () => this.#callers[role] === caller
     const caller: Caller = this.#callers[role] = new Caller(this.access, role === 'reader', () => isCurrent() && this.#leave(role), opening)
+    caller.onsignals = frame => this.#sender.receive(frame)
     this.#watch(caller, () => isCurrent() && delete this.#callers[role])
     return caller
   }
@@ -76,6 +91,7 @@ export class Page {
   #watch(attachment: Attachment, forget: () => void): void {
     attachment.onstate = () => {
       const { state } = attachment
+      this.#sender.follow(attachment)
       if (state.is === 'ended' || state.is === 'idle') forget()
       this.#report(state.is === 'ended' && !hasCode(state.error, ...noPlaceCodes) ? state : undefined)
     }
@@ -84,7 +100,7 @@ export class Page {
 
   /** Reports the state of the attachment that matters most. One that is just beginning yields to one that is live. */
   #report(end?: State): void {
-    const all = [this.#callers.guest, ...this.#followers, this.#callers.reader].filter(attachment => attachment !== undefined)
+    const all = [this.#callers.guest, ...this.#followers, this.#receiver, this.#callers.reader].filter(attachment => attachment !== undefined)
     const state = (all.find(attachment => attachment.hasBeenLive) ?? all[0])?.state ?? end ?? (this.#reported?.is === 'ended' ? this.#reported : idle)
     if (state !== this.#reported) this.onstate(this.#reported = state)
   }

@@ -4,8 +4,9 @@ import type { Connection } from './connection.js'
 import { BatonError, hasCode } from './errors.js'
 import type { Answer, HTTPTransport } from './http.js'
 import { Page } from './page.js'
+import type { Presence, Sender } from './signals.js'
 import type { Limit } from './time.js'
-import type { AnyType, Arguments, Calls, EventOf, Queries, Reply } from './types.js'
+import type { AnyType, Arguments, Calls, EventOf, PresenceOf, Queries, Reply, Signals } from './types.js'
 import { copyBytes, decodeReply, encodeJSON, isBinary, packFields, readTicket, type Ticket, unpackValue, writeTicket } from './values.js'
 
 export interface RequestOptions {
@@ -114,10 +115,7 @@ export class Session<T extends AnyType = AnyType> {
    * and leave. Without this, a page is a member from a call until ten seconds after its last request. It needs a ticket
    * with the permission `call`, and fails with `too_many` if the session has 64 members.
    */
-  async attach(options: RequestOptions = {}): Promise<void> {
-    if (!this.#page) throw new TypeError('only a handle with a ticket can attach: use client.resume(ticket)')
-    await this.#page.attach(this.#limit(options))
-  }
+  async attach(options: RequestOptions = {}): Promise<void> { await this.#needPage().attach(this.#limit(options)) }
 
   /** Waits for the outcome of all earlier requests, and then leaves the session. `pushes` goes on, and so may later requests. */
   async detach(): Promise<void> { await this.#page?.detach() }
@@ -169,6 +167,27 @@ export class Session<T extends AnyType = AnyType> {
     if (rest) yield* this.#shared.http.pushes(this.#path, () => this.#headers(), rest.after, signal) as AsyncGenerator<any>
   }
 
+  /**
+   * Sends a signal of up to 4 KiB to its handler or, if it is relayed, to the other clients. It is not durable: it arrives once or
+   * never, and under load a newer signal of this name replaces it. The page becomes a member, as with `attach`. If the node has
+   * refused an earlier signal, this throws that BatonError, such as `unknown_method` or `permission_denied`.
+   */
+  sendSignal<Name extends keyof Signals<T> & string>(name: Name, value?: Signals<T>[Name]): void { this.#needPage().sendSignal(pathSegment(name), encodeJSON(value)) }
+
+  /** Calls `listener` with each signal of a name, until the returned function is called. `from` is undefined if a handler has sent it. */
+  onSignal<Name extends keyof Signals<T> & string>(name: Name, listener: (value: Signals<T>[Name], from?: Sender) => void): () => void {
+    return this.#needPage().listen((got, value, from) => got === name && listener(value, from))
+  }
+
+  /**
+   * Shows a value of up to 4 KiB to the other clients, until the page leaves or passes undefined. It is not durable, but the page
+   * restores it after a move or a crash. Otherwise it is like `sendSignal`.
+   */
+  setPresence(value: PresenceOf<T> | undefined): void { this.#needPage().sendSignal('', encodeJSON(value)) }
+
+  /** Calls `listener` with the presence of all other tabs, soon and after each change, until the returned function is called. */
+  onPresence(listener: (others: readonly Presence<PresenceOf<T>>[]) => void): () => void { return this.onSignal('' as any, listener as any) }
+
   /** Returns the value of a key of the built-in key-value methods, or undefined. They never reach an app's state. */
   async get<Value = unknown>(key: string, options: RequestOptions = {}): Promise<Value | undefined> {
     try {
@@ -217,6 +236,11 @@ export class Session<T extends AnyType = AnyType> {
     this.#page = page
     this.#id = page.access.id
     return this.#ticket = writeTicket(page.access)
+  }
+
+  #needPage(): Page {
+    if (!this.#page) throw new TypeError('only a handle with a ticket can attach: use client.resume(ticket)')
+    return this.#page
   }
 
   #useTicket(ticket: string): void {

@@ -1,7 +1,7 @@
 // The types that a session type gives to the inputs and replies of its handlers, and to its pushes.
 import type { PushEvent } from './values.js'
 
-export type AnyType = { types: { calls: any; queries: any; topics?: any; tasks?: any } }
+export type AnyType = { types: { calls: any; queries: any; topics?: any; tasks?: any; signals?: any; presence?: any } }
 type InputOf<H> = H extends { schema: { '~standard': { types?: { input: infer Input } | undefined } } } ? Input
   : H extends (context: any, ...input: infer Input) => any ? (Input extends [] ? void : Input[0]) : unknown
 
@@ -23,3 +23,8 @@ type PushOf<Topics, Tasks> = { [Name in keyof Topics]: Push<Name, NullIfVoid<Top
 /** The events of `pushes`. If the session type declares `topics`, a check of `topic` gives `value` its type. */
 export type EventOf<T extends AnyType> = string extends keyof T['types']['topics'] ? PushEvent : unknown extends T['types']['topics'] ? PushEvent
   : PushOf<T['types']['topics'], T['types']['tasks']> | Extract<PushEvent, { type: 'gap' }>
+
+/** The values of a session type's signals, by name, and of its presence. */
+export type Signals<T extends AnyType> = 0 extends 1 & T['types']['signals'] ? Record<string, any>
+  : { [Name in keyof T['types']['signals']]: T['types']['signals'][Name] extends { '~standard': { types?: { input: infer Value } | undefined } } ? Value : never }
+export type PresenceOf<T extends AnyType> = T['types']['presence']

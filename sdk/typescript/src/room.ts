@@ -1,0 +1,150 @@
+import type { Caller, Live, Recipient } from './context.js'
+import type { SessionType } from './define.js'
+import { AppError } from './errors.js'
+import { encode } from './json.js'
+import { recipientId } from './members.js'
+import type { Memory } from './memory.js'
+import type { RoomSignal, RoomUpdate } from './protocol.js'
+import { parse } from './schema.js'
+import { encodeSignal, maxSignals } from './signals.js'
+
+/** The node takes so many calls of a room that have no reply. Two are kept for loading and saving. */
+const maxCalls = 32
+/** A version that the memory lacks may be old news. So the room waits that long for the next before it loads. */
+const doubtMs = 50
+const maxLoadDelayMs = 30_000
+const logEveryMs = 10_000
+
+/** A room's way to its node. */
+export interface RoomLink {
+  /** Sends signals, given as JSON texts. */
+  sendSignals(signals: string[]): void
+  /** Runs a handler once, and resolves to its reply. `input` is a JSON text. */
+  call(kind: 'call' | 'load' | 'save', name: string, input: string): Promise<unknown>
+  logError(message: string, thrown: unknown): void
+}
+
+/** Runs the ticks and signal handlers of a session while it has members, and keeps its memory built. */
+export class Room {
+  readonly #live: Live
+  readonly #calls = new Set<Promise<unknown>>()
+  /** The newest signal of each sender and name, while the memory is not built. */
+  readonly #waiting = new Map<string, RoomSignal>()
+  #members: readonly Caller[] = []
+  #unsent: string[] = []
+  #version: string | undefined // the last that the node has reported as committed
+  #loadTimer: ReturnType<typeof setTimeout> | undefined
+  #failedLoads = 0
+  #isStopped = false
+  #loggedAt = -Infinity
+
+  constructor(readonly type: SessionType, readonly session: string, private readonly memory: Memory, private readonly link: RoomLink) {
+    const room = this
+    this.#live = {
+      session,
+      get memory() { return memory.value },
+      get members() { return room.#members },
+      sendSignal: (name: string, value?: unknown) => this.#sendSignal(undefined, name, value),
+      to: (recipient: Recipient) => {
+        const id = recipientId(recipient)
+        return { sendSignal: (name: string, value?: unknown) => this.#sendSignal(id, name, value) }
+      },
+      call: (name, input) => this.#callHandler(name, input),
+    }
+  }
+
+  update({ members, version, signals = [] }: Pick<RoomUpdate, 'members' | 'version' | 'signals'>): void {
+    this.#members = members ?? this.#members
+    this.#version = version ?? this.#version
+    if (version !== undefined) this.#loadIfNeeded(this.memory.isBuilt ? doubtMs : 0)
+    if (this.#isReady()) for (const signal of signals) this.#handle(signal)
+    else for (const signal of signals) this.#waiting.set(`${signal.from.tab} ${signal.name}`, signal)
+    this.#flush()
+  }
+
+  tick(): void {
+    if (this.#isReady()) this.#guard('the tick', () => this.type.tick?.run(this.#live))
+    this.#flush()
+  }
+
+  /** Ends ticks and signals, and commits the memory after the pending calls. */
+  async stop(): Promise<void> {
+    this.end()
+    await Promise.allSettled(this.#calls)
+    if (this.type.saveMemory && this.memory.isBuilt) await this.link.call('save', 'saveMemory', 'null')
+  }
+
+  /** Ends ticks and signals at once. */
+  end(): void {
+    this.#isStopped = true
+    clearTimeout(this.#loadTimer)
+  }
+
+  /** Reports whether handlers may run. If so, it first passes on the signals that have waited. */
+  #isReady(): boolean {
+    if (this.#isStopped || this.type.memory && !this.memory.isBuilt) return false
+    for (const signal of this.#waiting.values()) this.#handle(signal)
+    this.#waiting.clear()
+    return true
+  }
+
+  #handle({ name, value, from }: RoomSignal): void {
+    this.#guard(`the signal ${name}`, () => this.type.signalHandlers.get(name)?.(this.#live, parse(this.type.signals.get(name), value ?? undefined, name), from))
+  }
+
+  // The memory is built by a run, because only a run sees the state with no commit in between.
+  #loadIfNeeded(delayMs: number): void {
+    const isValid = () => !this.type.memory || this.memory.isValidFor(this.#version!)
+    if (this.#loadTimer || this.#isStopped || isValid()) return
+    this.#loadTimer = setTimeout(async () => {
+      try {
+        if (!isValid()) await this.link.call('load', 'memory', 'null')
+        this.#failedLoads = 0
+      } catch {
+        this.#failedLoads++ // the run has logged its error
+      }
+      this.#loadTimer = undefined
+      this.#loadIfNeeded(Math.min(doubtMs * 4 ** this.#failedLoads, maxLoadDelayMs))
+    }, delayMs)
+  }
+
+  #sendSignal(to: string | undefined, name: string, value: unknown): void {
+    const text = encodeSignal(this.type, to, name, value)
+    if (this.#isStopped) return
+    if (this.#unsent.length === 0) queueMicrotask(() => this.#flush()) // for a handler that has awaited something
+    if (this.#unsent.push(text) === maxSignals) this.#flush()
+  }
+
+  #flush(): void {
+    if (this.#unsent.length === 0) return
+    this.link.sendSignals(this.#unsent)
+    this.#unsent = []
+  }
+
+  #callHandler(name: string, input: unknown): Promise<any> {
+    if (!this.type.calls.has(name)) throw new TypeError(`no call "${name}": add its handler to calls`)
+    const text = encode(input, 'the input') ?? 'null'
+    const reply = this.#isStopped ? Promise.reject(new AppError('cancelled', 'this app no longer runs the session; nothing was changed'))
+      : this.#calls.size >= maxCalls - 2 ? Promise.reject(new AppError('too_many', `${this.#calls.size} calls wait for their commit; nothing was changed`))
+      : this.link.call('call', name, text)
+    this.#calls.add(reply)
+    // This also keeps a reply that nobody awaits from ending the process.
+    void reply.catch(error => this.#log(`live.call("${name}")`, error)).then(() => this.#calls.delete(reply))
+    return reply
+  }
+
+  #guard(what: string, handler: () => unknown): void {
+    try {
+      const result = handler()
+      if (result instanceof Promise) result.catch(thrown => this.#log(what, thrown))
+    } catch (thrown) {
+      this.#log(what, thrown)
+    }
+  }
+
+  #log(what: string, thrown: unknown): void {
+    if (performance.now() - this.#loggedAt < logEveryMs) return
+    this.#loggedAt = performance.now()
+    this.link.logError(`baton: ${what} of ${JSON.stringify(this.session)} failed:`, thrown)
+  }
+}

@@ -1,0 +1,71 @@
+import type { SessionType } from './define.js'
+import type { Runtime } from './dispatcher.js'
+import { AppError, toFailure } from './errors.js'
+import type { Outbox } from './outbox.js'
+import type { Failure, RoomMessage, RoomUpdate } from './protocol.js'
+import { Room } from './room.js'
+
+interface Hosted {
+  room: Room
+  /** The calls without a reply. The node replies in order. */
+  calls: { resolve(reply: unknown): void; reject(error: Error): void }[]
+  release(): void
+}
+
+/** The rooms that the node of one connection has given to this app. */
+export class Rooms {
+  readonly #hosted = new Map<number, Hosted>()
+
+  constructor(private readonly runtime: Runtime, private readonly outbox: Outbox) {}
+
+  start(message: RoomMessage, type: SessionType | undefined): void {
+    const { id, session } = message, { memories, ticker, log } = this.runtime, held = type && memories.hold(message)
+    if (!held) return this.outbox.send(`{"type":"busy","id":${id}}`)
+    const calls: Hosted['calls'] = []
+    const room = new Room(type, session, held.memory, {
+      sendSignals: signals => this.outbox.send(`{"type":"signals","id":${id},"signals":[${signals}]}`),
+      call: (kind, name, input) => new Promise((resolve, reject) => {
+        if (!this.#hosted.has(id)) return reject(lostError())
+        calls.push({ resolve, reject })
+        this.outbox.send(`{"type":"call","id":${id},"kind":"${kind}","name":"${name}","value":${input}}`)
+      }),
+      logError: (text, thrown) => log.error(text, thrown),
+    })
+    const stopTicks = type.tick && ticker.add(type.tick.hz, () => room.tick())
+    this.#hosted.set(id, { room, calls, release() { stopTicks?.(); held.release() } })
+  }
+
+  update(update: RoomUpdate): void {
+    const { id } = update, room = this.#hosted.get(id)?.room
+    if (!room) return
+    room.update(update)
+    if (update.mark) this.outbox.send(`{"type":"mark","id":${id},"mark":${update.mark}}`)
+    if (update.stop) void room.stop().then(() => this.#finish(id), thrown => this.#finish(id, toFailure(thrown)))
+  }
+
+  reply(id: number, reply: unknown, error: Failure | undefined): void {
+    const call = this.#hosted.get(id)?.calls.shift()
+    if (error) call?.reject(new AppError(error.code, error.message))
+    else call?.resolve(reply)
+  }
+
+  end(id: number): void {
+    const hosted = this.#hosted.get(id)
+    if (!hosted) return
+    this.#hosted.delete(id)
+    hosted.room.end()
+    hosted.release()
+    for (const call of hosted.calls) call.reject(lostError())
+  }
+
+  endAll(): void {
+    for (const id of this.#hosted.keys()) this.end(id)
+  }
+
+  #finish(id: number, error?: Failure): void {
+    if (this.#hosted.has(id)) this.outbox.send(JSON.stringify({ type: 'result', id, error }))
+    this.end(id)
+  }
+}
+
+function lostError(): AppError { return new AppError('client_gone', 'this app no longer runs the session; the call has taken effect once or never') }
