@@ -42,7 +42,7 @@ type Reply struct {
 
 // Push is a message from a session to its clients. Pushes arrive in the order of Seq, and at most once.
 type Push struct {
-	Seq     uint64
+	Seq     uint64 // rises, and skips the pushes that are private to others
 	Epoch   uint64 // of the owner that sent the push
 	Payload []byte
 	Missed  uint64 // number of lost pushes directly before this one; see Gap

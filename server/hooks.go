@@ -34,7 +34,7 @@ func (m *Mux) OnUndeliverable(hook func(tx *Tx, msg Message, err error) error) {
 
 // Member is a user of a session. All clients of one identity are one member. Listeners are not members.
 type Member struct {
-	// ID is Identity or, for a client without an identity, 32 hexadecimal digits.
+	// ID is Identity, with another ~ in front if that begins with ~. For a client without an identity it is the id of its tab.
 	ID string
 	// Identity is the Name that Config.Authorize returned.
 	Identity string
@@ -58,8 +58,8 @@ func (m *Mux) OnJoin(hook func(tx *Tx, member Member) error) {
 	m.onJoin = hook
 }
 
-// OnLeave registers the hook that runs when a member's last client has detached or lost its
-// connection, or has not attached to a new owner within 15 seconds. It does not run when the session is
+// OnLeave registers the hook that runs when a member's last client has detached, has been without its
+// connection for 3 seconds, or has not attached to a new owner within 15 seconds. It does not run when the session is
 // closed.
 func (m *Mux) OnLeave(hook func(tx *Tx, member Member) error) {
 	mustBeNew("OnLeave", m.onLeave != nil)

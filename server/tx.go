@@ -1,10 +1,13 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"time"
 
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
@@ -125,6 +128,32 @@ func (tx *Tx) SetRecurringAlarm(name string, first time.Time, period time.Durati
 // all senders. Beyond that the commit is refused: the call fails with INBOX_FULL, and changes nothing.
 func (tx *Tx) Send(session, method string, payload []byte) error {
 	return tx.tx.Send(session, method, payload)
+}
+
+// NewSession describes the session that a message opens. Its fields are those of [SessionOptions].
+type NewSession struct {
+	TTL      time.Duration
+	Shared   bool
+	Identity string
+}
+
+// Opening returns a Sender whose messages open their receiver if it does not exist:
+//
+//	err := Seat.Send(tx.Opening(server.NewSession{Shared: true}), "table:7", players)
+//
+// The new session has no secret, so users reach it by their logins. If a quota or a budget has no room for it, the message
+// returns to the hook of [Mux.OnUndeliverable]. Send fails like [Tx.Send], and with BAD_REQUEST for invalid options.
+func (tx *Tx) Opening(o NewSession) baton.Sender {
+	return opener{tx.tx, &wire.MessageOpen{TtlUs: uint64(cmp.Or(o.TTL, wire.TTLDefault).Microseconds()), Shared: o.Shared, Identity: o.Identity}}
+}
+
+type opener struct {
+	tx   *handler.Tx
+	open *wire.MessageOpen
+}
+
+func (o opener) Send(session, method string, payload []byte) error {
+	return o.tx.SendOpening(session, method, payload, o.open)
 }
 
 // Sender returns the id of the session that sent the message that this handler runs, or "" if the

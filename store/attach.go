@@ -19,7 +19,7 @@ func applyAttach(tx *state.Tx, c *wire.Attach, res *wire.Result) {
 	case s == nil:
 	case tx.IsExpiryAnnounced(s):
 		res.Code = wire.Code_SESSION_EXPIRED
-	case client == "" || len(client) > wire.IDBytes || c.GetNumber() == 0 || len(c.GetIdentity()) > wire.IdentityBytesMax:
+	case client == "" || len(client) > wire.IDBytes || c.GetNumber() == 0 || len(c.GetIdentity()) > wire.IdentityBytesMax || len(c.GetTab()) > wire.TabIDBytes:
 		res.Code = wire.Code_BAD_REQUEST
 	// A delayed or repeated Attach must not undo a later Detach or Attach, so only a number above the highest seen
 	// creates an attachment (S7).
@@ -48,6 +48,8 @@ func admitClient(tx *state.Tx, s *state.Session, c *wire.Attach) wire.Code {
 		return wire.Code_DISPLACED
 	case w != nil && w.Identity != identity, !s.Shared && s.Identity != "" && s.Identity != identity:
 		return wire.Code_NOT_AUTHORISED
+	case w != nil && w.Tab != c.GetTab():
+		return wire.Code_NOT_AUTHORISED
 	case w != nil:
 		return wire.Code_OK
 	case !c.GetFresh():
@@ -60,7 +62,8 @@ func admitClient(tx *state.Tx, s *state.Session, c *wire.Attach) wire.Code {
 	s.Attachments = slices.DeleteFunc(s.Attachments, func(a state.Attachment) bool { return a.Client == drop })
 	tx.DropWindow(s, drop)
 	s.AddWindow(client, identity)
-	s.Window(client).Guest = c.GetGuest()
+	w := s.Window(client)
+	w.Guest, w.Tab = c.GetGuest(), c.GetTab()
 	return wire.Code_OK
 }
 

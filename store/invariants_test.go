@@ -137,7 +137,7 @@ func checkHeader(t fataler, s *testStore, r *wire.SessionRow) {
 	}
 	var outbox state.Size
 	for _, p := range r.Outbox {
-		outbox = outbox.Plus(state.PushSize(p.Payload))
+		outbox = outbox.Plus(state.PushSize(p.Payload, p.Recipient))
 	}
 	if outbox != h.Pushes.Outbox || outbox.Exceeds(wire.OutboxMax, wire.OutboxBytesMax) {
 		t.Fatalf("session %s: its outbox has the size %v, and its header says %v", r.Id, outbox, h.Pushes.Outbox)

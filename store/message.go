@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
@@ -18,7 +19,7 @@ func checkSends(sends []*wire.Message) wire.Code {
 		switch {
 		case state.CheckSessionID(m.GetTo()) != wire.Code_OK:
 			return wire.Code_BAD_SESSION_ID
-		case m.GetMethod() == "" || len(m.GetMethod()) > wire.MethodBytesMax || len(m.GetTraceparent()) > wire.TraceparentBytes:
+		case m.GetMethod() == "" || len(m.GetMethod()) > wire.MethodBytesMax || len(m.GetTraceparent()) > wire.TraceparentBytes || !isValidOpen(m.GetOpen()):
 			return wire.Code_BAD_REQUEST
 		case total.Exceeds(wire.SendsMax, wire.SendBytesMax):
 			return wire.Code_INBOX_FULL
@@ -61,32 +62,43 @@ func hashOfLog(tx *state.Tx) uint64 {
 
 // enqueueMessage appends m, which it modifies, to its inbox.
 func enqueueMessage(tx *state.Tx, m *wire.Message) {
-	m.SlotGeneration, m.SlotRecord = 0, 0
+	m.SlotGeneration, m.SlotRecord, m.Open = 0, 0, nil
 	numberMessage(tx, m)
 	state.Messages.Put(tx, m)
 	tx.Rouse(state.InboxOf(m))
 	tx.Emit(Event{Kind: EventMessage, Session: state.InboxOf(m)})
 }
 
-// sendMessages enqueues the messages of a session's Write. A message to a session that does not exist returns at once.
+// sendMessages enqueues the messages of a session's Write. A message to a session that does not exist returns at once,
+// unless it opens that session.
 func sendMessages(tx *state.Tx, s *state.Session, sends []*wire.Message) {
 	for _, p := range sends {
 		m := &wire.Message{From: s.ID, FromEpoch: s.FirstEpoch, To: p.GetTo(), Method: p.GetMethod(), Payload: p.GetPayload(), Traceparent: p.GetTraceparent()}
+		if m.Open = proto.CloneOf(p.GetOpen()); m.Open != nil {
+			m.Open.StateVersion = s.StateVersion
+		}
 		exists, missing := tx.HasSession(m.To), wire.Code_OK
 		if !exists {
 			missing = tx.MissingSessionCode(m.To)
 		}
 		switch {
 		case missing == wire.Code_OTHER_CELL, tx.Cells().OutgoingQueues(m.From, m.To).OfSender.Count > 0: // it must not overtake
-			sent := tx.Cells().SlotVersionOf(m.To)
-			m.SlotGeneration, m.SlotRecord = sent.Generation, sent.Record
-			enqueueOutgoing(tx, m)
+			sendThroughCourier(tx, m)
 		case exists:
 			enqueueMessage(tx, m)
+		case m.Open != nil:
+			openAndEnqueue(tx, s, m)
 		default:
 			returnMessage(tx, s.Owner.Worker, m, missing, "the receiver does not exist")
 		}
 	}
+}
+
+// sendThroughCourier enqueues a new message, which it modifies, as an outgoing message.
+func sendThroughCourier(tx *state.Tx, m *wire.Message) {
+	sent := tx.Cells().SlotVersionOf(m.To)
+	m.SlotGeneration, m.SlotRecord = sent.Generation, sent.Record
+	enqueueOutgoing(tx, m)
 }
 
 // returnMessage enqueues m, which it modifies, for its sender, with the reason of its failure. It drops a message that has
@@ -96,7 +108,7 @@ func returnMessage(tx *state.Tx, reporter string, m *wire.Message, failure wire.
 		return
 	}
 	first, sender := m.Failure == wire.Code_OK, tx.Header(m.From)
-	m.Failure, m.FailureText = cmp.Or(m.Failure, failure), cmp.Or(m.FailureText, truncateNote(text))
+	m.Failure, m.FailureText, m.Open = cmp.Or(m.Failure, failure), cmp.Or(m.FailureText, truncateNote(text)), nil
 	switch {
 	case first && sender != nil && sender.FirstEpoch == m.FromEpoch:
 		enqueueMessage(tx, m)

@@ -124,9 +124,9 @@ func applyDeliverMessages(tx *state.Tx, c *wire.DeliverMessages, res *wire.Resul
 	})
 }
 
-// isFinalFailure reports whether a receipt's code means that the message's receiver does not exist.
+// isFinalFailure reports whether a receipt's code means that the message's receiver does not exist, and is not opened.
 func isFinalFailure(code wire.Code) bool {
-	return code == wire.Code_UNKNOWN_SESSION || code == wire.Code_SESSION_CLOSED || code == wire.Code_SESSION_EXPIRED
+	return code == wire.Code_UNKNOWN_SESSION || code == wire.Code_SESSION_CLOSED || code == wire.Code_SESSION_EXPIRED || code == wire.Code_QUOTA_EXCEEDED
 }
 
 // acceptMessage adds a message from another cell to its inbox, if that is here and has room.
@@ -137,12 +137,18 @@ func acceptMessage(tx *state.Tx, m *wire.Message) *wire.Receipt {
 		if cell, elsewhere := tx.Cells().OtherCellOf(inbox); elsewhere {
 			return &wire.Receipt{Code: wire.Code_OTHER_CELL, Cell: cell}
 		}
-		return &wire.Receipt{Code: tx.MissingSessionCode(inbox)}
+		code := tx.MissingSessionCode(inbox)
+		if m.GetOpen() != nil {
+			code = openReceiver(tx, m)
+		}
+		if code != wire.Code_OK {
+			return &wire.Receipt{Code: code}
+		}
 	case m.GetFailure() != wire.Code_OK: // a return is never refused for lack of space (S9)
 		if s.FirstEpoch != m.GetFromEpoch() {
 			return &wire.Receipt{Code: wire.Code_UNKNOWN_SESSION}
 		}
-	case sent.IsBefore(s.Opened):
+	case sent.IsBefore(s.Opened) && !isMeantFor(s, m):
 		return &wire.Receipt{Code: wire.Code_UNKNOWN_SESSION}
 	case !tx.WaitingQueues(m.GetFrom(), inbox).HasRoom(state.MessageSize(m)):
 		return &wire.Receipt{Code: wire.Code_INBOX_FULL}
@@ -167,6 +173,9 @@ func applySettleMessages(tx *state.Tx, c *wire.SettleMessages, res *wire.Result)
 		switch m, code := tx.Cells().Outgoing(ref), c.GetReceipts()[i].GetCode(); {
 		case code == wire.Code_OK:
 			state.Outgoing.Delete(tx, m)
+		case code == wire.Code_QUOTA_EXCEEDED:
+			state.Outgoing.Delete(tx, m)
+			returnMessage(tx, firstValidWorker(tx), m, code, notOpenedText)
 		case isFinalFailure(code):
 			state.Outgoing.Delete(tx, m)
 			returnMessage(tx, firstValidWorker(tx), m, code, "the receiver does not exist, or its id was opened later")

@@ -252,7 +252,7 @@ func (g *generator) command() *wire.Command {
 		return stateCmd(worker, wire.WorkerState(rapid.IntRange(1, 2).Draw(g.t, "state")), rapid.Bool().Draw(g.t, "until"))
 	case "apps":
 		prefixes := rapid.SliceOfN(rapid.SampledFrom([]string{"a:", "a:1", "b:", "c:", ""}), 0, 3).Draw(g.t, "prefixes")
-		return commandOf(&wire.ReportApps{Owner: g.owner(worker), Prefixes: prefixes})
+		return commandOf(&wire.ReportApps{Owner: g.owner(worker), Prefixes: prefixes, ExpiryPrefixes: prefixes[:g.number("with an expiry hook", uint64(len(prefixes)))]})
 	case "marker":
 		return &wire.Command{Kind: &wire.Command_ReadMarker{ReadMarker: &wire.ReadMarker{Owner: g.owner(worker)}}}
 	case "drain", "rebalance", "update job", "end job":
@@ -269,7 +269,7 @@ func (g *generator) command() *wire.Command {
 	case "attach":
 		return &wire.Command{Kind: &wire.Command_Attach{Attach: &wire.Attach{
 			Session: id, Epoch: epoch, Owner: o, Number: max(1, r.AttachHigh) + g.number("number", 2) - min(1, r.AttachHigh),
-			Client: client, Fresh: rapid.Bool().Draw(g.t, "fresh"), Returns: rapid.Bool().Draw(g.t, "returns"), Guest: g.number("guest", 2) == 1,
+			Client: client, Fresh: rapid.Bool().Draw(g.t, "fresh"), Returns: rapid.Bool().Draw(g.t, "returns"), Guest: g.number("guest", 2) == 1, Tab: g.pick("tab", "~1", "~1", "~1", "~2"),
 			Identity: g.pick("identity", "", r.Identity, r.Identity, "bob"), IssuedUs: int64(g.number("issued", 3)), SecretVersion: g.secretVersion(r),
 		}}}
 	case "detach":
@@ -481,7 +481,7 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 		w.Changes = append(w.Changes, c)
 	}
 	for range g.number("pushes", 3) / 2 {
-		w.Pushes = append(w.Pushes, []byte("push"))
+		w.Pushes, w.Recipients = append(w.Pushes, []byte("push")), append(w.Recipients, g.pick("recipient", "", "bob", "~1"))
 	}
 	w.Timers, w.Sends, w.Follows, w.Seen, w.Close = g.alarms(), g.sends(), g.rarely("follows"), g.seen(r), g.number("closes", 30) == 30
 	if !w.Follows && w.Seen == r.Change { // otherwise the changes might describe another state
@@ -542,7 +542,11 @@ func (g *generator) alarms() (list []*wire.TimerChange) {
 // sends draws a handler's messages.
 func (g *generator) sends() (list []*wire.Message) {
 	for range g.number("messages", 2) {
-		list = append(list, &wire.Message{To: g.pick("receiver", "a", "b", "c"), Method: "m", Payload: []byte(g.pick("payload", "", "x"))})
+		m := &wire.Message{To: g.pick("receiver", "a", "b", "c"), Method: "m", Payload: []byte(g.pick("payload", "", "x"))}
+		if g.number("opens", 2) == 2 {
+			m.Open = &wire.MessageOpen{TtlUs: 5 * second, Shared: g.rarely("shared"), Identity: g.pick("identity", "", "bob")}
+		}
+		list = append(list, m)
 	}
 	return list
 }

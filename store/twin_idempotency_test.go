@@ -55,6 +55,6 @@ func (w *twin) remember(r *wire.SessionRow, c *wire.Write) {
 		r.ExpiresUs = max(r.ExpiresUs, w.cluster.TimeUs+r.TtlUs)
 	}
 	for i, payload := range c.Pushes {
-		w.pushes = append(w.pushes, twinPush{r.FirstEpoch, w.entryTime() + 300*second, &wire.Push{Seq: r.PushNext - uint64(len(c.Pushes)-i), Payload: payload}})
+		w.pushes = append(w.pushes, twinPush{r.FirstEpoch, w.entryTime() + 300*second, &wire.Push{Seq: r.PushNext - uint64(len(c.Pushes)-i), Payload: payload, Recipient: c.RecipientOf(i)}})
 	}
 }

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"encoding/binary"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -20,11 +21,16 @@ func (w *twin) inbox(session string) (list []*wire.Message) {
 // exchange sends a Write's messages, and removes the message that it delivers.
 func (w *twin) exchange(r *wire.SessionRow, c *wire.Write) {
 	for _, m := range c.Sends {
-		m.Id, m.From, m.FromEpoch = w.epoch(), r.Id, r.FirstEpoch
-		m.Cause = xxhash.Sum64(w.cluster.ClusterId) + m.Id
-		if w.sessions[m.To] == nil {
+		m.From, m.FromEpoch = r.Id, r.FirstEpoch
+		if w.sessions[m.To] == nil && m.Open != nil {
+			if m.Failure = w.openFor(r, m); m.Failure != wire.Code_OK {
+				m.FailureText = notOpenedText
+			}
+		} else if w.sessions[m.To] == nil {
 			m.Failure, m.FailureText = w.gone(m.To), "the receiver does not exist"
 		}
+		m.Id, m.Open = w.epoch(), nil
+		m.Cause = xxhash.Sum64(w.cluster.ClusterId) + m.Id
 		w.messages = append(w.messages, m)
 	}
 	if d := c.GetDelivery(); d != nil {
@@ -33,6 +39,24 @@ func (w *twin) exchange(r *wire.SessionRow, c *wire.Write) {
 			w.retire(r, wire.Code_SESSION_EXPIRED, "session expired")
 		}
 	}
+}
+
+// openFor opens the receiver of a message.
+func (w *twin) openFor(sender *wire.SessionRow, m *wire.Message) wire.Code {
+	o, log := m.Open, xxhash.Sum64(w.cluster.ClusterId)
+	size := 2048 + len(m.To) + len(o.Identity)
+	switch w.account(); {
+	case w.lacksRoom(uint64(size + len(m.Payload) + 1024)):
+		return wire.Code_BUDGET_EXCEEDED
+	case w.overQuota(o.Identity, nil, o.Token, 1, size, o.Shared):
+		return wire.Code_QUOTA_EXCEEDED
+	}
+	epoch := w.epoch()
+	w.sessions[m.To] = &wire.SessionRow{
+		Id: m.To, SecretHash: make([]byte, 32), TtlUs: o.TtlUs, Shared: o.Shared, Identity: o.Identity, Token: o.Token, OpenNonce: binary.BigEndian.AppendUint64(senderDigest(m), log),
+		ExpiresUs: w.cluster.TimeUs + o.TtlUs, PushNext: 1, Change: w.cluster.Position, Owner: &wire.Owner{}, Epoch: epoch, FirstEpoch: epoch, Recovery: uint32(log), StateVersion: sender.StateVersion,
+	}
+	return wire.Code_OK
 }
 
 func (w *twin) isExpiring(r *wire.SessionRow) bool {

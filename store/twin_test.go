@@ -97,13 +97,13 @@ func (w *twin) account() {
 		}
 		r.Bytes = uint64(2048+len(r.Id)+len(r.Identity)+len(r.Address)) + r.StateBytes
 		for _, c := range r.Clients {
-			r.Bytes += uint64(len(c.Client) + len(c.Identity) + 64)
+			r.Bytes += uint64(len(c.Client) + len(c.Identity) + len(c.Tab) + 64)
 			for _, p := range c.Replies {
 				r.Bytes += uint64(len(p.Reply.Message) + len(p.Reply.Payload) + 64)
 			}
 		}
 		for _, p := range r.Outbox {
-			r.Bytes += uint64((len(p.Payload) + 64) * asInt(w.held[r.FirstEpoch]))
+			r.Bytes += uint64((len(p.Payload) + len(p.Recipient) + 64) * asInt(w.held[r.FirstEpoch]))
 		}
 		for _, m := range r.Members {
 			r.Bytes += uint64(len(m.Id) + len(m.Identity) + 64)
@@ -373,7 +373,7 @@ func (w *twin) register(c *wire.RegisterWorker) *wire.Result {
 	w.workers[c.Id] = &wire.WorkerRow{
 		Id: c.Id, Name: c.Name, Incarnation: w.epoch(), Nonce: c.Nonce, Endpoint: c.Endpoint, Zone: c.Zone,
 		Capacity: c.Capacity, Version: c.Version, State: state, Reason: reason, Job: drain, Place: c.Place, StateVersion: c.StateVersion,
-		FormerApps: slices.Concat(old.GetApps(), old.GetFormerApps()),
+		FormerApps: slices.Concat(old.GetApps(), old.GetFormerApps()), ExpiryApps: old.GetExpiryApps(),
 	}
 	return &wire.Result{Epoch: w.cluster.Epochs}
 }
@@ -583,7 +583,7 @@ func (w *twin) attach(r *wire.SessionRow, c *wire.Attach) *wire.Result {
 			}
 		}
 	}
-	if own := (*twinRow)(r).window(c.Client); own != nil && own.Identity != c.Identity || !r.Shared && r.Identity != "" && c.Identity != r.Identity {
+	if own := (*twinRow)(r).window(c.Client); own != nil && (own.Identity != c.Identity || own.Tab != c.Tab) || !r.Shared && r.Identity != "" && c.Identity != r.Identity {
 		return code(wire.Code_NOT_AUTHORISED)
 	}
 	if (*twinRow)(r).window(c.Client) == nil && !c.Fresh {
@@ -591,6 +591,7 @@ func (w *twin) attach(r *wire.SessionRow, c *wire.Attach) *wire.Result {
 	}
 	w.join(r, c.Client, c.Number, c.Guest)
 	(*twinRow)(r).window(c.Client).Identity = c.Identity
+	(*twinRow)(r).window(c.Client).Tab = c.Tab
 	return &wire.Result{Epoch: r.Epoch, Row: w.changed(r)}
 }
 
@@ -785,8 +786,8 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	} else if len(r.Attachments) > 0 {
 		dropReceived(r)
 	}
-	for _, p := range c.Pushes {
-		r.Outbox = append(r.Outbox, &wire.Push{Seq: r.PushNext, Payload: p})
+	for i, p := range c.Pushes {
+		r.Outbox = append(r.Outbox, &wire.Push{Seq: r.PushNext, Payload: p, Recipient: c.RecipientOf(i)})
 		r.PushNext++
 	}
 	if (r.Shared || !replies || node != nil || (*twinRow)(r).window(client).Guest) && len(c.Pushes) > 0 {
@@ -1059,13 +1060,23 @@ func (w *twin) reportApps(c *wire.ReportApps) *wire.Result {
 	if !w.valid(c.Owner) {
 		return code(wire.Code_STALE_INCARNATION)
 	}
-	apps := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(c.Prefixes))), func(p string) bool {
-		return slices.ContainsFunc(c.Prefixes, func(other string) bool { return other != p && strings.HasPrefix(p, other) })
-	})
-	row := w.workers[c.Owner.Worker]
-	if slices.Equal(apps, row.Apps) {
+	covered := func(p string, by []string) bool {
+		return slices.ContainsFunc(by, func(other string) bool { return strings.HasPrefix(p, other) })
+	}
+	reduce := func(all []string) (list []string) {
+		for _, p := range slices.Sorted(slices.Values(all)) {
+			if !covered(p, list) {
+				list = append(list, p)
+			}
+		}
+		return list
+	}
+	row, apps := w.workers[c.Owner.Worker], reduce(c.Prefixes)
+	expiry := reduce(append(slices.DeleteFunc(slices.Clone(row.ExpiryApps), func(p string) bool { return covered(p, apps) }), c.ExpiryPrefixes...))
+	if slices.Equal(apps, row.Apps) && slices.Equal(expiry, row.ExpiryApps) {
 		return &wire.Result{Duplicate: true}
 	}
+	row.ExpiryApps = expiry
 	row.Apps, row.FormerApps = apps, slices.DeleteFunc(slices.Concat(row.Apps, row.FormerApps), func(p string) bool { return slices.Contains(apps, p) })
 	return code(wire.Code_OK)
 }

@@ -62,7 +62,7 @@ func applyRegisterWorker(tx *state.Tx, c *wire.RegisterWorker, res *wire.Result)
 	w := &wire.WorkerRow{
 		Id: c.GetId(), Name: c.GetName(), Nonce: c.GetNonce(), Endpoint: cmp.Or(c.GetEndpoint(), &wire.Endpoint{}), Zone: c.GetZone(), Capacity: c.GetCapacity(),
 		State: wire.WorkerState_WORKER_STATE_ACTIVE, Version: c.GetVersion(), StateVersion: c.GetStateVersion(), Place: c.GetPlace(),
-		FormerApps: formerApps(old, nil),
+		FormerApps: formerApps(old, nil), ExpiryApps: old.GetExpiryApps(),
 	}
 	if old != nil && old.State != wire.WorkerState_WORKER_STATE_ACTIVE && !old.UntilRegister {
 		w.State, w.Reason, w.Job = wire.WorkerState_WORKER_STATE_DRAINING, old.Reason, old.Job
@@ -153,17 +153,33 @@ func applyReportDisk(tx *state.Tx, c *wire.ReportDisk, res *wire.Result) {
 }
 
 func applyReportApps(tx *state.Tx, c *wire.ReportApps, res *wire.Result) {
-	isInvalid := func(prefix string) bool { return prefix == "" || len(prefix) > wire.SessionIDBytesMax }
-	switch old, apps := tx.Worker(c.GetOwner().GetWorker()), wire.ReducePrefixes(slices.Clone(c.GetPrefixes())); {
-	case len(c.GetPrefixes()) > wire.AppPrefixesMax || slices.ContainsFunc(c.GetPrefixes(), isInvalid):
+	areInvalid := func(prefixes []string) bool {
+		return len(prefixes) > wire.AppPrefixesMax || slices.ContainsFunc(prefixes, func(p string) bool { return p == "" || len(p) > wire.SessionIDBytesMax })
+	}
+	switch old := tx.Worker(c.GetOwner().GetWorker()); {
+	case areInvalid(c.GetPrefixes()) || areInvalid(c.GetExpiryPrefixes()):
 		res.Code = wire.Code_BAD_REQUEST
 	case !tx.IsValidOwner(c.GetOwner()):
 		res.Code = wire.Code_STALE_INCARNATION
-	case slices.Equal(apps, old.Apps):
+	case ReportsNothingNew(c, old):
 		res.Duplicate = true
 	default:
-		updateWorker(tx, old, func(w *wire.WorkerRow) { w.Apps, w.FormerApps = apps, formerApps(old, apps) })
+		apps, expiry := appsAfter(c, old)
+		updateWorker(tx, old, func(w *wire.WorkerRow) { w.Apps, w.FormerApps, w.ExpiryApps = apps, formerApps(old, apps), expiry })
 	}
+}
+
+// ReportsNothingNew reports whether a worker's row would stay as it is.
+func ReportsNothingNew(c *wire.ReportApps, w *wire.WorkerRow) bool {
+	apps, expiry := appsAfter(c, w)
+	return slices.Equal(apps, w.GetApps()) && slices.Equal(expiry, w.GetExpiryApps())
+}
+
+// appsAfter returns the Apps and ExpiryApps of a worker after a report. An app that is away keeps its expiry hook.
+func appsAfter(c *wire.ReportApps, w *wire.WorkerRow) (apps, expiry []string) {
+	now := &wire.WorkerRow{Apps: wire.ReducePrefixes(slices.Clone(c.GetPrefixes()))}
+	expiry = slices.Concat(c.GetExpiryPrefixes(), slices.DeleteFunc(slices.Clone(w.GetExpiryApps()), now.HasApp))
+	return now.Apps, wire.ReducePrefixes(expiry[:min(len(expiry), wire.AppPrefixesMax)])
 }
 
 // formerApps returns the FormerApps of a worker, which may be nil, after its apps have changed to the sorted list now.

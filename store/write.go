@@ -161,8 +161,8 @@ func (p *writePlan) planOutbox(tx *state.Tx, s *state.Session, c *wire.Write, fl
 		return wire.Code_OK
 	}
 	var added state.Size
-	for _, payload := range c.GetPushes() {
-		added = added.Plus(state.PushSize(payload))
+	for i, payload := range c.GetPushes() {
+		added = added.Plus(state.PushSize(payload, c.RecipientOf(i)))
 	}
 	isFull := func(outbox state.Size) bool {
 		return added.Count > 0 && outbox.Plus(added).Exceeds(wire.OutboxMax, wire.OutboxBytesMax)
@@ -232,8 +232,8 @@ func (p *writePlan) apply(tx *state.Tx, s *state.Session, c *wire.Write, res *wi
 		s.ResetTTL(tx.TimeUS())
 	}
 	tx.TrimOutbox(s, p.outbox)
-	for _, payload := range c.GetPushes() {
-		tx.Push(s, payload)
+	for i, payload := range c.GetPushes() {
+		tx.Push(s, payload, c.RecipientOf(i))
 	}
 	reportChange(tx, s, res)
 }
@@ -258,19 +258,30 @@ func checkWrite(c *wire.Write) wire.Code {
 			return wire.Code_VALUE_TOO_LARGE
 		}
 	}
-	if len(c.GetPushes()) > wire.OutboxMax {
-		return wire.Code_OUTBOX_FULL
-	}
-	for _, p := range c.GetPushes() {
-		if len(p) > wire.ValueBytesMax {
-			return wire.Code_VALUE_TOO_LARGE
-		}
-	}
-	code := cmp.Or(checkTimers(c.GetTimers()), checkSends(c.GetSends()))
+	code := cmp.Or(checkPushes(c), checkTimers(c.GetTimers()), checkSends(c.GetSends()))
 	if code == wire.Code_OK && len(c.GetReply().GetPayload())+len(c.GetReply().GetMessage()) > wire.ReplyBytesMax {
 		return wire.Code_REPLY_TOO_LARGE
 	}
 	return code
+}
+
+// checkPushes is the part of checkWrite for pushes. A push that has lost its recipient must not reach all clients (P7).
+func checkPushes(c *wire.Write) wire.Code {
+	switch pushes, recipients := len(c.GetPushes()), len(c.GetRecipients()); {
+	case pushes > wire.OutboxMax:
+		return wire.Code_OUTBOX_FULL
+	case recipients != 0 && recipients != pushes:
+		return wire.Code_BAD_REQUEST
+	}
+	for i, p := range c.GetPushes() {
+		switch {
+		case len(p) > wire.ValueBytesMax:
+			return wire.Code_VALUE_TOO_LARGE
+		case len(c.RecipientOf(i)) > wire.MemberIDBytesMax:
+			return wire.Code_BAD_REQUEST
+		}
+	}
+	return wire.Code_OK
 }
 
 // checkMembers returns OK if the changes are well formed, and the members that they add fit the session.
@@ -278,7 +289,7 @@ func checkMembers(tx *state.Tx, s *state.Session, changes []*wire.MemberChange) 
 	count := s.Members()
 	for _, c := range changes {
 		m := c.GetMember()
-		if m.GetId() == "" || max(len(m.GetId()), len(m.GetIdentity())) > wire.IdentityBytesMax {
+		if m.GetId() == "" || len(m.GetId()) > wire.MemberIDBytesMax || len(m.GetIdentity()) > wire.IdentityBytesMax {
 			return wire.Code_BAD_REQUEST
 		}
 		if !c.GetDelete() && !tx.HasMember(s, m.GetId()) {

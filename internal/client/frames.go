@@ -132,7 +132,7 @@ func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFr
 	case *wire.ServerFrame_Push:
 		if r == m.serving && k.Push.GetEpoch() >= m.epoch && k.Push.GetSeq() > m.pushes.received {
 			m.lastActivity = now
-			m.pushes.receive(k.Push)
+			m.pushes.receive(now, k.Push)
 		}
 	case *wire.ServerFrame_Signals:
 		m.handleSignals(r, k.Signals)

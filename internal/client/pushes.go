@@ -23,21 +23,30 @@ type pushTracker struct {
 
 	first     uint64        // from the first Attached: the first push that this client must get
 	received  uint64        // highest push received
+	lastOwn   uint64        // highest of them that is not hidden
+	missed    uint64        // pushes that are lost since lastOwn
 	gapTo     uint64        // the last push reported to the application as missed
 	delivered uint64        // highest push delivered to the application
 	acked     uint64        // highest push acknowledged to the owner
 	ackAt     time.Duration // when to send the next acknowledgement; 0: none is needed
 }
 
-// receive passes a new push to the application, after any gap before it.
-func (t *pushTracker) receive(p *wire.PushFrame) {
+// receive passes a new push to the application, after any gap before it. Pushes that are private to others only advance
+// the position.
+func (t *pushTracker) receive(now time.Duration, p *wire.PushFrame) {
 	seq, from := p.GetSeq(), t.expected()
-	if from == 0 || from > seq {
-		from = seq
+	first := seq + 1 - min(max(p.GetHidden(), 1), seq)
+	if from == 0 || from > first {
+		from = first
 	}
-	t.reportGap(from, seq, p.GetEpoch())
-	t.received = seq
-	t.out.add(action{kind: actPush, push: Push{Seq: seq, Epoch: p.GetEpoch(), Payload: p.GetPayload(), Missed: seq - from}})
+	t.reportGap(from, first, p.GetEpoch())
+	t.received, t.missed = seq, t.missed+first-from
+	if p.GetHidden() == 0 {
+		t.out.add(action{kind: actPush, push: Push{Seq: seq, Epoch: p.GetEpoch(), Payload: p.GetPayload(), Missed: t.missed}})
+		t.lastOwn, t.missed = seq, 0
+	} else if t.delivered >= t.lastOwn {
+		t.markDelivered(now, seq)
+	}
 }
 
 // expected returns the seq of the next push that this client must receive,
@@ -79,7 +88,9 @@ func (t *pushTracker) reportGap(from, next, epoch uint64) {
 // markDelivered records that the application has received the push seq, and
 // schedules the acknowledgement.
 func (t *pushTracker) markDelivered(now time.Duration, seq uint64) {
-	t.delivered = max(t.delivered, seq)
+	if t.delivered = max(t.delivered, seq); t.delivered >= t.lastOwn {
+		t.delivered = max(t.delivered, t.received) // only hidden pushes follow
+	}
 	if t.delivered <= t.acked {
 		return
 	}

@@ -134,10 +134,12 @@ func ackOp(build func(*session) []*wire.Command) op {
 // sends the pushes that flow control held back. s.mu is held.
 func (s *session) handlePushAck(q *queue, seq uint64) {
 	q.received = max(q.received, seq)
+	q.att.hidden.acknowledge(seq)
 	if q.att.listens { // duplicates from the history would fill the window, and never be acknowledged
 		q.att.sent, q.att.awaitsAck = max(q.att.sent, min(seq, s.act.outbox.next-1)), false
 	}
-	if q.att.pushAcked = max(q.att.pushAcked, seq); q.att.sent+1 < s.act.outbox.next && !s.stale && s.freeze == nil {
+	hasUnsent := q.att.sent+1 < s.act.outbox.next || q.att.hidden.unsent.count > 0
+	if q.att.pushAcked = max(q.att.pushAcked, seq); hasUnsent && !s.stale && s.freeze == nil {
 		s.sendPushes(q.att)
 	}
 }

@@ -75,6 +75,7 @@ type window struct {
 	replies map[uint64]*wire.Reply
 	// identity is the client's identity, from the application's authorization.
 	identity string
+	tab      string // see wire.TabID
 }
 
 // newActivation returns the activation of a row that was committed at position. A partial row must have been completed.
@@ -105,7 +106,7 @@ func (a *activation) adoptHeader(row *wire.SessionRow, position uint64) {
 	former := a.windows
 	a.windows = make(map[string]*window, len(row.GetClients()))
 	for _, c := range row.GetClients() {
-		win := &window{last: c.GetLast(), ack: c.GetAck(), pushAck: c.GetPushAck(), identity: c.GetIdentity()}
+		win := &window{last: c.GetLast(), ack: c.GetAck(), pushAck: c.GetPushAck(), identity: c.GetIdentity(), tab: c.GetTab()}
 		if old := former[string(c.GetClient())]; old != nil && old.last == win.last { // otherwise the log has evicted old
 			win.replies = old.replies
 		} else {
@@ -165,7 +166,7 @@ func (a *activation) applyWrite(w *wire.Write, res *wire.Result) {
 		a.cacheReply(from.GetInstance(), from.GetSeq(), from.GetAck(), w.GetReply())
 		a.acknowledge(from.GetInstance(), from.GetAck(), from.GetPushAck())
 	}
-	a.outbox.add(w.GetPushes())
+	a.outbox.add(w)
 }
 
 // clientIdentity returns a client's identity, from the application's authorization.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/live"
 	"github.com/baton-cluster/baton/internal/worker/locate"
 	"github.com/baton-cluster/baton/store"
@@ -260,7 +261,7 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 			att.setNumber(loc.GetEpoch(), s.w.numbers.Add(1))
 			return []*wire.Command{{Kind: &wire.Command_Attach{Attach: &wire.Attach{
 				Session: s.id, Epoch: loc.GetEpoch(), Owner: loc.GetOwner(), Number: att.number,
-				Client: att.client, Fresh: f.GetFresh(), Returns: !f.GetFresh(), Guest: att.guest,
+				Client: att.client, Fresh: f.GetFresh(), Returns: !f.GetFresh(), Guest: att.guest, Tab: att.tab,
 				Identity: att.grant.GetIdentity(), IssuedUs: att.grant.GetIssuedUs(), SecretVersion: att.grant.GetSecretVersion(),
 			}}}}
 		},
@@ -352,6 +353,7 @@ func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 	}
 	successor, spreadUS := s.recordSuccessorHint(att)
 	att.permission = PermissionOf(att.grant, s.act.opener)
+	pastPushes{s}.hideBeforeOutbox(att)
 	var pass []byte
 	if sign := s.w.cfg.SignPass; sign != nil {
 		pass = sign(s.id, att.client, att.grant)
@@ -382,6 +384,9 @@ func (w *Worker) detachClient(att *attachment, id string) {
 	for _, r := range att.queries {
 		r.caller.abandon(errGaveUp)
 	}
+	if q := s.queues[att.name]; q != nil && q.att == att && !att.listens && !q.leaving && s.act != nil {
+		s.act.awaitReturn(handler.MemberOfTab(att.authenticatedTab()), w.cfg.Clock.Now()+ReconnectGrace)
+	}
 	s.enqueueOp(detachOp(att, false))
 }
 
@@ -389,6 +394,9 @@ func (w *Worker) detachClient(att *attachment, id string) {
 func (s *session) expelClient(att *attachment, why *wire.Error) {
 	if !why.Code.Retryable() {
 		s.w.streams.EndClientStreams(s.id, att.name, why)
+		if q := s.queues[att.name]; q != nil && q.att == att {
+			q.leaving = true
+		}
 	}
 	s.disconnectClient(att, why)
 	s.enqueueOp(detachOp(att, false))

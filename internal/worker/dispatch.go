@@ -31,7 +31,7 @@ func (w *Worker) mayCrashNode(r *request) bool {
 	case handler.FromAlarm, handler.FromAlarmFailure, handler.FromTaskResult:
 		return !r.event.timer.BelongsToApp()
 	}
-	return true
+	return !w.runsInApp(r)
 }
 
 // runsInApp reports whether a request's handler, if it has one, runs in an app.
@@ -42,7 +42,7 @@ func (w *Worker) runsInApp(r *request) bool {
 	case handler.FromAlarm, handler.FromAlarmFailure, handler.FromTaskResult:
 		return r.event.timer.BelongsToApp()
 	}
-	return false
+	return r.event != nil && r.event.inApp
 }
 
 // dispatch runs a call. The worker's own methods do not reach the application.
@@ -68,6 +68,7 @@ func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte,
 	call := handler.Call{Origin: r.origin, Method: r.method, Payload: payload}
 	if e := r.event; e != nil {
 		call.Timer, call.Peer, call.Member, call.Err, call.StateVersion = e.timer, e.peer, e.member, e.err, e.stateVersion
+		call.InApp = e.inApp
 		if e.timer.IsTask() && r.origin == handler.FromAlarmFailure {
 			call.Task = &handler.EndedTask{
 				TaskID: handler.TaskID{Name: e.timer.GetName(), Key: e.timer.GetKey()}, Result: bytes.Clone(e.result.GetPayload()), Err: handler.ReplyError(e.result),

@@ -25,7 +25,7 @@ type externalCall struct {
 func (r *request) setExternalCaller(session string, c *wire.NodeCall) {
 	r.external, r.internal = &externalCall{caller: c.GetCaller()}, false
 	if !c.GetCaller().GetBackend() {
-		r.origin = handler.FromClient
+		r.origin, r.tab = handler.FromClient, wire.Tab{ID: c.GetCaller().GetTab(), Identity: c.GetCaller().GetGrant().GetIdentity()}
 	}
 	if c.GetKey() != "" {
 		// Any call with a key may be a retry of a call through another node.

@@ -27,7 +27,7 @@ func (run *handlerRun) ConfirmMethod(name string) { run.req.caller.appHandler.St
 
 // handlerRequest returns the request as its handler sees it.
 func (run *handlerRun) handlerRequest() handler.Request {
-	return handler.Request{Fence: run.fence, Internal: run.req.internal, Caller: run}
+	return handler.Request{Fence: run.fence, Internal: run.req.internal, Tab: run.req.tab, Caller: run}
 }
 
 // invokeHandler runs a request's handler on top of the changes of the batch's earlier handlers. It returns the

@@ -116,7 +116,7 @@ func (w *Worker) runKeptFailure(tx *handler.Tx, a *wire.Timer, hook bool) error 
 	r, client, exists := &request{}, "", true
 	switch {
 	case kept.GetTo() != "":
-		r = w.newMessageRequest(&wire.Message{
+		r = w.newMessageRequest(tx.Session(), &wire.Message{
 			To: kept.GetTo(), Method: kept.GetMethod(), Payload: a.GetPayload(), Failure: kept.GetError().GetCode(), FailureText: kept.GetError().GetMessage(),
 		}, false)
 		client, exists = r.messageClient(), r.outcome == nil

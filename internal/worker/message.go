@@ -42,7 +42,7 @@ func (src messageSource) offer(b *batch) {
 		s.keepActive()
 	}
 	for _, m := range messages {
-		r := s.w.newMessageRequest(m, m.GetExpiresUs() == sum.ExpiresUS && len(s.act.numbers) == 0)
+		r := s.w.newMessageRequest(s.id, m, m.GetExpiresUs() == sum.ExpiresUS && len(s.act.numbers) == 0)
 		r.again, r.old = m.GetId() < s.act.epoch, s.act.guard.precedesEpoch(m.GetId()) // ids and epochs come from one counter
 		// A hook cannot return its message, so it waits for room.
 		if r.work, r.lane, r.policy = (delivery{m}), src, &messagePolicy; r.origin != handler.FromMessage && r.outcome == nil {
@@ -54,17 +54,17 @@ func (src messageSource) offer(b *batch) {
 
 // newMessageRequest returns the request that runs a message's handler or hook. expiring reports
 // whether the announcement of an expiry still holds.
-func (w *Worker) newMessageRequest(m *wire.Message, expiring bool) *request {
+func (w *Worker) newMessageRequest(session string, m *wire.Message, expiring bool) *request {
 	r := &request{origin: handler.FromMessage, internal: true, seq: m.GetId(), cause: m.GetCause(), method: m.GetMethod(), payload: m.GetPayload(), event: &event{peer: m.GetFrom()}, traceparent: m.GetTraceparent()}
 	switch {
 	case m.GetExpiresUs() != 0:
 		r.origin, r.method = handler.FromExpiry, "OnExpiry"
-		if !expiring || !w.app.Hooks().Expiry {
+		if r.event.inApp = w.app.AppHooks(session).Takes(r.origin); !expiring || !r.event.inApp && !w.app.Hooks().Expiry {
 			r.outcome = &wire.Reply{}
 		}
 	case m.GetFailure() != wire.Code_OK:
 		r.origin, r.event = handler.FromUndeliverable, &event{peer: m.GetTo(), err: &wire.Error{Code: m.GetFailure(), Message: m.GetFailureText()}}
-		if !w.app.Hooks().Undeliverable {
+		if r.event.inApp = w.app.AppHooks(session).Takes(r.origin); !r.event.inApp && !w.app.Hooks().Undeliverable {
 			r.outcome = handler.ErrorReply(handler.ErrNoFailureHook)
 		}
 	}
@@ -126,7 +126,7 @@ func (w *Worker) recordDelivery(session string, m *wire.Message, reply *wire.Rep
 		w.counters.add(HookFailed)
 		w.cfg.Logger.Error("the expiry hook failed", "session", session, "code", reply.GetCode().Label(), "err", reply.GetMessage())
 	case m.GetFailure() != wire.Code_OK && isMissingHook(reply):
-		w.cfg.Logger.Error("a message has returned, and no hook is registered with Mux.OnUndeliverable", "session", session, "to", m.GetTo(), "method", m.GetMethod())
+		w.cfg.Logger.Error("a message has returned, and the application has neither Mux.OnUndeliverable nor onFailure", "session", session, "to", m.GetTo(), "method", m.GetMethod())
 	case m.GetFailure() != wire.Code_OK && failed:
 		w.counters.add(HookFailed)
 		w.cfg.Logger.Error("the hook for undeliverable messages failed", "session", session, "code", reply.GetCode().Label(), "err", reply.GetMessage())

@@ -23,9 +23,9 @@ func (o *outbox) inMemoryAfter(seq uint64) []*wire.Push {
 }
 
 // add appends the pushes of a Write. Call resize afterwards.
-func (o *outbox) add(payloads [][]byte) {
-	for _, p := range payloads {
-		o.last = append(o.last, &wire.Push{Seq: o.next, Payload: p})
+func (o *outbox) add(w *wire.Write) {
+	for i, p := range w.GetPushes() {
+		o.last = append(o.last, &wire.Push{Seq: o.next, Payload: p, Recipient: w.RecipientOf(i)})
 		o.next++
 	}
 }

@@ -2,7 +2,6 @@ package worker
 
 import (
 	"cmp"
-	"encoding/hex"
 	"slices"
 	"time"
 
@@ -15,25 +14,29 @@ import (
 // attached clients, and commits each hook together with the member's change. So joins and leaves alternate for each
 // member, whatever crashes. An earlier commit marks the hook as pending, so that all runs of the hook have one cause.
 // A session with members is activated by every new owner, and does not expire before their leave hooks have run.
+//
+// An app's hooks are known only while it is connected. While it is away the record stays as it is, and when it returns, or a
+// deploy adds or drops the hooks, the owner compares again.
 
-// ReturnGrace is how long a member has to attach to a session's new owner before it counts as
-// having left.
-const ReturnGrace = 15 * time.Second
+const (
+	// ReturnGrace is how long a member has to attach to a session's new owner before it counts as having left.
+	ReturnGrace = 15 * time.Second
+	// ReconnectGrace is the same for a member that has lost its connection. A page does when it changes its node.
+	ReconnectGrace = 3 * time.Second
+	// appAwayPoll is how often a session with members checks whether its app is still expected to return.
+	appAwayPoll = 10 * time.Second
+)
 
 func compareMembers(a, b handler.Member) int { return cmp.Compare(a.ID, b.ID) }
 
 // presence is an activation's progress in running join and leave hooks.
 type presence struct {
-	changed  bool             // the record may differ from the attached clients
-	attached []handler.Member // caches activation.cachedMembers
-	// missing holds the recorded members that have not attached in this epoch. It is nil before the
-	// first comparison.
-	missing *missingMembers
-}
-
-type missingMembers struct {
-	members []handler.Member
-	until   time.Duration // by the worker's clock
+	changed     bool             // the record may differ from the attached clients
+	attached    []handler.Member // caches activation.cachedMembers
+	appsVersion uint64           // as in handler.Hooks, at the last comparison
+	// missing holds the recorded members that may still return, each with the end of its grace by the worker's clock. It is
+	// nil before the first comparison.
+	missing map[handler.Member]time.Duration
 }
 
 // invalidate notes that a client has attached or detached.
@@ -50,14 +53,20 @@ func (a *activation) cachedMembers() []handler.Member {
 func (a *activation) listAttachedMembers() []handler.Member {
 	members := make([]handler.Member, 0, len(a.numbers))
 	for client := range a.numbers {
-		m := handler.Member{Identity: a.clientIdentity(client)}
-		if m.ID = m.Identity; m.ID == "" {
-			m.ID = hex.EncodeToString([]byte(client))
+		if win := a.windows[client]; win != nil {
+			members = append(members, handler.MemberOfTab(wire.Tab{ID: win.tab, Identity: win.identity}))
 		}
-		members = append(members, m)
 	}
 	slices.SortFunc(members, compareMembers)
 	return slices.Compact(members)
+}
+
+// awaitReturn keeps a recorded member from leaving until a time. The number of such members is bounded, so that they leave room
+// for others in the record. The session's mutex is held.
+func (a *activation) awaitReturn(m handler.Member, until time.Duration) {
+	if _, isRecorded := a.findMember(m.ID); isRecorded && a.presence.missing != nil && len(a.presence.missing) < 2*wire.ClientWindowsMax {
+		a.presence.missing[m] = until
+	}
 }
 
 // presenceSource offers the next pending join or leave hook, or the Write that marks hooks as pending.
@@ -68,22 +77,32 @@ type presenceLane struct{ mayWait bool }
 
 func (presenceSource) hasWork(s *session) bool {
 	p := &s.act.presence
-	return p.changed || p.missing != nil && len(p.missing.members) > 0
+	return p.changed || len(p.missing) > 0
 }
 
 func (src presenceSource) offer(b *batch) {
 	s, p := b.s, &b.act.presence
+	if version := s.w.app.Hooks().AppsVersion; version != p.appsVersion {
+		p.changed, p.appsVersion = true, version
+	}
 	if !src.hasWork(s) {
 		return
 	}
 	var attached []handler.Member
-	if s.w.app.Hooks().TracksMembers() { // otherwise an earlier build may have left members, which leave
+	apps := s.w.app.AppHooks(s.id)
+	if apps.Away || s.w.app.TracksMembers(s.id) { // otherwise an earlier build may have left members, which leave
 		attached = b.act.cachedMembers()
 	} else if len(b.act.members) == 0 {
 		p.changed, p.missing = false, nil
 		return
 	}
 	if s.updateMissingMembers(attached); !p.changed {
+		return
+	}
+	if apps.Away { // the app's return changes the version, but the end of its token does not
+		if p.changed = len(b.act.members) > 0; p.changed {
+			s.wakeAfter(appAwayPoll)
+		}
 		return
 	}
 	paused := false
@@ -95,7 +114,7 @@ func (src presenceSource) offer(b *batch) {
 			// Nothing waits while its member is attached, because the member's calls must follow the join.
 			l := presenceLane{mayWait: !joining && !slices.Contains(attached, handler.MemberOf(m))}
 			if s.isReady(l) {
-				b.add(s.newHookRequest(m, l))
+				b.add(s.newHookRequest(m, l, apps))
 				return
 			}
 			paused = true
@@ -114,18 +133,21 @@ func (src presenceSource) offer(b *batch) {
 func (s *session) updateMissingMembers(attached []handler.Member) {
 	p, now := &s.act.presence, s.w.cfg.Clock.Now()
 	if p.missing == nil {
-		p.missing = &missingMembers{until: now + ReturnGrace}
+		p.missing = map[handler.Member]time.Duration{}
 		for _, m := range s.act.members {
-			p.missing.members = append(p.missing.members, handler.MemberOf(m))
+			p.missing[handler.MemberOf(m)] = now + ReturnGrace
 		}
 	}
-	if now >= p.missing.until {
-		p.missing.members, p.changed = nil, true
-	} else if p.changed {
-		p.missing.members = slices.DeleteFunc(p.missing.members, func(m handler.Member) bool { return slices.Contains(attached, m) })
-	}
-	if len(p.missing.members) > 0 {
-		s.wakeAfter(p.missing.until - now)
+	for m, until := range p.missing {
+		switch {
+		case now >= until:
+			delete(p.missing, m)
+			p.changed = true
+		case p.changed && slices.Contains(attached, m):
+			delete(p.missing, m)
+		default:
+			s.wakeAfter(until - now)
+		}
 	}
 }
 
@@ -135,7 +157,7 @@ func (p *presence) markPendingHooks(recorded *committed, attached []handler.Memb
 		changes = append(changes, &wire.MemberChange{Member: &wire.Member{Id: m.ID, Identity: m.Identity, Cause: handler.NewCause(), Joining: joining}})
 	}
 	for _, e := range recorded.members {
-		if m := handler.MemberOf(e); e.Cause == 0 && !slices.Contains(attached, m) && !slices.Contains(p.missing.members, m) {
+		if m := handler.MemberOf(e); e.Cause == 0 && !slices.Contains(attached, m) && p.missing[m] == 0 {
 			mark(m, false)
 		}
 	}
@@ -148,7 +170,7 @@ func (p *presence) markPendingHooks(recorded *committed, attached []handler.Memb
 }
 
 // newHookRequest returns the request for the pending hook of a member.
-func (s *session) newHookRequest(m *wire.Member, l presenceLane) *request {
+func (s *session) newHookRequest(m *wire.Member, l presenceLane, apps handler.AppHooks) *request {
 	r := &request{
 		work: memberChanges{{Member: &wire.Member{Id: m.Id, Identity: m.Identity}, Delete: !m.Joining}}, lane: l, policy: &joinPolicy,
 		origin: handler.FromJoin, method: "OnJoin", seq: m.Cause, event: &event{member: handler.MemberOf(m)},
@@ -160,7 +182,8 @@ func (s *session) newHookRequest(m *wire.Member, l presenceLane) *request {
 	if l.mayWait {
 		r.policy = &hookPolicy
 	}
-	if hooks := s.w.app.Hooks(); m.Joining && !hooks.Join || !m.Joining && !hooks.Leave {
+	r.event.inApp = apps.Takes(r.origin)
+	if hooks := s.w.app.Hooks(); !r.event.inApp && (m.Joining && !hooks.Join || !m.Joining && !hooks.Leave) {
 		r.outcome = &wire.Reply{}
 	}
 	return r

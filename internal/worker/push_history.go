@@ -51,8 +51,30 @@ func (h pastPushes) read(seq uint64, maxBytes int) (pushes []*wire.Push, lags bo
 	return pushes, lags
 }
 
-// firstSeqFor returns the seq of the next push that a client will get.
+// hideBeforeOutbox lets a member that returns pass the pushes directly before the outbox, as far as they are private to others.
+// It gets no other push that has left the outbox, but these must not count as lost.
+func (h pastPushes) hideBeforeOutbox(att *attachment) {
+	if att.listens || att.guest || att.fresh {
+		return
+	}
+	end := h.s.act.outbox.firstSeq()
+	first := end
+	for ; first-1 > att.sent; first-- {
+		pushes, _ := h.read(first-2, 1)
+		if len(pushes) == 0 || pushes[0].GetSeq() != first-1 || att.authenticatedTab().Receives(pushes[0].GetRecipient()) {
+			break
+		}
+	}
+	if first < end {
+		att.hide(first, end-first)
+	}
+}
+
+// firstSeqFor returns the seq with which a client's next frame of pushes will begin.
 func (h pastPushes) firstSeqFor(att *attachment) uint64 {
+	if run := att.hidden.unsent; run.count > 0 {
+		return run.first
+	}
 	seq, isPast := h.resumeAfter(att)
 	if !isPast {
 		return seq + 1
@@ -72,7 +94,7 @@ func (h pastPushes) firstSeqFor(att *attachment) uint64 {
 func (h pastPushes) send(att *attachment) bool {
 	s := h.s
 	for seq, isPast := h.resumeAfter(att); isPast; seq, isPast = h.resumeAfter(att) {
-		if att.awaitsAck || att.sent >= att.pushAcked+wire.OutboxMax {
+		if att.awaitsAck || att.isWindowFull() {
 			return false
 		}
 		pushes, lags := h.read(seq, pastPushBatchBytes)

@@ -125,7 +125,7 @@ func (s *session) handleRequest(q *queue, f *wire.Request) *read {
 	r := &request{
 		client: q.att.client, seq: f.GetSeq(), prev: f.GetPrev(), ack: f.GetAck(), pushAck: f.GetPushAck(),
 		attempt: f.GetAttempt(), again: f.GetAttempt() > 1, old: f.GetAttempt() > 2, confirmed: f.GetConfirmed(), method: f.GetMethod(), payload: f.GetPayload(),
-		traceparent: f.GetTraceparent(), internal: q.att.permission == wire.Permission_PERMISSION_INTERNAL,
+		traceparent: f.GetTraceparent(), internal: q.att.permission == wire.Permission_PERMISSION_INTERNAL, tab: q.att.authenticatedTab(),
 	}
 	if us := f.GetTimeoutUs(); us > 0 && us < timeoutUSMax && r.method != wire.StreamCommitMethod {
 		r.caller.expires = s.w.cfg.Clock.Now() + time.Duration(us)*time.Microsecond

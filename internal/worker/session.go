@@ -84,8 +84,10 @@ type attachment struct {
 	number         uint64 // the attachment's number in the log; 0 if the log has no Attach for it
 	sent           uint64 // seq of the last push that was sent to the client
 	pushAcked      uint64 // highest push that the client is known to have, or will not get
-	lagging        bool   // tasks do not wait for this client; see task_pacing.go
-	pendingQueries int    // number of unanswered queries
+	hidden         hiddenPushes
+	fresh          bool // the client has never been attached
+	lagging        bool // tasks do not wait for this client; see task_pacing.go
+	pendingQueries int  // number of unanswered queries
 	// queries holds the unanswered queries that are not Quick, by seq.
 	queries map[uint64]*request
 	// listens is set for a listener, which only reads and has no record in the
@@ -161,6 +163,7 @@ type request struct {
 	confirmed bool
 	// internal is set if the caller may call internal methods.
 	internal bool
+	tab      wire.Tab // of a client, or of a page that calls over HTTP
 	method   string
 	payload  []byte
 	caller   caller
@@ -186,6 +189,7 @@ type event struct {
 	timer        *wire.TimerID
 	peer         string
 	member       handler.Member
+	inApp        bool // see handler.Call
 	err          error
 	result       *wire.Reply // of the task whose result handler has failed
 }
@@ -203,11 +207,17 @@ func newAttachmentFromRequest(link Link, f *wire.AttachReq) *attachment {
 	if len(secret) == 0 {
 		secret = f.GetInstance()
 	}
+	att.fresh = f.GetFresh()
 	att.guest, att.tab = f.GetGuest(), wire.TabID(f.GetGrant().GetIdentity(), secret)
 	if att.grant, att.listens = f.GetGrant(), f.GetListen(); att.listens {
 		att.name += "/" + att.grant.GetIdentity()
 	}
 	return att
+}
+
+// authenticatedTab returns who the client is.
+func (a *attachment) authenticatedTab() wire.Tab {
+	return wire.Tab{ID: a.tab, Identity: a.grant.GetIdentity()}
 }
 
 // setNumber records the attachment's epoch and number in the log.
@@ -541,43 +551,4 @@ func (s *session) disconnectAllClients(code wire.Code, message string) {
 	}
 	s.w.streams.DisconnectLinks(s.id, "", code, message)
 	s.held = nil
-}
-
-// sendAllPushes sends each client its unsent pushes. A push goes to all clients
-// of the session, not only to the caller. s.mu is held.
-func (s *session) sendAllPushes() {
-	for q := range s.clients() {
-		if q.att.listens && s.act.offered == s.act.outbox.next {
-			return // no new push, so skip the loop over possibly thousands of clients
-		}
-		s.sendPushes(q.att)
-	}
-	s.act.offered = s.act.outbox.next
-}
-
-// sendPushes sends an attachment's unsent pushes. A slow client gets no more
-// until it has acknowledged the pushes in flight. By then the outbox may have
-// dropped pushes, and the client notices the gap. s.mu is held.
-func (s *session) sendPushes(att *attachment) {
-	if att.guest || !(pastPushes{s}).send(att) {
-		return
-	}
-	for _, p := range s.act.outbox.inMemoryAfter(att.sent) {
-		if !s.sendPush(att, p) {
-			return
-		}
-	}
-}
-
-// sendPush sends a client its next push. It reports false if too many pushes are in flight. s.mu is held.
-func (s *session) sendPush(att *attachment, p *wire.Push) bool {
-	if att.pushAcked >= att.sent { // no push is in flight
-		att.pushAcked = p.GetSeq() - 1
-	}
-	if p.GetSeq() > att.pushAcked+wire.OutboxMax {
-		return false
-	}
-	att.sent = p.GetSeq()
-	_ = att.link.Send(s.act.pushFrame(p))
-	return true
 }

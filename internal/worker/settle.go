@@ -31,6 +31,9 @@ func (b *batch) settle(res []*wire.Result, err error) (allTookEffect bool) {
 		case result != nil && result.GetCode() == wire.Code_OK:
 			delete(s.retries, r.lane)
 			r.work.finish(b, r, result, nil)
+			if s.act == b.act && !s.stale && len(b.cmds[i].GetWrite().GetRecipients()) > 0 {
+				s.sendAllPushes() // before later Writes drop them from the outbox, which would be a gap for all clients
+			}
 			continue
 		case s.act != b.act:
 			if r.policy.hasCaller {

@@ -409,7 +409,7 @@ func (s *session) attachWarmClients(warm map[string]*warmClient, gap bool) {
 			continue
 		}
 		s.addClient(c.att)
-		if g := c.att.grant; !s.act.matchesGrant(client, g) || !s.w.access.isGrantValid(s.id, g) {
+		if g := c.att.grant; !s.act.matchesGrant(client, g) || s.act.windows[client].tab != c.att.tab || !s.w.access.isGrantValid(s.id, g) {
 			s.removeClient(client) // the client attaches again, and then gets the reason for the refusal
 			continue
 		}

@@ -56,11 +56,15 @@ func (u *wakeups) start() {
 
 // poll runs until the worker is closed.
 func (u *wakeups) poll(every time.Duration) {
-	w := u.w
+	w, appsVersion := u.w, uint64(0)
 	for elapsed := every; env.Sleep(w.ctx, w.cfg.Clock, every) == nil; elapsed += every {
 		sweep := elapsed%sweepEvery == 0
 		if sweep {
 			u.deactivateIdleSessions()
+			if version := w.app.Hooks().AppsVersion; version != appsVersion {
+				appsVersion = version
+				u.wakeSessionsWithMembers()
+			}
 		}
 		if w.Incarnation() == 0 || w.Stalled() {
 			continue
@@ -98,6 +102,17 @@ func (u *wakeups) deactivateIdleSessions() {
 			}
 			s.mu.Unlock()
 		}
+	}
+}
+
+// wakeSessionsWithMembers lets the active sessions notice that their apps have other hooks.
+func (u *wakeups) wakeSessionsWithMembers() {
+	for _, s := range u.w.allSessions() {
+		s.mu.Lock()
+		if s.act != nil && len(s.act.numbers)+len(s.act.members) > 0 {
+			s.wakeActor()
+		}
+		s.mu.Unlock()
 	}
 }
 

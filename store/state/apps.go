@@ -70,6 +70,20 @@ func (r *Reader) HasHadApp(session string) bool {
 	return slices.ContainsFunc(r.workersOfAllCells(), func(w *wire.WorkerRow) bool { return w.HadApp(session) })
 }
 
+// HasExpiryHook reports whether the app for a session has an expiry hook. If no worker has the app, it reports whether the
+// app had one when it left.
+func (r *Reader) HasExpiryHook(session string) bool {
+	isPresent, had := false, false
+	for w := range Workers.All(r) {
+		has, hook := w.HasApp(session) && r.IsValid(Owner{w.GetId(), w.GetIncarnation()}), w.HasExpiryHook(session)
+		if has && hook {
+			return true
+		}
+		isPresent, had = isPresent || has, had || hook
+	}
+	return had && !isPresent && r.HasAppToken(session)
+}
+
 // IsOfUnknownType reports whether apps are connected, but none has ever served a session's type. Its id is probably misspelt.
 func (r *Reader) IsOfUnknownType(session string) bool {
 	return len(AppsOfActive(r.Workers())) > 0 && !r.HasHadApp(session)

@@ -54,7 +54,10 @@ type push struct {
 	seq     uint64
 	untilUS uint64 // see PushLog.shiftUS
 	payload []byte
+	to      string // see wire.Push.Recipient
 }
+
+func (p *push) size() Size { return PushSize(p.payload, p.to) }
 
 var pushes = table.Declare(&table.Table[push]{
 	ID: 27, Name: "pushes", InSpace: true,
@@ -65,11 +68,12 @@ var pushes = table.Declare(&table.Table[push]{
 		}
 		c.Uint(&p.untilUS)
 		c.Bytes(&p.payload)
+		c.String(&p.to)
 	},
 })
 
 // PushSize returns the size of one push.
-func PushSize(payload []byte) Size { return Size{1, len(payload)} }
+func PushSize(payload []byte, recipient string) Size { return Size{1, len(payload) + len(recipient)} }
 
 // OutboxFirst returns the seq of the first push in the outbox, or of the next push if the outbox is empty.
 func (l *PushLog) OutboxFirst() uint64 { return l.Last + 1 - uint64(l.Outbox.Count) }
@@ -96,8 +100,8 @@ func (l *PushLog) after(r table.Readable, seq uint64) iter.Seq[*push] {
 // read returns the first pushes with a seq above after. It stops once payloads and overhead reach maxBytes.
 func (l *PushLog) read(r table.Readable, after uint64, maxBytes int) (list []*wire.Push) {
 	for p := range l.after(r, after) {
-		list = append(list, &wire.Push{Seq: p.seq, Payload: p.payload})
-		if maxBytes -= PushSize(p.payload).size(wire.PastPushOverheadBytes); maxBytes <= 0 {
+		list = append(list, &wire.Push{Seq: p.seq, Payload: p.payload, Recipient: p.to})
+		if maxBytes -= p.size().size(wire.PastPushOverheadBytes); maxBytes <= 0 {
 			break
 		}
 	}
@@ -106,7 +110,7 @@ func (l *PushLog) read(r table.Readable, after uint64, maxBytes int) (list []*wi
 
 // removeOldest removes the first push, which is not held.
 func (l *PushLog) removeOldest(tx *Tx) {
-	size := PushSize(pushes.In(&l.rows).Delete(tx, &push{seq: l.Last + 1 - uint64(l.all.Count)}).payload)
+	size := pushes.In(&l.rows).Delete(tx, &push{seq: l.Last + 1 - uint64(l.all.Count)}).size()
 	if l.all = l.all.Minus(size); l.Outbox.Count > l.all.Count {
 		l.Outbox = l.all
 	}
@@ -134,7 +138,7 @@ func (r *Reader) TrimmedOutbox(s *Session, drop func(seq uint64, outbox Size) bo
 		return outbox
 	}
 	for p := range l.after(r, l.OutboxFirst()-1) {
-		if outbox = outbox.Minus(PushSize(p.payload)); outbox.Count == 0 || !drop(p.seq+1, outbox) {
+		if outbox = outbox.Minus(p.size()); outbox.Count == 0 || !drop(p.seq+1, outbox) {
 			break
 		}
 	}
@@ -148,18 +152,18 @@ func (tx *Tx) TrimOutbox(s *Session, to Size) {
 }
 
 // Push appends a push to a session's log and outbox. It drops the oldest pushes beyond the limits of one session's history.
-func (tx *Tx) Push(s *Session, payload []byte) {
-	l, untilUS := &s.Pushes, tx.EntryTimeUS()+PushLifeUS
+func (tx *Tx) Push(s *Session, payload []byte, recipient string) {
+	l, untilUS, size := &s.Pushes, tx.EntryTimeUS()+PushLifeUS, PushSize(payload, recipient)
 	if l.all.Count == 0 {
 		l.oldestUS, l.shiftUS = untilUS, 0
 	}
 	l.Last++
-	pushes.In(&l.rows).PutBlind(tx, &push{l.Last, untilUS - l.shiftUS, payload}, nil)
-	l.all, l.Outbox = l.all.Plus(PushSize(payload)), l.Outbox.Plus(PushSize(payload))
+	pushes.In(&l.rows).PutBlind(tx, &push{l.Last, untilUS - l.shiftUS, payload, recipient}, nil)
+	l.all, l.Outbox = l.all.Plus(size), l.Outbox.Plus(size)
 	for l.all.Exceeds(wire.PastPushesMax, wire.PastPushBytesMax) && l.history().Count > 0 {
 		l.removeOldest(tx)
 	}
-	tx.pushedBytes += PushSize(payload).size(wire.PastPushOverheadBytes)
+	tx.pushedBytes += size.size(wire.PastPushOverheadBytes)
 	if len(tx.pushed) == 0 || tx.pushed[len(tx.pushed)-1] != s.ID {
 		tx.pushed = append(tx.pushed, s.ID)
 	}

@@ -40,6 +40,7 @@ func (q *Size) code(c *table.Coder) {
 type Window struct {
 	Client   string
 	Identity string
+	Tab      string // see wire.TabID
 	Last     uint64 // seq of the last applied call; for a node's calls, the highest
 	Ack      uint64 // the client has received all replies below this seq
 	PushAck  uint64 // the client has received the pushes up to this seq
@@ -53,6 +54,7 @@ type Window struct {
 func (w *Window) code(c *table.Coder) {
 	c.String(&w.Client)
 	c.String(&w.Identity)
+	c.String(&w.Tab)
 	c.Uint(&w.Last)
 	c.Uint(&w.Ack)
 	c.Uint(&w.PushAck)
@@ -62,7 +64,9 @@ func (w *Window) code(c *table.Coder) {
 }
 
 // Charge returns the bytes that the window counts against the byte budget, without its replies.
-func (w *Window) Charge() int { return len(w.Client) + len(w.Identity) + wire.EntryOverheadBytes }
+func (w *Window) Charge() int {
+	return len(w.Client) + len(w.Identity) + len(w.Tab) + wire.EntryOverheadBytes
+}
 
 func (s *Session) findWindow(client string) (int, bool) {
 	return slices.BinarySearchFunc(s.Windows, client, func(w Window, client string) int { return strings.Compare(w.Client, client) })

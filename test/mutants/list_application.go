@@ -65,6 +65,6 @@ var application = []Mutant{
 	},
 	{
 		Name: "leave-at-failover", Fault: "members leave when the session gets another owner", Package: "test/application", Tests: "TestMemberThatIsLostWithTheOwnerLeaves",
-		Edits: []Edit{{"internal/worker/presence.go", " && !slices.Contains(p.missing.members, m)", ""}},
+		Edits: []Edit{{"internal/worker/presence.go", " && p.missing[m] == 0", ""}},
 	},
 }

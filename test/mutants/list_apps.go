@@ -34,7 +34,7 @@ var apps = []Mutant{
 	},
 	{
 		Name: "app-report-of-former-process", Fault: "a late report gives a node the apps of its former process", Package: "store", Tests: "TestStoreEqualsTwin",
-		Edits: []Edit{{"store/worker.go", "case !tx.IsValidOwner(c.GetOwner()):\n\t\tres.Code = wire.Code_STALE_INCARNATION\n\tcase slices.Equal(apps", "case old == nil:\n\t\tres.Code = wire.Code_STALE_INCARNATION\n\tcase slices.Equal(apps"}},
+		Edits: []Edit{{"store/worker.go", "case !tx.IsValidOwner(c.GetOwner()):\n\t\tres.Code = wire.Code_STALE_INCARNATION\n\tcase ReportsNothingNew(c", "case old == nil:\n\t\tres.Code = wire.Code_STALE_INCARNATION\n\tcase ReportsNothingNew(c"}},
 	},
 	{
 		Name: "app-silence-blames-handler", Fault: "a run at a silent app fails with the time limit of handlers", Package: "internal/worker/app", Tests: "TestRunThatBlocksAppsEnds",

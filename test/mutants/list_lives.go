@@ -31,7 +31,7 @@ var lives = []Mutant{
 	},
 	{
 		Name: "c11-any-receiver", Fault: "a message from another cell reaches a later session of its receiver's id", Package: "store", Tests: "TestRandomCells",
-		Edits: []Edit{{"store/outgoing.go", "case sent.IsBefore(s.Opened):", "case false && sent.IsBefore(s.Opened):"}},
+		Edits: []Edit{{"store/outgoing.go", "case sent.IsBefore(s.Opened) &&", "case false && sent.IsBefore(s.Opened) &&"}},
 	},
 	{
 		Name: "c11-forgotten-end", Fault: "a message reaches a session that was opened long after its receiver ended", Package: "store", Tests: "TestMessageSkipsLaterSession",

@@ -39,8 +39,8 @@ var records = []Mutant{
 	{
 		Name: "history-hole", Fault: "the push history keeps only one push of each Write", Package: "store", Tests: "TestPushHistoryIsBoundedAndHasNoHoles",
 		Edits: []Edit{{
-			"store/state/pushes.go", "\tpushes.In(&l.rows).PutBlind(tx, &push{l.Last, untilUS - l.shiftUS, payload}, nil)\n",
-			"\tif len(tx.pushed) == 0 {\n\t\tpushes.In(&l.rows).PutBlind(tx, &push{l.Last, untilUS - l.shiftUS, payload}, nil)\n\t}\n",
+			"store/state/pushes.go", "\tpushes.In(&l.rows).PutBlind(tx, &push{l.Last, untilUS - l.shiftUS, payload, recipient}, nil)\n",
+			"\tif len(tx.pushed) == 0 {\n\t\tpushes.In(&l.rows).PutBlind(tx, &push{l.Last, untilUS - l.shiftUS, payload, recipient}, nil)\n\t}\n",
 		}},
 	},
 	{

@@ -22,6 +22,9 @@ type access struct {
 	issuer     *wire.APIToken
 	secretHash []byte // of the secret in a page's ticket
 	permission wire.Permission
+	listens    bool // the caller has a listen token
+	// tab is the page. It is zero for a back end and for a listen token, which read no private push.
+	tab wire.Tab
 }
 
 var (
@@ -36,7 +39,17 @@ func (c *access) external() *wire.ExternalCaller {
 	if t := c.token; t != nil {
 		return &wire.ExternalCaller{Credential: t.GetName(), Backend: true, Internal: c.permission == wire.Permission_PERMISSION_INTERNAL, TokenHash: t.GetHash()}
 	}
-	return &wire.ExternalCaller{Credential: c.grant.GetIdentity(), Grant: c.grant, SecretHash: c.secretHash}
+	return &wire.ExternalCaller{Credential: c.grant.GetIdentity(), Grant: c.grant, SecretHash: c.secretHash, Tab: c.tab.ID}
+}
+
+// bindTab sets the tab of a page, given the secret in its request, if any.
+func (c *access) bindTab(secret []byte) {
+	if c.grant == nil || c.listens {
+		return
+	}
+	if c.tab.Identity = c.grant.GetIdentity(); secret != nil {
+		c.tab.ID = wire.TabID(c.tab.Identity, secret)
+	}
 }
 
 // checkAccess returns an error if the caller has lost its access to a session, or if there is no

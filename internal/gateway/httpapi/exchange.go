@@ -83,6 +83,7 @@ func (x *exchange) serveWithCredentials() (err error) {
 		x.paceStranger()
 		return err
 	}
+	x.who.bindTab(x.tab)
 	if x.admit(); x.route.label == labelPushes {
 		err = x.caller.Await(x.ctx, admission.WorkListen)
 	} else {
@@ -149,7 +150,7 @@ func (x *exchange) serveWithoutCredentials() (done bool, err error) {
 	case x.r.Method == http.MethodOptions:
 		x.route.label = "preflight"
 		h.Set("Access-Control-Allow-Methods", "GET, PUT, POST, DELETE")
-		h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Cache-Control, Idempotency-Key, Last-Event-ID, Baton-Credentials, Baton-Timeout-Ms, Traceparent, Tracestate")
+		h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Cache-Control, Idempotency-Key, Last-Event-ID, Baton-Credentials, Baton-Tab, Baton-Timeout-Ms, Traceparent, Tracestate")
 		h.Set("Access-Control-Max-Age", "7200")
 		x.paceStranger()
 		x.write(http.StatusNoContent, nil, nil)

@@ -101,6 +101,6 @@ func (a authenticator) checkListenToken(ctx context.Context, session, text, remo
 	case c.grant.GetExpiresUs() <= a.cfg.Wall().UnixMicro():
 		return c, errListenExpired
 	}
-	c.grant.Address, c.permission = admission.Address(remote), mayListen
+	c.grant.Address, c.permission, c.listens = admission.Address(remote), mayListen, true
 	return c, a.confirm(ctx, subject{session, c.grant.GetIdentity()}, func(st state) error { return c.checkAccess(st, session) })
 }

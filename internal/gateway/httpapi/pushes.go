@@ -201,10 +201,14 @@ func (p *pushStream) sendFrom(view *wire.SessionView) (more bool, err error) {
 	if len(pushes) == 0 {
 		p.skipTo(next)
 	}
-	for _, push := range pushes {
+	for i, push := range pushes {
 		p.skipTo(push.GetSeq())
 		p.last.Seq = push.GetSeq()
-		p.events.writePush(p.last, push.GetPayload())
+		if p.who.tab.Receives(push.GetRecipient()) {
+			p.events.writePush(p.last, push.GetPayload())
+		} else if i == len(pushes)-1 { // so that the client does not resume before pushes that may be gone by then
+			p.events.writePosition(p.last)
+		}
 	}
 	return p.last.Seq+1 < next, err
 }

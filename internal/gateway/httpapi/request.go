@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"encoding/hex"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -64,6 +65,7 @@ type request struct {
 	key     string // the idempotency key
 	timeout time.Duration
 	bearer  string
+	tab     []byte // the secret of a page's tab, or nil
 	// after is the client's position in the pushes, if resumes is set.
 	after   wire.PushCursor
 	resumes bool
@@ -172,6 +174,12 @@ func (q *request) parseHeaders(h http.Header) error {
 	if keys := h["Idempotency-Key"]; keys != nil {
 		if q.key = keys[0]; len(keys) > 1 || q.key == "" || len(q.key) > wire.IdempotencyKeyBytesMax || !isPrintable(q.key) {
 			return wire.Errorf(wire.Code_BAD_REQUEST, "send one Idempotency-Key of 1 to %d printable bytes", wire.IdempotencyKeyBytesMax)
+		}
+	}
+	if text := h.Get("Baton-Tab"); text != "" {
+		var err error
+		if q.tab, err = hex.DecodeString(text); err != nil || len(q.tab) != wire.IDBytes {
+			return wire.Errorf(wire.Code_BAD_REQUEST, "Baton-Tab is %d random bytes in hexadecimal", wire.IDBytes)
 		}
 	}
 	q.timeout = timeoutDefault

@@ -183,7 +183,7 @@ func (c *courier) recordRefusals(cell uint32, inboxes []string, receipts map[str
 		switch {
 		case receipt.GetCode() == wire.Code_OTHER_CELL:
 			next = receipt.GetCell()
-		case receipt != nil && receipt.GetCode() != wire.Code_INBOX_FULL && receipt.GetCode() != wire.Code_BUDGET_EXCEEDED:
+		case receipt != nil && receipt.GetCode() != wire.Code_INBOX_FULL && receipt.GetCode() != wire.Code_BUDGET_EXCEEDED && receipt.GetCode() != wire.Code_RETRY:
 			delete(c.detours, inbox)
 			continue
 		}

@@ -134,7 +134,8 @@ func (r *run) queueExpiries(now time.Duration, s *store.Reader) {
 	batch := make([]proposal, 0, len(past))
 	removed := 0
 	for i := range past {
-		cmd := &wire.Command{Kind: &wire.Command_Expire{Expire: &wire.Expire{Session: past[i].ID, Epoch: past[i].Epoch, Announce: r.cfg.ExpiryHook}}}
+		hasHook := r.cfg.ExpiryHook || s.HasExpiryHook(past[i].ID)
+		cmd := &wire.Command{Kind: &wire.Command_Expire{Expire: &wire.Expire{Session: past[i].ID, Epoch: past[i].Epoch, Announce: hasHook}}}
 		batch = append(batch, proposal{cmd, func(res *wire.Result, err error) {
 			if err != nil || res.GetCode() != wire.Code_OK {
 				return

@@ -3,6 +3,7 @@ package app
 import (
 	"cmp"
 	"encoding/json"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/topic"
@@ -22,10 +23,11 @@ type changes struct {
 	tx       *handler.Tx
 	typ      string
 	handlers *sessionType
+	token    *wire.APIToken // of the app
 }
 
 func (c changes) apply(m *message) error {
-	err := cmp.Or(c.applyState(m.Delete, m.Put), applyEdits(c.tx, m.Edits), c.applyPushes(m.Pushes), c.applyAlarms(m.Alarms), c.applyTasks(m.Tasks),
+	err := cmp.Or(c.applyState(m.Delete, m.Put), applyEdits(c.tx, m.Edits), c.applyPushes(m.Pushes), c.applyAlarms(m.Alarms), c.applyTasks(m.Tasks), c.applyMessages(m.Messages),
 		c.applySignals(m.Signals))
 	if m.Advance {
 		c.tx.AdvanceLabel()
@@ -64,40 +66,62 @@ func (c changes) applyPushes(list []byte) error {
 	var pushes []struct {
 		Topic string          `json:"topic"`
 		Value json.RawMessage `json:"value"`
+		To    *string         `json:"to"`
 	}
-	if err := decodeBounded(list, wire.OutboxMax, &pushes); err != nil {
+	if err := decodeEffects(list, wire.OutboxMax, handler.ErrTooManyPushes, &pushes); err != nil {
 		return err
 	}
 	for _, p := range pushes {
 		if !topic.IsName(p.Topic) {
 			return errBadName("topic", p.Topic)
 		}
-		if err := c.tx.Push(topic.Encode(p.Topic, orNull(p.Value))); err != nil {
+		var err error
+		if payload := topic.Encode(p.Topic, orNull(p.Value)); p.To == nil {
+			err = c.tx.Push(payload)
+		} else {
+			err = c.tx.PushTo(*p.To, payload)
+		}
+		if err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+var errTooManyAlarmChanges = wire.Errorf(wire.Code_TOO_MANY, "a handler sets and cancels at most %d alarms, and as many tasks; a session has at most %d of both together", alarmChangesMax, wire.AlarmsMax)
+
+// decodeEffects is decodeBounded for a list that a handler may make too long. It fails with tooMany then.
+func decodeEffects(list []byte, limit int, tooMany error, v any) error {
+	if _, n := measureJSON(list); n > limit {
+		return tooMany
+	}
+	return decodeBounded(list, limit, v)
+}
+
 func (c changes) applyAlarms(list []byte) error {
 	var alarms []struct {
 		Name    string          `json:"name"`
+		Key     string          `json:"key"`
+		AtMS    *float64        `json:"at_ms"`
 		AfterMS float64         `json:"after_ms"`
 		EveryMS float64         `json:"every_ms"`
 		Input   json.RawMessage `json:"input"`
 		Cancel  bool            `json:"cancel"`
 	}
-	if err := decodeBounded(list, alarmChangesMax, &alarms); err != nil {
+	if err := decodeEffects(list, alarmChangesMax, errTooManyAlarmChanges, &alarms); err != nil {
 		return err
 	}
 	for _, a := range alarms {
+		if a.AtMS != nil {
+			a.AfterMS = *a.AtMS - float64(time.Now().UnixMilli())
+		}
 		switch _, known := c.handlers.Alarms[a.Name]; {
 		case a.Cancel && topic.IsName(a.Name): // also an alarm of an earlier version
-			c.tx.CancelAppAlarm(a.Name)
+			c.tx.CancelAppAlarm(a.Name, a.Key)
 		case !known:
 			return wire.Errorf(wire.Code_BAD_REQUEST, "the app has no handler for the alarm %q", a.Name)
 		default:
-			if err := c.tx.SetAppAlarm(a.Name, milliseconds(a.AfterMS), milliseconds(a.EveryMS), a.Input); err != nil {
+			if err := c.tx.SetAppAlarm(a.Name, a.Key, milliseconds(a.AfterMS), milliseconds(a.EveryMS), a.Input); err != nil {
 				return err
 			}
 		}
@@ -112,7 +136,7 @@ func (c changes) applyTasks(list []byte) error {
 		Input  json.RawMessage `json:"input"`
 		Cancel bool            `json:"cancel"`
 	}
-	if err := decodeBounded(list, alarmChangesMax, &tasks); err != nil {
+	if err := decodeEffects(list, alarmChangesMax, errTooManyAlarmChanges, &tasks); err != nil {
 		return err
 	}
 	for _, t := range tasks {

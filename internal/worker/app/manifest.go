@@ -33,6 +33,9 @@ type sessionType struct {
 	Signals   map[string]handlerSpec `json:"signals"`
 	Room      bool                   `json:"room"` // it has memory, ticks or signal handlers
 	OnFailure bool                   `json:"on_failure"`
+	OnJoin    bool                   `json:"on_join"`
+	OnLeave   bool                   `json:"on_leave"`
+	OnExpiry  bool                   `json:"on_expiry"`
 }
 
 // handler holds the options of a call, a query, an alarm or a task. Zero selects the default.
@@ -135,6 +138,12 @@ func (t *sessionType) find(kind, name string) (h handlerSpec, found string, ok b
 		ok = t.OnFailure
 	case kindRoom, kindLoad, kindSave:
 		ok = t.Room
+	case kindJoin:
+		ok = t.OnJoin
+	case kindLeave:
+		ok = t.OnLeave
+	case kindExpiry:
+		ok = t.OnExpiry
 	case kindTask, kindTaskResult:
 		h, ok = t.Tasks[name]
 	default:

@@ -30,6 +30,9 @@ const (
 	kindTaskResult = "task_result"
 	kindTask       = "task"
 	kindFailure    = "failure"
+	kindJoin       = "join"
+	kindLeave      = "leave"
+	kindExpiry     = "expiry"
 	kindRoom       = "room"
 	kindLoad       = "load" // builds a session's memory
 	kindSave       = "save"
@@ -50,6 +53,12 @@ type request struct {
 	Epoch       uint64          `json:"epoch,string"`
 	Request     string          `json:"request"`
 	Traceparent string          `json:"traceparent,omitempty"`
+
+	Member  string   `json:"member,omitempty"`
+	Tab     string   `json:"tab,omitempty"`
+	Members []string `json:"members,omitempty"`
+	Sender  string   `json:"sender,omitempty"`
+	To      string   `json:"to,omitempty"`
 
 	Version uint64                     `json:"version,string,omitempty"`
 	Next    uint64                     `json:"next,string,omitempty"`
@@ -128,14 +137,15 @@ type message struct {
 	Select json.RawMessage `json:"select"`
 	Edits  json.RawMessage `json:"edits"`
 
-	Reply  json.RawMessage `json:"reply"`
-	Error  *failure        `json:"error"`
-	Put    json.RawMessage `json:"put"`
-	Delete json.RawMessage `json:"delete"`
-	Pushes json.RawMessage `json:"pushes"`
-	Alarms json.RawMessage `json:"alarms"`
-	Tasks  json.RawMessage `json:"tasks"`
-	Close  bool            `json:"close"`
+	Reply    json.RawMessage `json:"reply"`
+	Error    *failure        `json:"error"`
+	Put      json.RawMessage `json:"put"`
+	Delete   json.RawMessage `json:"delete"`
+	Pushes   json.RawMessage `json:"pushes"`
+	Alarms   json.RawMessage `json:"alarms"`
+	Tasks    json.RawMessage `json:"tasks"`
+	Messages json.RawMessage `json:"messages"`
+	Close    bool            `json:"close"`
 
 	Signals json.RawMessage `json:"signals"`
 	Advance bool            `json:"advance"`
@@ -162,7 +172,7 @@ func decodeBounded(data []byte, limit int, v any) error {
 		return nil
 	}
 	if _, members := measureJSON(data); members > limit {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "%d members exceed the limit of %d", members, limit)
+		return wire.Errorf(wire.Code_BAD_REQUEST, "a list or an object has %d entries, and may have %d", members, limit)
 	}
 	if err := json.Unmarshal(data, v); err != nil {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "%v", err)

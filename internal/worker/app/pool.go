@@ -75,6 +75,7 @@ type Pool struct {
 	suspects suspects
 	places   admission.Budget // of connections, including those without a hello
 	changed  chan struct{}    // holds an element after an app has come or gone
+	version  atomic.Uint64    // counts those changes
 	warned   atomic.Int64     // Unix nanoseconds
 
 	ok, failed, missed, lost, crashed, postponed, unsaved atomic.Uint64

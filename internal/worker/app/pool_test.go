@@ -152,10 +152,15 @@ func (b bufferedConn) Read(p []byte) (int, error) {
 	return 1, nil
 }
 
+// noHooks is a node's application, of which a run needs only the hooks.
+type noHooks struct{ handler.Application }
+
+func (noHooks) Hooks() handler.Hooks { return handler.Hooks{} }
+
 func (p *testPool) query() error {
 	r := handlertest.Request()
 	r.Fence.Session = "cart:1"
-	view := handler.NewView(nil, new(handlertest.Session), 1, r)
+	view := handler.NewView(&handler.Guard{Application: Router{Application: noHooks{}, Pool: p.Pool}}, new(handlertest.Session), 1, r)
 	_, err := (&run{pool: p.Pool, view: &view, req: &request{Kind: kindQuery, Name: "get"}}).execute()
 	return err
 }

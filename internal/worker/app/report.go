@@ -33,6 +33,7 @@ func (c *conn) isDependable() bool {
 }
 
 func (p *Pool) noteChange() {
+	p.version.Add(1)
 	select {
 	case p.changed <- struct{}{}:
 	default:
@@ -49,9 +50,10 @@ func (p *Pool) Report(ctx context.Context, self func() *wire.Owner, propose func
 		case <-ctx.Done():
 			return
 		}
-		report, isCurrent := &wire.ReportApps{Owner: self(), Prefixes: prefixesOf(p.connections(), (*conn).isDependable)}, false
+		conns, isCurrent := slices.DeleteFunc(slices.Clone(p.connections()), func(c *conn) bool { return !c.isDependable() }), false
+		report := &wire.ReportApps{Owner: self(), Prefixes: prefixesOf(conns, func(*conn) bool { return true }), ExpiryPrefixes: expiryPrefixesOf(conns)}
 		p.cfg.View(func(st *store.Reader) {
-			isCurrent = !st.IsValidOwner(report.Owner) || slices.Equal(st.Worker(report.Owner.GetWorker()).GetApps(), report.Prefixes)
+			isCurrent = !st.IsValidOwner(report.Owner) || store.ReportsNothingNew(report, st.Worker(report.Owner.GetWorker()))
 		})
 		if changed = p.changed; !isCurrent {
 			call, cancel := context.WithTimeout(ctx, reportTimeout)

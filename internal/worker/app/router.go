@@ -33,7 +33,7 @@ func yieldsToApps(name string, m handler.Method) bool { return m.Builtin && !isR
 // Hooks implements handler.Application.
 func (r Router) Hooks() handler.Hooks {
 	h := r.Application.Hooks()
-	h.Apps = true
+	h.Apps, h.AppsVersion = true, r.Pool.version.Load()
 	return h
 }
 
@@ -42,8 +42,11 @@ func (r Router) Invoke(tx *handler.Tx, call handler.Call) ([]byte, error) {
 	req := &request{Kind: kindCall, Name: call.Method, Input: call.Payload}
 	toApp := false
 	switch call.Origin {
+	case handler.FromJoin, handler.FromLeave, handler.FromExpiry, handler.FromUndeliverable:
+		req, toApp = newHookRequest(call), call.InApp
 	case handler.FromClient, handler.FromNode, handler.FromMessage:
 		var err error
+		req.Sender = call.Peer
 		if call.Origin == handler.FromNode && call.Method == wire.RoomCallMethod {
 			req, err = r.Pool.roomRequest(tx, call.Payload)
 			toApp = true
@@ -54,14 +57,15 @@ func (r Router) Invoke(tx *handler.Tx, call handler.Call) ([]byte, error) {
 			return nil, err
 		}
 	case handler.FromAlarm:
-		req.Kind, toApp = kindAlarm, call.Timer.BelongsToApp()
+		req.Kind, req.Key, toApp = kindAlarm, call.Timer.GetKey(), call.Timer.BelongsToApp()
 	case handler.FromTaskResult:
 		req.Kind, req.Key, req.Error, toApp = kindTaskResult, call.Peer, failureOf(call.Err), call.Timer.BelongsToApp()
 		_, req.Name, _ = strings.Cut(call.Method, ":")
 	case handler.FromAlarmFailure:
 		req.Kind, req.Name, req.Error, toApp = kindFailure, call.Timer.GetName(), failureOf(call.Err), call.Timer.BelongsToApp()
+		req.Key = call.Timer.GetKey()
 		if t := call.Task; t != nil {
-			req.Key, req.Task = t.Key, &endedTask{Result: t.Result, Error: failureOf(t.Err)}
+			req.Task = &endedTask{Result: t.Result, Error: failureOf(t.Err)}
 			_, req.Name, _ = strings.Cut(t.Name, ":")
 		}
 	}

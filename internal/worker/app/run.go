@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"strings"
@@ -29,6 +30,7 @@ func (r *run) execute() ([]byte, error) {
 	f, req := r.view.Fence(), r.req
 	req.Type, req.Session, req.Input, req.Version = "run", f.Session, orNull(req.Input), r.view.Label()
 	req.Identity, req.Epoch, req.Request = f.Identity, f.Epoch, f.IdempotencyKey()
+	req.describeMembers(r.view)
 	for {
 		losses := r.pool.suspects.count(req.Request)
 		if losses >= lossesMax {
@@ -87,6 +89,8 @@ func (r *run) chooseApp() (app choice, err error) {
 		return app, wire.Errorf(wire.Code_PERMISSION_DENIED, "method %q is internal: it needs the permission internal, which the tokens of back ends have", req.Name)
 	case app.kind == kindCall && r.tx == nil:
 		return app, wire.Errorf(wire.Code_NOT_READ_ONLY, "method %q may write: call it instead of querying it", req.Name)
+	case req.Tab != "" && app.kind == kindCall && app.conn.tracksMembers(req.Session) && r.tx.AwaitsJoin():
+		return app, errAwaitsJoin
 	}
 	return app, nil
 }
@@ -94,10 +98,7 @@ func (r *run) chooseApp() (app choice, err error) {
 // meterName returns the name under which the request's runs are counted: TYPE:NAME, like that of a task.
 func (r *request) meterName() string {
 	typ, _ := typeOf(r.Session)
-	if r.Kind == kindFailure {
-		return typ + ":onFailure"
-	}
-	return typ + ":" + r.Name
+	return typ + ":" + cmp.Or(hookNames[r.Kind], r.Name)
 }
 
 // send sends the request to an app, and returns the response. It returns nil if the request must run again, because the app is
@@ -206,7 +207,7 @@ func (r *run) apply(c *conn, m *message) ([]byte, error) {
 		return orNull(m.Reply), nil
 	}
 	typ, _ := typeOf(r.req.Session)
-	err := changes{tx: r.tx, typ: typ, handlers: c.types[typ]}.apply(m)
+	err := changes{tx: r.tx, typ: typ, handlers: c.types[typ], token: r.pool.findToken(c.tokenHash)}.apply(m)
 	if wire.CodeOf(err) == wire.Code_BAD_REQUEST {
 		err = c.reportInvalid(r.req, err)
 	}

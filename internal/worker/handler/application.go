@@ -66,15 +66,14 @@ type Hooks struct {
 	Alarm, AlarmFailure, Undeliverable, Join, Leave, Expiry, Upgrade, Freeze, Resume, End bool
 	// Apps is set if apps may serve sessions; see package app.
 	Apps bool
+	// AppsVersion changes whenever an app connects or leaves, and so Guard.AppHooks may have changed.
+	AppsVersion uint64
 	// StateVersion is the version of the state that the handlers read and write.
 	StateVersion uint32
 }
 
 // KeepsLiveState reports whether the application keeps live state.
 func (h Hooks) KeepsLiveState() bool { return h.Freeze || h.Resume }
-
-// TracksMembers reports whether sessions record their members.
-func (h Hooks) TracksMembers() bool { return h.Join || h.Leave }
 
 // FreezeGrace is how long a handler or a hook may delay a move before the move is aborted (H6).
 const FreezeGrace = 5 * time.Second
@@ -103,6 +102,8 @@ type Call struct {
 	Timer *wire.TimerID
 	// Peer is the other session of a message, or the key of a task.
 	Peer string
+	// InApp is set if an app runs the hook of a member, an expiry or an undeliverable message.
+	InApp bool
 	// Member has joined or left.
 	Member Member
 	// Err is the failure of an alarm, a message or a task.

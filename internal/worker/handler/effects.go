@@ -30,14 +30,14 @@ func EffectBytes(w *wire.Write) int {
 			n += state.EntryBytes(item.GetKey(), item.GetValue())
 		}
 	}
-	for _, p := range w.Pushes {
-		n += len(p)
+	for i, p := range w.Pushes {
+		n += len(p) + len(w.RecipientOf(i))
 	}
 	for _, t := range w.Timers {
 		n += proto.Size(t)
 	}
 	for _, m := range w.Sends {
-		n += len(m.GetTo()) + len(m.GetMethod()) + len(m.GetPayload())
+		n += len(m.GetTo()) + len(m.GetMethod()) + len(m.GetPayload()) + proto.Size(m.GetOpen())
 	}
 	return n
 }
@@ -53,7 +53,7 @@ func (tx *Tx) End() {
 // EffectBytesMax, it discards them and fails with VALUE_TOO_LARGE.
 func (tx *Tx) Keep() (*wire.Write, error) {
 	o := tx.over
-	w := &wire.Write{Pushes: tx.pushes, Timers: tx.timers, Sends: tx.sends, Close: tx.closes, Collections: o.drafts.ownChanges()}
+	w := &wire.Write{Pushes: tx.pushes, Recipients: tx.recipients, Timers: tx.timers, Sends: tx.sends, Close: tx.closes, Collections: o.drafts.ownChanges()}
 	for key, b := range o.own {
 		w.Changes = append(w.Changes, &wire.Change{Key: key, Value: b.value, Delete: b.delete})
 	}

@@ -9,17 +9,34 @@ import (
 
 // Member is a user that is attached to a session, with one or several clients.
 type Member struct {
-	ID       string // Identity, or for an anonymous client its instance in hexadecimal
+	ID       string // see wire.Tab.MemberID
 	Identity string
 }
 
 // MemberOf returns the member of a record.
 func MemberOf(m *wire.Member) Member { return Member{ID: m.GetId(), Identity: m.GetIdentity()} }
 
+// MemberOfTab returns the member to which a tab belongs.
+func MemberOfTab(t wire.Tab) Member { return Member{ID: t.MemberID(), Identity: t.Identity} }
+
+// Tab returns the caller of a call or a query. It is zero for a back end, a node, and work without a caller.
+func (v *View) Tab() wire.Tab { return v.req.Tab }
+
+// AwaitsJoin reports whether the caller of a call is attached, and the session has no record that it has joined.
+func (tx *Tx) AwaitsJoin() bool {
+	caller, base := MemberOfTab(tx.req.Tab), tx.over.base
+	for m := range base.RecordedMembers() {
+		if m.GetId() == caller.ID {
+			return m.GetJoining()
+		}
+	}
+	return slices.Contains(base.AttachedMembers(), caller)
+}
+
 // Members returns the session's members, sorted by ID. If the application has a join or leave hook, they are those
 // whose join hook has run and whose leave hook has not. Otherwise they are the attached members.
 func (v *View) Members() (members []Member) {
-	base, change := v.state, (*wire.MemberChange)(nil)
+	base, change, tracks := v.state, (*wire.MemberChange)(nil), v.guard.TracksMembers(v.Session())
 	if tx := v.tx; tx != nil {
 		tx.mu.Lock()
 		defer tx.mu.Unlock()
@@ -28,7 +45,7 @@ func (v *View) Members() (members []Member) {
 		}
 		base, change = tx.over.base, tx.over.member
 	}
-	if !v.guard.Hooks().TracksMembers() {
+	if !tracks {
 		return slices.Clone(base.AttachedMembers())
 	}
 	for m := range base.RecordedMembers() {

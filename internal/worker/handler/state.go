@@ -35,7 +35,9 @@ type Request struct {
 	Fence Fence
 	// Internal is set if the caller may call internal methods.
 	Internal bool
-	Caller   Caller
+	// Tab is the client or page that has made a call or a query. It is zero for all other requests.
+	Tab    wire.Tab
+	Caller Caller
 }
 
 // Caller connects a handler to whoever waits for it.

@@ -30,18 +30,23 @@ func (tx *Tx) SetAlarm(name string, after, every time.Duration, payload []byte) 
 	return tx.setAlarm(&wire.TimerID{Name: name}, after, every, payload)
 }
 
-// SetAppAlarm is SetAlarm for an app.
-func (tx *Tx) SetAppAlarm(name string, after, every time.Duration, payload []byte) error {
-	return tx.setAlarm(appAlarm(name), after, every, payload)
+// SetAppAlarm is SetAlarm for an app, whose alarms have the name of their handler, and a key.
+func (tx *Tx) SetAppAlarm(name, key string, after, every time.Duration, payload []byte) error {
+	if len(key) > TaskKeyBytesMax {
+		return wire.Errorf(wire.Code_BAD_KEY, "the key of an alarm has at most %d bytes", TaskKeyBytesMax)
+	}
+	return tx.setAlarm(appAlarm(name, key), after, every, payload)
 }
 
 // CancelAppAlarm removes an alarm of SetAppAlarm, if the session has it.
-func (tx *Tx) CancelAppAlarm(name string) {
-	_ = tx.ChangeTimer(&wire.TimerChange{Id: appAlarm(name), Cancel: true})
+func (tx *Tx) CancelAppAlarm(name, key string) {
+	if len(key) <= TaskKeyBytesMax {
+		_ = tx.ChangeTimer(&wire.TimerChange{Id: appAlarm(name, key), Cancel: true})
+	}
 }
 
-func appAlarm(name string) *wire.TimerID {
-	return &wire.TimerID{Kind: wire.TimerKind_TIMER_KIND_APP_ALARM, Name: name}
+func appAlarm(name, key string) *wire.TimerID {
+	return &wire.TimerID{Kind: wire.TimerKind_TIMER_KIND_APP_ALARM, Name: name, Key: key}
 }
 
 func (tx *Tx) setAlarm(id *wire.TimerID, after, every time.Duration, payload []byte) error {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/room"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Tx is a write-class handler's view of its session: the committed state with
@@ -24,17 +25,18 @@ type Tx struct {
 	// next handlers.
 	ended bool
 
-	over     *Overlay
-	req      Request
-	pushes   [][]byte
-	pushed   int // bytes of pushes
-	timers   []*wire.TimerChange
-	sends    []*wire.Message
-	sent     int // bytes of sends
-	closes   bool
-	signals  []room.Addressed
-	advances bool   // see AdvanceLabel
-	label    uint64 // the last result of NextLabel, or 0
+	over       *Overlay
+	req        Request
+	pushes     [][]byte
+	pushed     int // bytes of pushes
+	timers     []*wire.TimerChange
+	sends      []*wire.Message
+	sent       int      // bytes of sends
+	recipients []string // as in wire.Write
+	closes     bool
+	signals    []room.Addressed
+	advances   bool   // see AdvanceLabel
+	label      uint64 // the last result of NextLabel, or 0
 
 	itemChanges, itemBytes int // of all changes of items, also of those that later ones have replaced
 	reads                  readBudget
@@ -195,7 +197,20 @@ func (tx *Tx) CompareAndSet(key string, old, value []byte) (bool, error) {
 // state, arrives in order, once, and survives moves and crashes. It fails with
 // VALUE_TOO_LARGE, or OUTBOX_FULL if the request's pushes alone are more than
 // the session can hold for its clients.
-func (tx *Tx) Push(payload []byte) error {
+func (tx *Tx) Push(payload []byte) error { return tx.push("", payload) }
+
+// PushTo is Push for the member or the tab with an id. It also fails with BAD_REQUEST.
+func (tx *Tx) PushTo(recipient string, payload []byte) error {
+	if err := wire.CheckRecipient(recipient); err != nil {
+		return err
+	}
+	return tx.push(recipient, payload)
+}
+
+// ErrTooManyPushes is the error for the pushes of one handler that do not fit the outbox.
+var ErrTooManyPushes = wire.Errorf(wire.Code_OUTBOX_FULL, "a handler makes at most %d pushes of %d bytes together: push several values as one", wire.OutboxMax, wire.OutboxBytesMax)
+
+func (tx *Tx) push(recipient string, payload []byte) error {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	if tx.ended {
@@ -204,10 +219,17 @@ func (tx *Tx) Push(payload []byte) error {
 	if len(payload) > wire.ValueBytesMax {
 		return ErrValueTooLarge
 	}
-	if len(tx.pushes) >= wire.OutboxMax || tx.pushed+len(payload) > wire.OutboxBytesMax {
-		return wire.Errorf(wire.Code_OUTBOX_FULL, "a request makes at most %d pushes of %d bytes together", wire.OutboxMax, wire.OutboxBytesMax)
+	size := state.PushSize(payload, recipient).Bytes
+	if len(tx.pushes) >= wire.OutboxMax || tx.pushed+size > wire.OutboxBytesMax {
+		return ErrTooManyPushes
 	}
-	tx.pushed += len(payload)
+	if recipient != "" && tx.recipients == nil {
+		tx.recipients = make([]string, len(tx.pushes))
+	}
+	if tx.recipients != nil {
+		tx.recipients = append(tx.recipients, recipient)
+	}
+	tx.pushed += size
 	tx.pushes = append(tx.pushes, bytes.Clone(payload))
 	return nil
 }
@@ -215,6 +237,14 @@ func (tx *Tx) Push(payload []byte) error {
 // Send sends a message to a session when this handler's Write commits. It fails with BAD_SESSION_ID,
 // BAD_REQUEST, VALUE_TOO_LARGE, or INBOX_FULL if this handler's messages alone exceed the limits.
 func (tx *Tx) Send(to, method string, payload []byte) error {
+	return tx.SendOpening(to, method, payload, nil)
+}
+
+// ErrTooManyMessages is the error for the messages of one handler beyond their limits.
+var ErrTooManyMessages = wire.Errorf(wire.Code_INBOX_FULL, "a handler sends at most %d messages of %d bytes together", wire.SendsMax, wire.SendBytesMax)
+
+// SendOpening is Send for a message that opens its receiver if there is none, unless open is nil.
+func (tx *Tx) SendOpening(to, method string, payload []byte, open *wire.MessageOpen) error {
 	if err := wire.CheckSessionID(to); err != nil {
 		return err
 	}
@@ -228,10 +258,14 @@ func (tx *Tx) Send(to, method string, payload []byte) error {
 	case len(payload) > wire.ValueBytesMax:
 		return ErrValueTooLarge
 	case len(tx.sends) >= wire.SendsMax || tx.sent+len(payload) > wire.SendBytesMax:
-		return wire.Errorf(wire.Code_INBOX_FULL, "a handler sends at most %d messages of %d bytes together", wire.SendsMax, wire.SendBytesMax)
+		return ErrTooManyMessages
+	case open != nil && !wire.IsValidTTL(open.GetTtlUs()):
+		return wire.ErrBadTTL
+	case len(open.GetIdentity()) > wire.IdentityBytesMax || !utf8.ValidString(open.GetIdentity()):
+		return wire.Errorf(wire.Code_BAD_REQUEST, "an identity has at most %d bytes of UTF-8", wire.IdentityBytesMax)
 	}
 	tx.sent += len(payload)
-	tx.sends = append(tx.sends, &wire.Message{To: to, Method: method, Payload: bytes.Clone(payload), Traceparent: tx.req.Caller.Traceparent()})
+	tx.sends = append(tx.sends, &wire.Message{To: to, Method: method, Payload: bytes.Clone(payload), Traceparent: tx.req.Caller.Traceparent(), Open: open})
 	return nil
 }
 

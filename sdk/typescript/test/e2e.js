@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath, pathToFileURL } from 'node:url'
+import { checkMembers } from './e2e-members.js'
 import { checkLibrary } from './library.js'
 
 const repo = path => fileURLToPath(new URL(`../../../${path}`, import.meta.url))
@@ -238,6 +239,8 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     assert.equal(values.count.at(-1), 5)
     assert.equal(await session.call('stop'), false)
   })
+
+  await t.test('members, messages and hooks', t => checkMembers(t, nodes, baton))
 
   await t.test('failed work goes to onFailure', async t => {
     const { session, pushes } = await follow(t, 'hooked:1'), error = { code: 'handler_error', message: 'a bug' }

@@ -21,7 +21,8 @@ function parsePosition(text: string | 0): Position {
 /** Reads the pushes of a session as a listener (P5). */
 export class Follower extends Attachment {
   readonly #news = new Pause()
-  #unread: PushEvent[] = []
+  /** An entry without a type stands for pushes that are private to others. */
+  #unread: (PushEvent | { type?: undefined; id: string })[] = []
   #readSinceAck = 0
   /** After the last event in #unread. It is undefined while the follower is to begin with the next push. */
   #position: Position | undefined
@@ -40,10 +41,12 @@ export class Follower extends Attachment {
 
   /** Resolves to the next event, or to undefined after the last event of an attachment that has ended. */
   async next(): Promise<PushEvent | undefined> {
-    while (this.#unread.length === 0 && !this.isEnded) await this.#news.wait()
-    const event = this.#unread.shift()
-    if (++this.#readSinceAck >= ackEvery && this.outlet) this.acknowledge(this.outlet)
-    return event
+    for (;;) {
+      while (this.#unread.length === 0 && !this.isEnded) await this.#news.wait()
+      const event = this.#unread.shift()
+      if (++this.#readSinceAck >= ackEvery && this.outlet) this.acknowledge(this.outlet)
+      if (!event || event.type) return event
+    }
   }
 
   // A fresh listener would not get the history.
@@ -72,12 +75,12 @@ export class Follower extends Attachment {
     const position = this.#position!
     if (frame.kind !== 'push' || frame.epoch < this.epoch || frame.seq <= position.seq) return
     if (this.#unread.length >= unreadMax) {
-      const dropped = this.#unread.splice(0).map(event => event.type === 'gap' ? event.missed : 1)
-      this.#addGap(position, dropped.includes(0) ? 0 : dropped.reduce((sum, n) => sum + n))
+      const dropped = this.#unread.splice(0).flatMap(event => event.type === 'gap' ? event.missed : event.type ? 1 : [])
+      if (dropped.length > 0) this.#addGap(position, dropped.includes(0) ? 0 : dropped.reduce((sum, n) => sum + n))
     }
-    this.#skipTo(frame.seq)
+    this.#skipTo(frame.seq + 1 - (frame.hidden || 1))
     this.#position = { ...position, seq: frame.seq }
-    this.#unread.push({ type: 'push', id: this.position!, ...decodePush(frame.payload) })
+    this.#unread.push(frame.hidden ? { id: this.position! } : { type: 'push', id: this.position!, ...decodePush(frame.payload) })
     this.#news.wake()
   }
 

@@ -66,7 +66,7 @@ const serverFrames = {
     kind: 'response' as const, seq: m.number(1), epoch: m.number(3), code: m.number(4), message: m.text(5), payload: m.bytes(6),
     settled: m.number(7) > 0, lastPush: m.number(15),
   }),
-  5: (m: Message) => ({ kind: 'push' as const, seq: m.number(1), epoch: m.number(2), payload: m.bytes(3) }),
+  5: (m: Message) => ({ kind: 'push' as const, seq: m.number(1), epoch: m.number(2), payload: m.bytes(3), hidden: m.number(4) }),
   6: (m: Message) => ({ kind: 'pivot' as const, migration: m.number(1), target: node(m.messages(2)[0]), token: m.bytes(3) }),
   7: () => ({ kind: 'warm' as const }),
   8: () => ({ kind: 'frozen' as const }),

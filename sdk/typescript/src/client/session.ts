@@ -288,6 +288,7 @@ export class Session<T extends AnyType = AnyType> {
     const headers = new Headers(), bearer = this.#token ?? this.#ticket, credentials = await this.#credentials(this.#id)
     if (bearer) headers.set('authorization', `Bearer ${bearer}`)
     if (credentials) headers.set('baton-credentials', credentials)
+    if (this.#page) headers.set('baton-tab', toHex(this.#page.access.tab))
     return headers
   }
 
