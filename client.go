@@ -44,7 +44,7 @@ type ClientConfig struct {
 	// takes several seconds.
 	NoStandby bool
 	// Credentials, if set, returns the input of the cluster's authorization, for example
-	// a JSON Web Token. It is called for each Open, Resume and Listen, again if a node replaces a
+	// a JSON Web Token. It is called for each Open, Resume, Listen and Join, again if a node replaces a
 	// generated id, and again when a node refuses the credentials of a session that returns after a
 	// move, a crash or an expiry. The session ends if that call fails, or if its result is refused
 	// too. See also [Token].
@@ -124,6 +124,29 @@ func (c *Client) Resume(ctx context.Context, id string, secret []byte) (*Session
 // expiring. Call and Close fail with NOT_READ_ONLY; use Detach to leave.
 func (c *Client) Listen(ctx context.Context, id string, secret []byte) (*Session, error) {
 	s, err := c.c.Listen(ctx, id, secret)
+	if err != nil {
+		return nil, err
+	}
+	return &Session{s}, nil
+}
+
+// JoinOptions are the options of [Client.Join]. The zero value joins an existing session as a member.
+type JoinOptions struct {
+	// Open opens the session if there is none, and if its type lets the user open it. If several clients do so at once,
+	// all get the same session. A Session that has been attached never opens its id again.
+	Open bool
+	// Listen attaches as a listener, like [Client.Listen].
+	Listen bool
+}
+
+// Join attaches to a session without its secret, as the user that ClientConfig.Credentials names. The session's type
+// decides what the user may do: see server.Mux.HandleLogins, or authorize in an app. The Session has no Secret.
+//
+// Join fails with NOT_AUTHORISED if the credentials name no user, with PERMISSION_DENIED if the type refuses the user, or
+// lets the user only listen and o.Listen is not set, and with the errors for a missing session. It retries while no app
+// is connected. If a handler expels the user, and the type refuses the user then, the Session ends with PERMISSION_DENIED.
+func (c *Client) Join(ctx context.Context, id string, o JoinOptions) (*Session, error) {
+	s, err := c.c.Join(ctx, id, client.JoinOptions(o))
 	if err != nil {
 		return nil, err
 	}

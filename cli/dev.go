@@ -135,6 +135,7 @@ func runDev(ctx context.Context, con *console, f *localcluster.Cluster, addr, re
 		f.EnableWeb()
 	}
 	f.App = app
+	f.AddFlags("--auth", authDevNames)
 	f.SetWebPage(user.page)
 	view, err := f.ServePage(addr, true)
 	if err != nil {

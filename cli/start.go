@@ -204,6 +204,9 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 	if (s.auth == authTokens || s.auth == authAnyone) && (s.authIssuer+s.authAudience != "" || len(s.authSessions) > 0 || s.authExpire) {
 		errs = append(errs, fmt.Errorf("--auth-issuer, --auth-audience, --auth-sessions and --auth-expire are for JSON Web Tokens, not for --auth %s", s.auth))
 	}
+	if s.auth == authDevNames {
+		errs = append(errs, s.checkDevNames())
+	}
 	mux := server.NewMux()
 	switch {
 	case s.app == appOwn && own != nil:
@@ -273,6 +276,8 @@ func (s *startFlags) newAuthorizer(ctx context.Context, log *slog.Logger) (func(
 		return nil, nil
 	case authAnyone:
 		return server.Anyone, nil
+	case authDevNames:
+		return acceptName, nil
 	}
 	return auth.JWT{Keys: s.auth, Issuer: s.authIssuer, Audience: s.authAudience, Sessions: s.authSessions, Expire: s.authExpire, Log: log}.Authorize(ctx)
 }

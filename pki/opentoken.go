@@ -32,6 +32,8 @@ type OpenToken struct {
 	ExpiresUS uint64 `json:"expires_us"`
 	// Nonce is the nonce of the single Open command that the token permits.
 	Nonce []byte `json:"nonce"`
+	// Issuer is the name of the API token with which a back end has made the token, or empty.
+	Issuer string `json:"issuer,omitempty"`
 	// Generation is the key ring generation of the signing key.
 	Generation uint64 `json:"key"`
 }

@@ -120,8 +120,12 @@ func checkAttach(a *wire.AttachReq) *wire.Error {
 	switch {
 	case len(a.GetToken()) > tokenBytesMax:
 		return badRequest("a token has at most %d bytes", tokenBytesMax)
-	case len(a.GetToken()) == 0 && wire.CheckSecret(a.GetSecret()) != nil:
-		return badRequest("an attach carries a secret of %d bytes or a token; the secret has %d", wire.SecretBytes, len(a.GetSecret()))
+	case a.GetLogin() && len(a.GetSecret()) != 0:
+		return badRequest("a login carries no secret")
+	case a.GetKnown() != "" && !isPushCursor(a.GetKnown()):
+		return badRequest("known must be the last_push of an Attached")
+	case len(a.GetToken()) == 0 && !a.GetLogin() && wire.CheckSecret(a.GetSecret()) != nil:
+		return badRequest("an attach carries a login, a token or a secret of %d bytes; the secret has %d", wire.SecretBytes, len(a.GetSecret()))
 	case len(a.GetSecret()) != 0 && wire.CheckSecret(a.GetSecret()) != nil:
 		return badRequest("a secret must have %d bytes, got %d", wire.SecretBytes, len(a.GetSecret()))
 	case a.GetStandby() && (len(a.GetToken()) > 0 || a.GetMigration() != 0):
@@ -130,6 +134,11 @@ func checkAttach(a *wire.AttachReq) *wire.Error {
 		return badRequest("a node id has at most %d bytes", nodeTextBytesMax)
 	}
 	return cmp.Or(checkTab(a.GetTab()), checkCredentials(a.GetCredentials()))
+}
+
+func isPushCursor(text string) bool {
+	_, ok := wire.ParsePushCursor(text)
+	return ok
 }
 
 func checkTab(secret []byte) *wire.Error {

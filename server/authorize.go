@@ -41,8 +41,11 @@ type AuthRequest struct {
 	// Resume is false if the client opens the session. Otherwise it claims to have a secret of
 	// the session, which is checked later.
 	Resume bool
+	// Login is set, together with Resume, if the client has no secret. The session's type then decides what the
+	// identity may do; see [Mux.HandleLogins]. Session is empty if the user lists their own sessions.
+	Login bool
 	// Permission is the permission that the client requests: PermitListen for a
-	// listener, PermitClose for a client that opens the session, and otherwise
+	// listener, PermitClose for a client that opens the session or logs in, and otherwise
 	// the permission of its secret.
 	Permission baton.Permission
 	// Previous is the result of the client's last authorization. It is set if the
@@ -152,7 +155,7 @@ func (a *authorizer) admit(st *rpcnet.Stream, first *wire.ClientFrame) (who work
 		open.Credentials = nil // the frame stays in memory as long as the stream
 		who, err = a.admitNew(st.Context(), r)
 	case attach != nil:
-		r.Credentials, r.Session, r.Resume = attach.GetCredentials(), attach.GetSession(), true
+		r.Credentials, r.Session, r.Resume, r.Login = attach.GetCredentials(), attach.GetSession(), true, attach.GetLogin()
 		who, err = a.admitAttach(st.Context(), r, attach)
 		attach.Credentials, attach.Pass = nil, nil
 	default: // a byte stream is authorized by its attachment's token
@@ -222,7 +225,7 @@ func (a *authorizer) renew(ctx context.Context, r AuthRequest, last *wire.Grant)
 		}
 	}
 	g.Requested, g.Address = wire.Permission(r.Permission), admission.Address(r.Remote)
-	g.FirstEpoch, g.SecretVersion = last.GetFirstEpoch(), last.GetSecretVersion()
+	g.FirstEpoch, g.SecretVersion, g.Login = last.GetFirstEpoch(), last.GetSecretVersion(), last.GetLogin()
 	return g, nil
 }
 

@@ -30,6 +30,10 @@ func (n *Node) openGateways(context.Context) error {
 func (n *Node) openHTTPAPI(auth *authorizer) *httpapi.API {
 	api := httpapi.New(httpapi.Config{
 		Sessions: n.backend, Views: n.web.views, Gate: n.gate, Authorize: auth.admitRequest, Signer: n.identity, Wall: n.wall,
+		Logins: n.worker.Logins(), CreateOpenToken: n.keys.CreateOpenTokenFor, Revoke: n.access.Disconnect,
+		List: func(ctx context.Context, o httpapi.ListOptions) ([]string, bool, error) {
+			return n.ListSessions(ctx, ListOptions(o))
+		},
 		AllowOrigin: func(r *http.Request) bool { return n.web.gateway.AllowOrigin(r) }, // the gateway needs the API, so it is constructed later
 	})
 	n.cluster.FSM().Subscribe(func(_ uint64, events []store.Event) { api.Observe(events) })
@@ -40,7 +44,7 @@ func (n *Node) openHTTPAPI(auth *authorizer) *httpapi.API {
 // admitRequest authorizes the sender of an HTTP request by the rules of the other transports.
 func (a *authorizer) admitRequest(ctx context.Context, c httpapi.Client) (worker.Admission, error) {
 	r := AuthRequest{
-		Credentials: c.Credentials, Remote: c.Remote, Transport: "http", Session: c.Session, Resume: c.Open == nil, Permission: baton.Permission(c.Permission),
+		Credentials: c.Credentials, Remote: c.Remote, Transport: "http", Session: c.Session, Resume: c.Open == nil, Login: c.Login, Permission: baton.Permission(c.Permission),
 	}
 	if c.Open != nil {
 		r.TTL, r.Shared = c.Open.TTL, c.Open.Shared

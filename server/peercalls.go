@@ -47,6 +47,9 @@ func (n *Node) serveWorker(s *peer.Services) {
 	callSession.Register(s, func(ctx context.Context, req *wire.CallReq) (*wire.CallResp, error) {
 		return n.worker.Backend().Serve(ctx, peer.CallerOf(ctx).Node, req)
 	})
+	callLogin.Register(s, n.worker.Logins().Serve)
+	callLoginAtApp.Register(s, n.worker.Logins().Serve)
+	callList.Register(s, n.serveList)
 	cells.MethodLocate.Register(s, n.worker.Router().ServeLocate)
 	cells.MethodOpen.Register(s, n.worker.Router().ServeOpen)
 }

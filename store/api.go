@@ -47,6 +47,7 @@ const (
 func CheckGrant(st state.AccessState, session string, g *wire.Grant, mayBeNewer bool) wire.Code {
 	return state.CheckAccess(st, session, state.Access{
 		Identity: g.GetIdentity(), IssuedUS: g.GetIssuedUs(), FirstEpoch: g.GetFirstEpoch(), SecretVersion: g.GetSecretVersion(), MayBeNewer: mayBeNewer,
+		Login: g.GetLogin(),
 	})
 }
 

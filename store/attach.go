@@ -40,13 +40,13 @@ func applyAttach(tx *state.Tx, c *wire.Attach, res *wire.Result) {
 // admitClient makes sure that the client of an Attach has a window, or returns the code that refuses it (P7).
 func admitClient(tx *state.Tx, s *state.Session, c *wire.Attach) wire.Code {
 	client, identity := string(c.GetClient()), c.GetIdentity()
-	access := state.CheckAccess(tx, s.ID, state.Access{Identity: identity, IssuedUS: c.GetIssuedUs(), SecretVersion: c.GetSecretVersion()})
+	access := state.CheckAccess(tx, s.ID, state.Access{Identity: identity, IssuedUS: c.GetIssuedUs(), SecretVersion: c.GetSecretVersion(), Login: c.GetLogin()})
 	switch w := s.Window(client); {
 	case access != wire.Code_OK:
 		return access
 	case c.GetReturns() && !c.GetGuest() && isDisplaced(s, client):
 		return wire.Code_DISPLACED
-	case w != nil && w.Identity != identity, !s.Shared && s.Identity != "" && s.Identity != identity:
+	case w != nil && w.Identity != identity, !s.Shared && s.Identity != "" && s.Identity != identity && c.GetLogin() == nil:
 		return wire.Code_NOT_AUTHORISED
 	case w != nil && w.Tab != c.GetTab():
 		return wire.Code_NOT_AUTHORISED

@@ -94,7 +94,7 @@ func (w *world) audit(c *testCell, cmd *wire.Command, res *wire.Result, events [
 		w.seen["replayed key"]++
 	}
 	for _, id := range sessionIDs {
-		if err := errors.Join(w.auditRow(c, id, cmd), w.auditLookups(id)); err != nil {
+		if err := errors.Join(w.auditRow(c, id, cmd), w.auditLookups(id), w.auditListing(c, id)); err != nil {
 			errs = append(errs, fmt.Errorf("session %s: %w", id, err))
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -36,6 +37,7 @@ func TestRandomCells(t *testing.T) {
 	for _, seed := range seeds {
 		if !t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			a := &actors{world: newWorld(t, seed), records: map[[2]uint64]*wire.CellRecord{}}
+			a.hasOpeners = true
 			a.seen = seen
 			a.run(4000)
 		}) {
@@ -181,6 +183,7 @@ func (a *actors) open(id string) {
 			Session: id, Nonce: fmt.Append(nil, a.next()), SecretHash: []byte("hash"), TtlUs: pick(a.world, []uint64{ttl / 4, 10 * ttl}), Owner: a.workerOf(c),
 			DeadlineUs: c.s.Cells().OpenClockUS() + pick(a.world, []uint64{10 * second, 200 * second}),
 		}
+		o.Identity = openerOf(id)
 		a.send(c, o, func(res *wire.Result) {
 			if !res.Duplicate {
 				a.opens = append(a.opens, o)
@@ -229,6 +232,9 @@ func (a *actors) withEffects(r *state.Session, w *wire.Write) *wire.Write {
 	to := pick(a.world, sessionIDs[:pick(a.world, []int{3, len(sessionIDs)})])
 	for range a.rnd.IntN(3) * asInt(w.GetDelivery() == nil) {
 		w.Sends = append(w.Sends, &wire.Message{To: to, Method: "m", Payload: fmt.Append(nil, a.next())})
+	}
+	if strings.HasSuffix(value, "7") {
+		w.Expel = []string{value}
 	}
 	if a.oneIn(12) {
 		w.Timers = []*wire.TimerChange{{Id: &wire.TimerID{Name: "alarm"}, AfterUs: a.rnd.Uint64N(ttl / 2)}}

@@ -42,6 +42,8 @@ type world struct {
 	serial  uint64
 	// calm turns all faults off.
 	calm bool
+	// hasOpeners says that every session has the identity that openerOf gives.
+	hasOpeners bool
 	// seen counts the cases that have occurred.
 	seen map[string]int
 }

@@ -55,6 +55,7 @@ func checkInvariants(t fataler, s *testStore) {
 		checkHeader(t, s, r)
 		checkSleeper(t, s, r)
 	}
+	checkListing(t, s, tables.Sessions)
 	for _, j := range tables.Jobs {
 		checkJob(t, s, j)
 	}

@@ -271,6 +271,7 @@ func (g *generator) command() *wire.Command {
 			Session: id, Epoch: epoch, Owner: o, Number: max(1, r.AttachHigh) + g.number("number", 2) - min(1, r.AttachHigh),
 			Client: client, Fresh: rapid.Bool().Draw(g.t, "fresh"), Returns: rapid.Bool().Draw(g.t, "returns"), Guest: g.number("guest", 2) == 1, Tab: g.pick("tab", "~1", "~1", "~1", "~2"),
 			Identity: g.pick("identity", "", r.Identity, r.Identity, "bob"), IssuedUs: int64(g.number("issued", 3)), SecretVersion: g.secretVersion(r),
+			Login: g.login(r),
 		}}}
 	case "detach":
 		return &wire.Command{Kind: &wire.Command_Detach{Detach: &wire.Detach{
@@ -484,6 +485,7 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 		w.Pushes, w.Recipients = append(w.Pushes, []byte("push")), append(w.Recipients, g.pick("recipient", "", "bob", "~1"))
 	}
 	w.Timers, w.Sends, w.Follows, w.Seen, w.Close = g.alarms(), g.sends(), g.rarely("follows"), g.seen(r), g.number("closes", 30) == 30
+	w.Expel = g.expulsions()
 	if !w.Follows && w.Seen == r.Change { // otherwise the changes might describe another state
 		w.Collections = g.collectionChanges(r)
 	}

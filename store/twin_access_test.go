@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -91,4 +93,24 @@ func (w *twin) replaceIdle(c *wire.OpenSession) (fits bool, toCheck []string) {
 		}
 	}
 	return fits, toCheck
+}
+
+func twinExpel(r *wire.SessionRow, users []string) {
+	for _, user := range users {
+		e := cmp.Or(r.Expulsions, &wire.Expulsions{})
+		r.Expulsions = &wire.Expulsions{Count: e.Count + 1, Users: append(slices.Clone(e.Users), xxhash.Sum64String(user))}
+		if len(r.Expulsions.Users) > 64 {
+			r.Expulsions.Users = r.Expulsions.Users[1:]
+		}
+	}
+}
+
+func twinLoginCounts(r *wire.SessionRow, user string, l *wire.Login) bool {
+	users := r.Expulsions.GetUsers()
+	for n := r.Expulsions.GetCount(); n > l.Expulsions; n, users = n-1, users[:len(users)-1] {
+		if len(users) == 0 || users[len(users)-1] == xxhash.Sum64String(user) {
+			return false
+		}
+	}
+	return l.Permission != 0 && l.Recovery == r.Recovery
 }

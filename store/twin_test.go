@@ -570,11 +570,14 @@ func (w *twin) attach(r *wire.SessionRow, c *wire.Attach) *wire.Result {
 		}
 		return code(wire.Code_NOT_ATTACHED)
 	}
-	if c.SecretVersion != r.SecretVersion {
+	if c.Login == nil && c.SecretVersion != r.SecretVersion {
 		return code(wire.Code_BAD_SECRET)
 	}
 	if w.revoked(r.Id, c.Identity, c.IssuedUs) {
 		return code(wire.Code_REVOKED)
+	}
+	if c.Login != nil && !twinLoginCounts(r, c.Identity, c.Login) {
+		return code(wire.Code_RETRY)
 	}
 	if own := (*twinRow)(r).window(c.Client); c.Returns && !r.Shared && !c.Guest && !own.GetGuest() {
 		for _, other := range r.Clients {
@@ -583,7 +586,7 @@ func (w *twin) attach(r *wire.SessionRow, c *wire.Attach) *wire.Result {
 			}
 		}
 	}
-	if own := (*twinRow)(r).window(c.Client); own != nil && (own.Identity != c.Identity || own.Tab != c.Tab) || !r.Shared && r.Identity != "" && c.Identity != r.Identity {
+	if own := (*twinRow)(r).window(c.Client); own != nil && (own.Identity != c.Identity || own.Tab != c.Tab) || !r.Shared && r.Identity != "" && c.Identity != r.Identity && c.Login == nil {
 		return code(wire.Code_NOT_AUTHORISED)
 	}
 	if (*twinRow)(r).window(c.Client) == nil && !c.Fresh {
@@ -857,6 +860,7 @@ func (w *twin) changeMembers(r *wire.SessionRow, c *wire.Write) {
 		}
 	}
 	slices.SortFunc(r.Members, func(a, b *wire.Member) int { return cmp.Compare(a.Id, b.Id) })
+	twinExpel(r, c.Expel)
 	r.Closing = r.Closing || c.Close
 	if twinInUse(r) || r.ExpiresUs == 0 {
 		w.idle(r, 0)

@@ -19,12 +19,12 @@ const changesMax = wire.StateBytesMax / wire.EntryOverheadBytes
 // stateBytesMax is wire.StateBytesMax, except in tests of sessions that are larger.
 var stateBytesMax = wire.StateBytesMax
 
-// concernsOtherNodes reports whether a Write has pushes for event streams, which every node may serve, or messages for
-// another owner. A connected client's pushes are left out, because they are the hot path of rooms: followers apply them
+// concernsOtherNodes reports whether a Write has pushes or expulsions for event streams, which every node may serve, or
+// messages for another owner. A connected client's pushes are left out, because they are the hot path of rooms: followers apply them
 // with the next entry, or after the commit timeout.
 func concernsOtherNodes(c *wire.Command, _ bool) bool {
 	w := c.GetWrite()
-	return len(w.GetPushes()) > 0 && w.GetClient() == nil || len(w.GetSends()) > 0 || w.GetDelivery().GetFailure() != wire.Code_OK
+	return len(w.GetPushes()) > 0 && w.GetClient() == nil || len(w.GetSends()) > 0 || w.GetDelivery().GetFailure() != wire.Code_OK || len(w.GetExpel()) > 0
 }
 
 // applyWrite checks that a Write comes from the session's owner. Its origin then decides whether it is a duplicate, and
@@ -227,6 +227,7 @@ func (p *writePlan) apply(tx *state.Tx, s *state.Session, c *wire.Write, res *wi
 	for _, change := range c.GetMembers() {
 		tx.ChangeMember(s, change)
 	}
+	tx.Expel(s, c.GetExpel())
 	s.Closing = s.Closing || c.GetClose()
 	if s.IsInUse() == (s.ExpiresUS != 0) {
 		s.ResetTTL(tx.TimeUS())
@@ -247,7 +248,7 @@ func reportChange(tx *state.Tx, s *state.Session, res *wire.Result) {
 
 // checkWrite validates a Write without reference to the state.
 func checkWrite(c *wire.Write) wire.Code {
-	if len(c.GetChanges()) > changesMax {
+	if len(c.GetChanges()) > changesMax || len(c.GetExpel()) > wire.ExpelMax {
 		return wire.Code_BAD_REQUEST
 	}
 	for _, ch := range c.GetChanges() {

@@ -449,6 +449,20 @@ func (c *Client) Listen(ctx context.Context, id string, secret []byte) (*Session
 	return c.newSession(ctx, machineConfig{session: id, secret: secret, listen: true})
 }
 
+// JoinOptions are the options of Join.
+type JoinOptions struct {
+	Open   bool // open the session if there is none
+	Listen bool // as in Listen
+}
+
+// Join is Resume or Listen for a user who has credentials, and no secret.
+func (c *Client) Join(ctx context.Context, id string, o JoinOptions) (*Session, error) {
+	if err := wire.CheckSessionID(id); err != nil {
+		return nil, err
+	}
+	return c.newSession(ctx, machineConfig{session: id, login: true, mayOpen: o.Open, listen: o.Listen})
+}
+
 // Close leaves every session, which lives on in the cluster until its TTL runs
 // out, and closes all connections. Calls in progress fail with SHUTTING_DOWN. Before
 // that it acknowledges the pushes that have arrived, and waits for ResponseTimeout

@@ -184,6 +184,9 @@ func (m *sessionMachine) handleAttached(now time.Duration, r *route, a *wire.Att
 	first, parked := !m.state.wasAttached(), m.state.frozen() && r == m.warm
 	if first {
 		m.cluster = a.GetClusterId()
+		if m.cfg.login {
+			m.known = a.GetLastPush()
+		}
 		m.pushes.first = a.GetPushNext()
 	}
 	m.epoch, m.owner, m.token = a.GetEpoch(), a.GetNode(), string(a.GetStreamToken())

@@ -40,6 +40,7 @@ type sessionMachine struct {
 	token      string // byte streams present it
 	pass       []byte
 	recovery   uint32 // see wire.Life
+	known      string // of a login, once it has been attached; see wire.AttachReq
 	permission wire.Permission
 	ttl        time.Duration // 0: not known
 	frameLimit int
@@ -81,6 +82,7 @@ const (
 type machineConfig struct {
 	session         string
 	secret          []byte
+	login, mayOpen  bool   // as in wire.AttachReq
 	credentials     []byte // sent with each attach
 	renews          bool   // the application can supply new credentials
 	instance        []byte
@@ -213,6 +215,7 @@ func (m *sessionMachine) attachReq(relay bool, relayTo string) *wire.AttachReq {
 		Version: wire.Version, ClusterId: m.clusterID(), Session: m.cfg.session, Instance: m.cfg.instance,
 		Secret: m.cfg.secret, Fresh: !m.state.wasAttached(), Epoch: m.epoch, PushAck: m.pushes.resumeAfter(), Relay: relay, RelayTo: relayTo, Listen: m.cfg.listen,
 		Credentials: m.cfg.credentials, Pass: m.pass, Recovery: m.recovery,
+		Login: m.cfg.login, Open: m.cfg.mayOpen, Known: m.known,
 	}
 }
 

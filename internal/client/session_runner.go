@@ -79,7 +79,7 @@ func (cs *clientStream) gotPackets() bool {
 // newSession makes a session and waits until it is attached.
 func (c *Client) newSession(ctx context.Context, want machineConfig) (*Session, error) {
 	id, secret, open, listen := want.session, want.secret, want.open, want.listen
-	if err := wire.CheckSecret(secret); err != nil {
+	if err := wire.CheckSecret(secret); err != nil && !want.login {
 		return nil, err
 	}
 	instance, err := c.randomBytes(wire.IDBytes)
@@ -100,7 +100,7 @@ func (c *Client) newSession(ctx context.Context, want machineConfig) (*Session, 
 	s.ready, s.done = make(chan struct{}), make(chan struct{})
 	s.streams, s.bytes = map[int]*clientStream{}, newByteStreams()
 	s.machine = newSessionMachine(machineConfig{
-		session: id, secret: secret, credentials: credentials, renews: c.cfg.Credentials != nil, instance: instance, open: open, listen: listen, prefer: want.prefer, anyID: want.anyID, cluster: c.clusterID, adoptCluster: c.adoptCluster,
+		session: id, secret: secret, login: want.login, mayOpen: want.mayOpen, credentials: credentials, renews: c.cfg.Credentials != nil, instance: instance, open: open, listen: listen, prefer: want.prefer, anyID: want.anyID, cluster: c.clusterID, adoptCluster: c.adoptCluster,
 		relay: c.cfg.Relay, responseTimeout: c.cfg.ResponseTimeout, book: c.book, jitter: c.jitter,
 		boot:    func() time.Duration { return env.BootTime(c.cfg.Clock) },
 		standby: c.cfg.Standby, slot: c.slot,

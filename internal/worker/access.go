@@ -74,10 +74,14 @@ func (a *access) removeClient(att *attachment) {
 
 // denialError returns why a grant gives no access to a session, or nil. The local state machine may lag behind the grant.
 func denialError(st *store.Reader, session string, g *wire.Grant) *wire.Error {
-	if code := store.CheckGrant(st, session, g, true); code != wire.Code_OK {
+	switch code := store.CheckGrant(st, session, g, true); code {
+	case wire.Code_OK:
+		return nil
+	case wire.Code_RETRY:
+		return errExpelled
+	default:
 		return wire.Errorf(code, "%s", refusalMessage(code))
 	}
-	return nil
 }
 
 // isGrantValid reports whether a grant has neither expired nor been revoked, by the local
@@ -155,7 +159,8 @@ func (a *access) expelDeniedClients(id, identity string) {
 			}
 		})
 		for i, why := range denied {
-			if why != nil {
+			// The activation ends the streams of the users that it expels, after their replies. The replica may learn of it first.
+			if why != nil && (why != errExpelled || s.act == nil) {
 				s.expelClient(clients[i], why)
 			}
 		}

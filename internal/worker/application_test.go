@@ -1,16 +1,22 @@
 package worker
 
-import "github.com/baton-cluster/baton/internal/worker/handler"
+import (
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
+)
 
 // testApp is an Application whose handlers a test registers by name.
 type testApp struct {
-	methods  map[string]handler.Method
-	writes   map[string]func(*handler.Tx, []byte) ([]byte, error)
-	reads    map[string]func(*handler.View, []byte) ([]byte, error)
-	streams  map[string]func(handler.Stream) error
-	onAlarm  func(*handler.Tx, string, []byte) error
-	onFreeze func(string, handler.Fence) ([]byte, error)
-	onResume func(string, uint64, []byte, bool)
+	onAuthorize func(*handler.View) (wire.Permission, error)
+	methods     map[string]handler.Method
+	writes      map[string]func(*handler.Tx, []byte) ([]byte, error)
+	reads       map[string]func(*handler.View, []byte) ([]byte, error)
+	streams     map[string]func(handler.Stream) error
+	onAlarm     func(*handler.Tx, string, []byte) error
+	onFreeze    func(string, handler.Fence) ([]byte, error)
+	onResume    func(string, uint64, []byte, bool)
 	// onHook runs the hooks that hooks lists.
 	onHook func(*handler.Tx) error
 	hooks  handler.Hooks
@@ -76,3 +82,12 @@ func (a *testApp) ServeStream(st handler.Stream, name string) error  { return a.
 func (a *testApp) Freeze(id string, f handler.Fence) ([]byte, error) { return a.onFreeze(id, f) }
 func (a *testApp) Resume(id string, e uint64, live []byte, ok bool)  { a.onResume(id, e, live, ok) }
 func (a *testApp) End(id string, why handler.EndReason)              { a.onEnd(id, why) }
+
+func (a *testApp) Authorize(v *handler.View, _ handler.SessionInfo) (wire.Permission, error) {
+	if a.onAuthorize == nil {
+		return 0, handler.ErrNoAuthorizer
+	}
+	return a.onAuthorize(v)
+}
+
+func (a *testApp) AuthorizeOpen(*handler.View) (time.Duration, error) { return 0, nil }

@@ -129,6 +129,30 @@ func (w *Worker) locateOrAssignOwner(f *wire.AttachReq) (*wire.Location, error) 
 // state machine, which may lag, and so consults the log before it returns a
 // final error.
 func (w *Worker) locateAndCheckAccess(ctx context.Context, f *wire.AttachReq) (*wire.Location, error) {
+	locate := w.locateBySecret
+	if f.GetLogin() {
+		locate = w.locateByLogin
+	}
+	loc, err := locate(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	g := f.GetGrant()
+	if seen := cmp.Or(g.GetFirstEpoch(), f.GetEpoch()); seen != 0 && seen < loc.GetFirstEpoch() {
+		// The new session numbers pushes and requests from 1 again, so continuing
+		// would hide a gap (P5).
+		return nil, wire.Errorf(wire.Code_SESSION_EXPIRED, "session %q has ended, and another was opened with its id: resume the new one", f.GetSession())
+	}
+	if seen := f.GetRecovery(); seen != 0 && seen != loc.GetRecovery() {
+		// The session uses the numbers of its lost pushes again (P5).
+		return nil, wire.Errorf(wire.Code_CLIENT_GONE, "session %q was restored or recovered, and its latest writes and pushes may be lost: resume it, or listen again", f.GetSession())
+	}
+	g.FirstEpoch, g.SecretVersion = loc.GetFirstEpoch(), loc.GetSecretVersion()
+	return loc, w.access.checkGrant(ctx, f.GetSession(), g)
+}
+
+// locateBySecret returns the location of a session whose secret the client has.
+func (w *Worker) locateBySecret(ctx context.Context, f *wire.AttachReq) (*wire.Location, error) {
 	loc := w.router.LocalLocation(f.GetSession())
 	if !loc.GetFound() || !secretMatches(f.GetSecret(), loc) || f.GetEpoch() > loc.GetEpoch() {
 		req := &wire.LocateReq{Session: f.GetSession(), Epoch: f.GetEpoch(), InLog: wire.CheckSecret(f.GetSecret()) != nil}
@@ -152,18 +176,7 @@ func (w *Worker) locateAndCheckAccess(ctx context.Context, f *wire.AttachReq) (*
 	if !secretMatches(f.GetSecret(), loc) {
 		return nil, wire.Errorf(wire.Code_BAD_SECRET, "the secret is not that of session %q, or was replaced", f.GetSession())
 	}
-	g := f.GetGrant()
-	if seen := cmp.Or(g.GetFirstEpoch(), f.GetEpoch()); seen != 0 && seen < loc.GetFirstEpoch() {
-		// The new session numbers pushes and requests from 1 again, so continuing
-		// would hide a gap (P5).
-		return nil, wire.Errorf(wire.Code_SESSION_EXPIRED, "session %q has ended, and another was opened with its id: resume the new one", f.GetSession())
-	}
-	if seen := f.GetRecovery(); seen != 0 && seen != loc.GetRecovery() {
-		// The session uses the numbers of its lost pushes again (P5).
-		return nil, wire.Errorf(wire.Code_CLIENT_GONE, "session %q was restored or recovered, and its latest writes and pushes may be lost: resume it, or listen again", f.GetSession())
-	}
-	g.FirstEpoch, g.SecretVersion = loc.GetFirstEpoch(), loc.GetSecretVersion()
-	return loc, w.access.checkGrant(ctx, f.GetSession(), g)
+	return loc, nil
 }
 
 // checkClusterID refuses a client of another cluster, so that the client does not
@@ -262,7 +275,7 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 			return []*wire.Command{{Kind: &wire.Command_Attach{Attach: &wire.Attach{
 				Session: s.id, Epoch: loc.GetEpoch(), Owner: loc.GetOwner(), Number: att.number,
 				Client: att.client, Fresh: f.GetFresh(), Returns: !f.GetFresh(), Guest: att.guest, Tab: att.tab,
-				Identity: att.grant.GetIdentity(), IssuedUs: att.grant.GetIssuedUs(), SecretVersion: att.grant.GetSecretVersion(),
+				Identity: att.grant.GetIdentity(), IssuedUs: att.grant.GetIssuedUs(), SecretVersion: att.grant.GetSecretVersion(), Login: att.grant.GetLogin(),
 			}}}}
 		},
 		before: func(s *session, res []*wire.Result) {
@@ -307,6 +320,8 @@ func (s *session) handleAttachRefusal(no func(wire.Code, string), code wire.Code
 		no(wire.Code_RETRY, "the session has another owner: retry")
 	case wire.Code_STALE_EPOCH, wire.Code_OTHER_CELL:
 		no(wire.Code_RETRY, "the session has another owner: retry")
+	case wire.Code_RETRY:
+		no(code, errExpelled.Message)
 	case wire.Code_DISPLACED:
 		no(code, "another client attached to the session while this one was away; resume the session to take it back")
 	case wire.Code_NOT_AUTHORISED:

@@ -45,7 +45,7 @@ func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string, cli
 		open.Checked = !mayCloseOwn(client.Grant)
 	}
 	if byToken {
-		open.Nonce, open.DeadlineUs = client.Nonce, client.DeadlineUS
+		open.Nonce, open.DeadlineUs, open.Token = client.Nonce, client.DeadlineUS, client.Issuer
 	}
 	res, err := w.router.Open(ctx, open)
 	if err != nil {

@@ -114,8 +114,8 @@ func (b *batch) bindState() bool {
 	return false
 }
 
-// runHandlers runs the requests in order and builds their commands, until the batch is full, is in overtime, or a
-// request has no command. The session's mutex is not held.
+// runHandlers runs the requests in order and builds their commands, until the batch is full, is in overtime, a
+// request has no command, or a handler has expelled a user. The session's mutex is not held.
 func (b *batch) runHandlers() {
 	b.over = handler.NewOverlay(b.s.w.app, &b.state, b.act.label)
 	for _, r := range b.reqs {
@@ -133,7 +133,9 @@ func (b *batch) runHandlers() {
 		if w, b.err = r.work.run(b, r); b.err != nil {
 			return
 		}
-		b.addWrite(r, w)
+		if b.addWrite(r, w); len(w.GetExpel()) > 0 {
+			return // a later request may be of that user
+		}
 	}
 }
 

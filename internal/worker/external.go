@@ -45,6 +45,10 @@ func (a *access) checkExternalCaller(session string, act *activation, r *request
 	g := c.GetGrant()
 	permission := PermissionOf(g, act.opener)
 	switch {
+	case g.GetLogin() != nil && !g.Life().IsSameSession(act.life):
+		return wire.Errorf(wire.Code_SESSION_EXPIRED, "the session has ended, and another was opened with its id")
+	case !act.admitsLogin(g):
+		return errExpelled
 	case !g.Life().IsSameSession(act.life):
 		return wire.Errorf(wire.Code_BAD_SECRET, "the ticket is for another session of the same id: get a new ticket")
 	case g.GetExpiresUs() != 0 && g.GetExpiresUs() <= a.w.cfg.Wall().UnixMicro():

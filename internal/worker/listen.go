@@ -31,7 +31,7 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 			old.att.link.Bye(wire.Code_RETRY, "the client has attached again")
 		}
 		s.addClient(att)
-		if !s.w.access.isGrantValid(s.id, att.grant) {
+		if !s.w.access.isGrantValid(s.id, att.grant) || !s.act.admitsLogin(att.grant) {
 			s.removeClient(att.name)
 			s.deactivateIfIdle()
 			refuse(errCheckAgain.Code, errCheckAgain.Message)

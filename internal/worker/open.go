@@ -20,6 +20,8 @@ type Admission struct {
 	// token's expiry on the open clock.
 	Nonce      []byte
 	DeadlineUS uint64
+	// Issuer names the API token that has made the open token, if any.
+	Issuer string
 }
 
 // handleOpen opens a session, and attaches the client here or directs it to the owner. It returns nil if it
@@ -47,7 +49,7 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 	res, err := w.router.Open(w.ctx, &wire.OpenSession{
 		Session: f.GetSession(), Nonce: nonce, DeadlineUs: who.DeadlineUS, SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttlOrDefault(f),
 		Shared: f.GetShared(), Disposable: f.GetDisposable(), Checked: !mayCloseOwn(grant), By: "client", Again: f.GetAgain(),
-		Identity: grant.GetIdentity(), Address: grant.GetAddress(), IssuedUs: grant.GetIssuedUs(),
+		Identity: grant.GetIdentity(), Address: grant.GetAddress(), IssuedUs: grant.GetIssuedUs(), Token: who.Issuer,
 	})
 	if err != nil {
 		if wire.CodeOf(err) != wire.Code_RETRY || who.Nonce != nil || !w.offerOtherID(link, errorMessage(err)) {

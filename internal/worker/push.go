@@ -8,6 +8,7 @@ import "github.com/baton-cluster/baton/internal/wire"
 
 // sendAllPushes sends each client its unsent pushes. s.mu is held.
 func (s *session) sendAllPushes() {
+	s.dismissExpelledClients() // they get no push of the Write that has expelled them
 	for q := range s.clients() {
 		if q.att.listens && s.act.offered == s.act.outbox.next {
 			return // no new push, so skip the loop over possibly thousands of clients

@@ -311,7 +311,7 @@ func (b *standbys) reauthorizeAndAttach(sb *standby, loc *wire.Location) {
 		sb.disconnectLocked(wire.CodeOf(err), errorMessage(err))
 	default:
 		grant.FirstEpoch, grant.SecretVersion = sb.att.grant.GetFirstEpoch(), sb.att.grant.GetSecretVersion()
-		sb.att.grant = grant
+		grant.Login, sb.att.grant = sb.att.grant.GetLogin(), grant
 		b.attachStandby(sb, loc)
 	}
 }

@@ -32,6 +32,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/live"
 	"github.com/baton-cluster/baton/internal/worker/locate"
+	"github.com/baton-cluster/baton/internal/worker/login"
 	"github.com/baton-cluster/baton/internal/worker/room"
 	"github.com/baton-cluster/baton/internal/worker/streams"
 	"github.com/baton-cluster/baton/migrate"
@@ -109,6 +110,8 @@ type Config struct {
 	Meter *meter.Meter
 	// Cells is required if the cluster may have several cells.
 	Cells locate.Cells
+	// Logins is required if the cluster may have several cells, or apps.
+	Logins login.Peers
 	// SourceCells is required if sessions arrive from other cells.
 	SourceCells SourceCells
 	// Tasks, if set, runs the application's tasks.
@@ -182,6 +185,7 @@ type Worker struct {
 	standbys   standbys
 	relays     relays
 	router     *locate.Router
+	logins     *login.Service
 	successors successors
 	departures departures
 	access     access
@@ -234,6 +238,7 @@ func New(cfg Config) *Worker {
 		Self: w.selfAsOwner, Serving: w.isServing, View: cfg.View, Changed: w.changed.nextWake, CatchUp: cfg.CatchUp, Leader: cfg.Leader, Unused: cfg.Unused, Propose: w.proposeAndWait,
 		AwaitApplied: w.awaitReplica, Assign: cfg.Peers.Assign, Alive: cfg.Alive, Cells: cfg.Cells, Clock: cfg.Clock, Rand: cfg.Rand, Spawn: w.spawn,
 	})
+	w.logins = login.New(login.Config{Self: cfg.ID, View: cfg.View, Router: w.router, Hooks: loginHooks{w}, Peers: cfg.Logins, Open: w.openForLogin, Clock: cfg.Clock})
 	w.live = live.New(w.ctx, live.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})
 	w.streams = streams.New(w.ctx, streams.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})
 	w.rooms = room.Config{Handlers: cmp.Or[room.Handlers](cfg.Signals, noSignalHandlers{}), Clock: cfg.Clock, Spawn: w.spawn}
@@ -315,6 +320,7 @@ func (w *Worker) serveAttach(link Link, f *wire.AttachReq, who Admission) *attac
 		return nil
 	}
 	f.Grant.Requested = f.RequestedPermission()
+	bindLogin(f)
 	if err := checkMayCall(f.GetGrant()); err != nil && !f.GetListen() {
 		endWithError(link, err)
 		return nil

@@ -70,7 +70,7 @@ func (r *Reader) Location(id string) *wire.Location {
 	}
 	return &wire.Location{
 		Found: true, SecretHash: s.SecretHash, Owner: s.Owner.Proto(), Epoch: s.Epoch, Valid: r.IsValid(s.Owner), Cell: r.Cells().ID(),
-		FirstEpoch: s.FirstEpoch, Recovery: s.Recovery, SecretVersion: s.SecretVersion, Endpoint: r.Worker(s.Owner.Worker).GetEndpoint(),
+		FirstEpoch: s.FirstEpoch, Recovery: s.Recovery, SecretVersion: s.SecretVersion, Expulsions: s.Expulsions, Endpoint: r.Worker(s.Owner.Worker).GetEndpoint(),
 	}
 }
 
@@ -100,7 +100,8 @@ func describeHeader(r table.Readable, s *Session) *wire.SessionRow {
 		Id: s.ID, SecretHash: s.SecretHash, SecretVersion: s.SecretVersion, OpenNonce: s.Nonce, OpenDeadlineUs: s.OpenDeadlineUS,
 		Identity: s.Identity, Address: s.Address, TtlUs: s.TTLUS, Shared: s.Shared, FirstEpoch: s.FirstEpoch, Recovery: s.Recovery,
 		Token: s.Token, Disposable: s.Disposable, SlotGeneration: s.Opened.Generation, SlotRecord: s.Opened.Record, StateVersion: s.StateVersion,
-		Owner: s.Owner.Proto(), Epoch: s.Epoch, Migration: s.Migration, Change: s.Change, ExpiresUs: s.ExpiresUS, Closing: s.Closing,
+		Expulsions: s.Expulsions,
+		Owner:      s.Owner.Proto(), Epoch: s.Epoch, Migration: s.Migration, Change: s.Change, ExpiresUs: s.ExpiresUS, Closing: s.Closing,
 		AttachHigh: s.AttachHigh, Suspects: s.Suspects, SuspectsNumber: s.SuspectsNumber, Bytes: uint64(s.Bytes()), StateBytes: uint64(s.stateBytes),
 		PushNext: s.Pushes.Last + 1, OutboxPushes: uint32(s.Pushes.Outbox.Count), History: historyOf(r, s), Collections: s.Collections(), Partial: true,
 	}

@@ -23,7 +23,7 @@ const (
 	EventVoters
 	// EventKeys: a generation was added to or dropped from the keyring.
 	EventKeys
-	// EventAccess: access to Session, or of Identity, or both, was revoked.
+	// EventAccess: access to Session, or of Identity, or both, was revoked, or a handler of Session has expelled a user.
 	EventAccess
 	// EventMessage: a message was added to the inbox of Session.
 	EventMessage

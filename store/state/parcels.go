@@ -75,9 +75,10 @@ var (
 				c.Fail()
 			}
 		},
-		Charge: func(e *exportedSession) int { return e.header.Bytes() },
-		Spaces: func(e *exportedSession) []*table.Space { return e.header.Spaces() },
-		Sums:   []*table.Sum[exportedSession]{exportedCount, coldInExported},
+		Charge:  func(e *exportedSession) int { return e.header.Bytes() },
+		Spaces:  func(e *exportedSession) []*table.Space { return e.header.Spaces() },
+		Indexes: []*table.Index[exportedSession]{exportedByIdentity},
+		Sums:    []*table.Sum[exportedSession]{exportedCount, coldInExported},
 	})
 	exportedCount = &table.Sum[exportedSession]{ID: 84, Term: func(k table.Key, e *exportedSession) (table.Key, table.Counts) { return e.count(k) }}
 

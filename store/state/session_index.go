@@ -177,8 +177,8 @@ type Page struct {
 	Limit  int
 }
 
-// appendIDs appends the ids on the page for which keep is true. The keys of the index are prefix and id.
-func (p Page) appendIDs(ids []string, r *Reader, x *table.Index[Session], prefix table.Key, keep func(id string) bool) []string {
+// appendPage appends the ids on the page for which keep is true. The keys of the index are prefix and id.
+func appendPage[V any](ids []string, p Page, r *Reader, x *table.Index[V], prefix table.Key, keep func(id string) bool) []string {
 	from, n := table.Key(p.Prefix), 0
 	if p.After >= p.Prefix {
 		from = table.Key(p.After).Next()
@@ -220,7 +220,7 @@ func (r *Reader) OwnerlessSessionsInUse(p Page) []Summary {
 
 // SessionsWithFailures returns a page of the sessions that have kept failures.
 func (r *Reader) SessionsWithFailures(p Page) []Summary {
-	return r.summaries(p.appendIDs(nil, r, sessionsWithFailures, nil, func(string) bool { return true }))
+	return r.summaries(appendPage(nil, p, r, sessionsWithFailures, nil, anyID))
 }
 
 // mergePage returns a page of the sessions that an index has for all matching owners. Sessions with a state version
@@ -229,7 +229,7 @@ func (r *Reader) mergePage(p Page, x *table.Index[Session], match func(Owner) bo
 	var ids []string
 	for _, g := range r.ownerGroups() {
 		if omitted := g.countNewerThan(newest); match(g.owner) && omitted < g.sessions {
-			ids = p.appendIDs(ids, r, x, g.owner.key(nil), func(id string) bool { return omitted == 0 || r.Header(id).StateVersion <= newest })
+			ids = appendPage(ids, p, r, x, g.owner.key(nil), func(id string) bool { return omitted == 0 || r.Header(id).StateVersion <= newest })
 		}
 	}
 	slices.Sort(ids)

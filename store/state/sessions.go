@@ -21,7 +21,7 @@ var Sessions = table.Declare(&table.Table[Session]{
 		s.code(c)
 	},
 	Valid: (*Session).isValid, Charge: (*Session).Bytes, Spaces: (*Session).Spaces, Hot: (*Session).HasAttachedClient,
-	Indexes: []*table.Index[Session]{sessionsByOwner, sessionsInUse, sessionsByDue, sessionsByExpiry, idleSessions, sessionsWithFailures, sessionsByOldestPush},
+	Indexes: []*table.Index[Session]{sessionsByOwner, sessionsInUse, sessionsByDue, sessionsByExpiry, idleSessions, sessionsWithFailures, sessionsByOldestPush, sessionsByIdentity},
 	Sums:    []*table.Sum[Session]{sessionsOfOwner, sessionsInSlot, usageOfIdentity, usageOfAddress, usageOfToken, historyOfSessions, coldInSessions},
 })
 
@@ -60,6 +60,9 @@ type Session struct {
 	ExpiresUS uint64 // log time at which the TTL ends. Invariant: it is 0 exactly while IsInUse (S8)
 	roused    bool   // the session sleeps, and has a message (D6)
 	Closing   bool   // a handler has closed the session
+
+	// Expulsions is nil until a handler has expelled a user. It is replaced, never modified.
+	Expulsions *wire.Expulsions
 
 	Attachments []Attachment // sorted by number. Invariant: each attached client has a window
 	AttachHigh  uint64       // the highest number of this epoch
@@ -121,6 +124,7 @@ func (s *Session) code(c *table.Coder) {
 	s.Rows.Code(c, s.ID)
 	s.Pushes.code(c)
 	table.List(c, &s.collections, func(l *collection, c *table.Coder) { l.code(c, s.ID) })
+	codeExpulsions(c, &s.Expulsions)
 }
 
 // isValid checks the invariants on which the rules rely.
@@ -133,7 +137,7 @@ func (s *Session) isValid() bool {
 		}
 		exclusive += one(s.IsExclusive(w))
 	}
-	return exclusive <= 1 && CheckSessionID(s.ID) == wire.Code_OK && s.IsInUse() == (s.ExpiresUS == 0) && s.Pushes.isValid() && s.hasValidCollections() &&
+	return exclusive <= 1 && CheckSessionID(s.ID) == wire.Code_OK && s.IsInUse() == (s.ExpiresUS == 0) && s.Pushes.isValid() && s.hasValidCollections() && hasValidExpulsions(s) &&
 		slices.IsSortedFunc(s.Windows, func(a, b Window) int { return strings.Compare(a.Client, b.Client) })
 }
 

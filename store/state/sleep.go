@@ -62,5 +62,5 @@ func (r *Reader) SessionsToWake(nowUS uint64, limit int) (list []Summary) {
 
 // SessionIDsOf returns a page of the ids of an incarnation's sessions. It reads no header.
 func (r *Reader) SessionIDsOf(o Owner, p Page) []string {
-	return p.appendIDs(nil, r, sessionsByOwner, o.key(nil), func(string) bool { return true })
+	return appendPage(nil, p, r, sessionsByOwner, o.key(nil), anyID)
 }

@@ -385,7 +385,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "another-user-resumes", Fault: "a session's secret lets in any user", Package: "store",
-		Edits: []Edit{{"store/attach.go", "s.Identity != identity:", "identity == \"\":"}},
+		Edits: []Edit{{"store/attach.go", "s.Identity != identity &&", "identity == \"\" &&"}},
 	},
 	{
 		Name: "quota-of-one-more", Fault: "a user may have a session more than its quota", Package: "store",

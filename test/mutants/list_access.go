@@ -18,7 +18,7 @@ var access = []Mutant{
 	},
 	{
 		Name: "api-token-ignores-prefix", Fault: "an API token reaches sessions outside its prefix", Package: "internal/gateway/httpapi", Tests: "TestAPI",
-		Edits: []Edit{{"internal/gateway/httpapi/auth.go", "case !c.token.Covers(q.session):", "case false:"}},
+		Edits: []Edit{{"internal/gateway/httpapi/auth.go", "case !c.token.Covers(q.session) && q.route.label != labelList:", "case false:"}},
 	},
 	{
 		Name: "event-stream-hides-gap", Fault: "an event stream skips lost pushes without a gap", Package: "internal/gateway/httpapi", Tests: "TestAPI",
@@ -38,7 +38,7 @@ var access = []Mutant{
 	},
 	{
 		Name: "revoked-stay-attached", Fault: "a revocation does not end the clients that are attached", Package: "server", Tests: "TestAnonymousClientsAreRevoked",
-		Edits: []Edit{{"internal/worker/access.go", "			if why != nil {\n", "			if why != nil && i < 0 {\n"}},
+		Edits: []Edit{{"internal/worker/access.go", "			if why != nil && (why != errExpelled || s.act == nil) {\n", "			if why != nil && i < 0 {\n"}},
 	},
 	{
 		Name: "former-secret-returns", Fault: "a delayed replacement brings a former secret back", Package: "store", Tests: "TestReplaceSecret",

@@ -4,16 +4,27 @@ import { defineSession, serve } from '../../sdk/typescript/dist/index.js'
 
 process.stdin.resume().on('end', () => process.exit())
 
+// A method of the nodes takes precedence, so those of the app have other names; see methodOf.
+const prefixed = handlers => Object.fromEntries(Object.entries(handlers).map(([name, handler]) => [`app.${name}`, handler]))
+
 await serve({
   app: defineSession({
-    state: { n: 0 },
-    calls: {
+    state: { n: 0, users: {} },
+    authorize: ({ id, user, opener, state }) => id.includes('doc') && (user === opener ? 'close' : state.users[user]),
+    authorizeOpen: ({ id, user }) => id.endsWith(user),
+    calls: prefixed({
+      share(tx, { user, permission = '' }) {
+        tx.state.users[user] = permission
+        tx.expel(user)
+        tx.push('counted', ++tx.state.n)
+        return { n: tx.state.n }
+      },
       async add(tx, { sleepMs, replyBytes = 0 }) {
         if (sleepMs) await sleep(sleepMs)
         tx.push('counted', ++tx.state.n)
         return { n: tx.state.n, padding: 'x'.repeat(replyBytes) }
       },
-    },
-    queries: { count: view => ({ n: view.state.n }) },
+    }),
+    queries: prefixed({ count: view => ({ n: view.state.n }) }),
   }),
 })

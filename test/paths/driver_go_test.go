@@ -38,7 +38,9 @@ type goSession struct {
 
 func (s *goSession) request(ctx context.Context, in input, send func(*baton.Session, []byte) (baton.Reply, error)) (out output, err error) {
 	s.mu.Lock()
-	if s.member == nil {
+	if s.member == nil && s.secret == nil {
+		s.member, err = s.client.Join(ctx, s.id, baton.JoinOptions{Open: true})
+	} else if s.member == nil {
 		s.member, err = s.client.Resume(ctx, s.id, s.secret)
 	}
 	member := s.member
@@ -54,15 +56,19 @@ func (s *goSession) request(ctx context.Context, in input, send func(*baton.Sess
 }
 
 func (s *goSession) call(ctx context.Context, method string, in input) (output, error) {
-	return s.request(ctx, in, func(m *baton.Session, payload []byte) (baton.Reply, error) { return m.Call(ctx, method, payload) })
+	return s.request(ctx, in, func(m *baton.Session, payload []byte) (baton.Reply, error) {
+		return m.Call(ctx, methodOf(s.id, method), payload)
+	})
 }
 
 func (s *goSession) query(ctx context.Context, method string, in input) (output, error) {
-	return s.request(ctx, in, func(m *baton.Session, payload []byte) (baton.Reply, error) { return m.Query(ctx, method, payload) })
+	return s.request(ctx, in, func(m *baton.Session, payload []byte) (baton.Reply, error) {
+		return m.Query(ctx, methodOf(s.id, method), payload)
+	})
 }
 
 func (s *goSession) listen(ctx context.Context, deliver func(event)) error {
-	listener, err := s.client.Listen(ctx, s.id, s.secret)
+	listener, err := s.attachListener(ctx)
 	if err != nil {
 		return err
 	}
@@ -79,6 +85,13 @@ func (s *goSession) listen(ctx context.Context, deliver func(event)) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+func (s *goSession) attachListener(ctx context.Context) (*baton.Session, error) {
+	if s.secret == nil {
+		return s.client.Join(ctx, s.id, baton.JoinOptions{Listen: true})
+	}
+	return s.client.Listen(ctx, s.id, s.secret)
 }
 
 func (s *goSession) leave(ctx context.Context) error {

@@ -26,6 +26,7 @@ type httpClient struct {
 	login
 	http *http.Client
 	turn atomic.Int64 // selects the node
+	life atomic.Value // of a login, which has a client of its own: the header Baton-Life
 }
 
 func dialHTTP(t *testing.T, _ *cluster, l login) client {
@@ -45,6 +46,9 @@ func (c *httpClient) repeat(ctx context.Context, method, path string, header htt
 			return err
 		}
 		req.Header = header.Clone()
+		if life, ok := c.life.Load().(string); ok {
+			req.Header.Set("Baton-Life", life)
+		}
 		final, err := c.attempt(ctx, req, consume)
 		if final || ctx.Err() != nil {
 			return err
@@ -65,6 +69,9 @@ func (c *httpClient) attempt(ctx context.Context, req *http.Request, consume fun
 		return false, err
 	}
 	defer resp.Body.Close()
+	if life := resp.Header.Get("Baton-Life"); life != "" {
+		c.life.Store(life)
+	}
 	if resp.StatusCode >= http.StatusBadRequest {
 		text, _ := io.ReadAll(resp.Body)
 		return resp.StatusCode <= http.StatusInternalServerError, parseRefusal(text)
@@ -85,7 +92,11 @@ func (c *httpClient) open(ctx context.Context, id string) error {
 }
 
 func (c *httpClient) session(id string, secret []byte) session {
-	return httpSession{c, url.PathEscape(id), "Bearer " + baton.Ticket(id, secret)}
+	if secret == nil {
+		own := &httpClient{login: c.login, http: c.http}
+		return httpSession{client: own, path: url.PathEscape(id)}
+	}
+	return httpSession{client: c, path: url.PathEscape(id), bearer: "Bearer " + baton.Ticket(id, secret)}
 }
 
 type httpSession struct {
@@ -100,11 +111,14 @@ func (s httpSession) post(ctx context.Context, path string, header http.Header, 
 }
 
 func (s httpSession) call(ctx context.Context, method string, in input) (output, error) {
-	return s.post(ctx, "/calls/"+method, http.Header{"Idempotency-Key": {rand.Text()}}, in)
+	if s.bearer == "" {
+		method += "?open"
+	}
+	return s.post(ctx, "/calls/"+methodOf(s.path, method), http.Header{"Idempotency-Key": {rand.Text()}}, in)
 }
 
 func (s httpSession) query(ctx context.Context, method string, in input) (output, error) {
-	return s.post(ctx, "/queries/"+method, http.Header{}, in)
+	return s.post(ctx, "/queries/"+methodOf(s.path, method), http.Header{}, in)
 }
 
 func (s httpSession) listen(ctx context.Context, deliver func(event)) error {

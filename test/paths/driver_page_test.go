@@ -96,7 +96,7 @@ func dialPage(t *testing.T, c *cluster, l login) client {
 
 // newSession returns a handle that leaves its session when the test ends.
 func (c pageClient) newSession() pageSession {
-	s := pageSession{c.pages, c.lastID.Add(1)}
+	s := pageSession{pages: c.pages, id: c.lastID.Add(1)}
 	c.t.Cleanup(func() { c.send(pageRequest{"operation": "leave", "session": s.id}, 0, nil) })
 	return s
 }
@@ -108,22 +108,28 @@ func (c pageClient) open(ctx context.Context, id string) error {
 
 func (c pageClient) session(id string, secret []byte) session {
 	s := c.newSession()
-	_, err := c.run(c.t.Context(), "resume", pageRequest{"client": c.id, "session": s.id, "ticket": baton.Ticket(id, secret)}, nil)
+	s.name = id
+	operation := "resume"
+	if secret == nil {
+		operation = "login"
+	}
+	_, err := c.run(c.t.Context(), operation, pageRequest{"client": c.id, "session": s.id, "name": id, "ticket": baton.Ticket(id, secret)}, nil)
 	must(c.t, err)
 	return s
 }
 
 type pageSession struct {
 	*pages
-	id int64
+	id   int64
+	name string // the session's id
 }
 
 func (s pageSession) call(ctx context.Context, method string, in input) (output, error) {
-	return s.run(ctx, "call", pageRequest{"session": s.id, "name": method, "input": in}, nil)
+	return s.run(ctx, "call", pageRequest{"session": s.id, "name": methodOf(s.name, method), "input": in}, nil)
 }
 
 func (s pageSession) query(ctx context.Context, method string, in input) (output, error) {
-	return s.run(ctx, "query", pageRequest{"session": s.id, "name": method, "input": in}, nil)
+	return s.run(ctx, "query", pageRequest{"session": s.id, "name": methodOf(s.name, method), "input": in}, nil)
 }
 
 func (s pageSession) listen(ctx context.Context, deliver func(event)) error {

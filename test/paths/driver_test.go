@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -42,6 +43,7 @@ type client interface {
 	// open opens a private session that is not disposable.
 	open(ctx context.Context, id string) error
 	// session returns a handle. It need not contact a node.
+	// Without a secret it is a login, which opens its session on first use.
 	session(id string, secret []byte) session
 }
 
@@ -71,4 +73,12 @@ func codeOf(err error) string {
 		return r.code
 	}
 	return wire.CodeOf(err).Label()
+}
+
+// methodOf returns the name of a method in a session. The app's names differ, because the nodes' own methods take precedence.
+func methodOf(id, name string) string {
+	if strings.HasPrefix(id, "app") {
+		return "app." + name
+	}
+	return name
 }

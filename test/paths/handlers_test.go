@@ -43,6 +43,8 @@ type input struct {
 	SleepMS    int    `json:"sleepMs,omitempty"`
 	ReplyBytes int    `json:"replyBytes,omitempty"`
 	Padding    string `json:"padding,omitempty"`
+	User       string `json:"user,omitempty"`
+	Permission string `json:"permission,omitempty"`
 }
 
 type output struct {
@@ -69,5 +71,6 @@ func newMux() *server.Mux {
 		n, _ := v.Get("n")
 		return fmt.Appendf(nil, `{"n":%s}`, cmp.Or(string(n), "0")), nil
 	})
+	handleLogins(mux)
 	return mux
 }

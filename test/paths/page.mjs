@@ -12,6 +12,7 @@ const operations = {
     await sessions.get(session).open({ disposable: false, signal })
   },
   resume: ({ client, session, ticket }) => void sessions.set(session, clients.get(client).resume(ticket)),
+  login: ({ client, session, name }) => void sessions.set(session, clients.get(client).session(name)),
   call: ({ session, name, input }, signal) => sessions.get(session).call(name, input, { signal }),
   query: ({ session, name, input }, signal) => sessions.get(session).query(name, input, { signal }),
   async listen({ id, session }, signal) {

@@ -29,6 +29,9 @@ var scenarios = []scenario{
 	{"reused id", "P3 P5 P7", "The id is closed and opened again. The former clients get an error, and nothing of the new session.", false, reusedID},
 	{"revocation", "P7", "A user who only listens is listed. A disconnect ends the listener and refuses the user's calls, although the issuer's clock is ahead.", false, revocation},
 	{"wrong secret", "P7 P8", "A wrong secret and an unknown id are refused, and cost no log entry.", false, wrongSecret},
+	{"login", "P3 P7", "Two devices of a user open a session at once, without a ticket. Another user gets the permission that the state gives. After the session has ended, no former handle opens it again or reaches its successor.", false, loginOnTwoDevices},
+	{"expulsion", "P7", "A handler puts a user out. The user's listener gets no further push, and the user's calls are refused, also after a move. Another user goes on through the move, until a revocation.", false, expulsion},
+	{"stranger", "P7 P8 P9", "A user whom `authorize` refuses, a user without the right to open, and a client without credentials are refused, and cost no log entry.", false, stranger},
 	{"quota", "P8 P9", "A user is at the quota of sessions. Only a disposable session that nobody uses gives way; then opens and listeners are refused.", false, quota},
 	{"quota and calls", "P8", "A disposable session that was called a moment ago does not give way, also if its client has left.", false, quotaAndCalls},
 	{"greedy caller", "P9", "One user sends 60 slow calls from 30 clients. Another member's call does not wait for them all.", false, greedyCaller},
@@ -94,27 +97,38 @@ func revocation(p *path) {
 }
 
 func wrongSecret(p *path) {
-	const guesses = 10
 	id, eve := p.room(), p.dial(p.name("eve"))
+	p.checkRefusalsAreFree(func() {
+		p.checkCallRefused("a guess", eve.session(id, secretOf("a guess")), "bad_secret")
+	}, func() {
+		p.checkCallRefused("a guess", eve.session(p.id("none"), secretOf("a guess")), "unknown_session")
+	})
+}
+
+// checkRefusalsAreFree checks that each kind of guess costs no log entry.
+func (p *path) checkRefusalsAreFree(kinds ...func()) {
+	const guesses = 10
 	index := func() uint64 {
 		st, err := ask(p.ctx, p.cluster, func(a *admin.Client) (admin.Status, error) { return p.cluster.inCell(a).Status(p.ctx) })
 		must(p, err)
 		return st.AppliedIndex
 	}
-	guess := func(id string, code string) (entries uint64) {
-		before := index()
-		for range guesses {
-			_, err := eve.session(id, secretOf("a guess")).call(p.ctx, "add", input{})
-			p.checkRefused("a guess", err, code)
+	costliest := func() (entries uint64) {
+		for _, guess := range kinds {
+			before := index()
+			for range guesses {
+				guess()
+			}
+			entries = max(entries, index()-before)
 		}
-		return index() - before
+		return entries
 	}
 	p.together(func() error { return nil })
 	p.alone(func() {
 		// The cluster also writes for other reasons, but not during each round.
 		fewest := uint64(guesses)
 		for round := 0; round < 5 && fewest >= guesses/2; round++ {
-			fewest = max(guess(id, "bad_secret"), guess(p.id("none"), "unknown_session"))
+			fewest = costliest()
 		}
 		if fewest >= guesses/2 {
 			p.Fatalf("%d guesses have cost %d log entries", guesses, fewest)

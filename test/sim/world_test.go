@@ -95,7 +95,7 @@ func (w *world) config(m *machine) server.Config {
 	}
 	cfg := server.Config{
 		Name: m.name, Cell: m.cell, Data: filepath.Join(w.dir, m.name), PKI: w.pki(), UserAddr: m.user(), MgmtAddr: m.mgmt(), RedisAddr: m.redis(),
-		Join: join, Expect: votersCount, TargetVoters: votersCount, ReplaceDeadAfter: replaceAfter, Mux: w.application(), Authorize: server.Anyone, Network: w.host(m.ip), Clock: m.clock, Disk: m.disk, HoldNotice: m.hold,
+		Join: join, Expect: votersCount, TargetVoters: votersCount, ReplaceDeadAfter: replaceAfter, Mux: w.application(), Authorize: authorize, Network: w.host(m.ip), Clock: m.clock, Disk: m.disk, HoldNotice: m.hold,
 		ConfirmMove: w.confirmMove, SleepAfter: w.grade.sleepAfter,
 	}
 	if w.realFiles {

@@ -15,10 +15,12 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/backend"
+	"github.com/baton-cluster/baton/internal/worker/login"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -36,6 +38,8 @@ type Client struct {
 	Permission  wire.Permission // that the client requests
 	// Open holds the options of the session that the client opens. It is nil if the client has a ticket.
 	Open *backend.SessionOptions
+	// Login is set if the client has neither a ticket nor Open.
+	Login bool
 	// Counted is set if the request counts towards the quota of opens and resumes per second.
 	Counted bool
 }
@@ -54,6 +58,11 @@ type Config struct {
 	// Authorize checks the credentials of a client that has no API token.
 	Authorize func(context.Context, Client) (worker.Admission, error)
 	Signer    Signer
+	Logins    *login.Service
+	// List is server.Node.ListSessions, CreateOpenToken keyring.Keyring.CreateOpenTokenFor, and Revoke server.Access.Disconnect.
+	List            func(context.Context, ListOptions) (ids []string, more bool, err error)
+	CreateOpenToken func(ctx context.Context, issuer string, req admin.OpenTokenRequest) (admin.OpenToken, error)
+	Revoke          func(context.Context, admin.DisconnectRequest) (admin.Disconnected, error)
 	// AllowOrigin reports whether the page that sends a request may use the node.
 	AllowOrigin func(*http.Request) bool
 	Wall        func() time.Time

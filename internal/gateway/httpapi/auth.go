@@ -20,15 +20,16 @@ type access struct {
 	grant *wire.Grant
 	// issuer is the API token with which the page's listen token was created, or nil.
 	issuer     *wire.APIToken
+	listens    bool   // the caller has a listen token
 	secretHash []byte // of the secret in a page's ticket
 	permission wire.Permission
-	listens    bool // the caller has a listen token
 	// tab is the page. It is zero for a back end and for a listen token, which read no private push.
 	tab wire.Tab
 }
 
 var (
-	errNoBearer     = wire.Errorf(wire.Code_NOT_AUTHORISED, "send an API token or the session's ticket in the header `Authorization: Bearer …`")
+	errNoBearer     = wire.Errorf(wire.Code_NOT_AUTHORISED, "send an API token or the session's ticket in the header `Authorization: Bearer …`, or a user's credentials in Baton-Credentials")
+	errRevoked      = wire.Errorf(wire.Code_REVOKED, "the credentials were revoked: log in again")
 	errUnknownToken = wire.Errorf(wire.Code_TOKEN_UNKNOWN, "the bearer token is unknown, revoked or expired: `baton token create` creates an API token")
 	errTokenRevoked = wire.Errorf(wire.Code_TOKEN_REVOKED, "the API token was revoked or has expired")
 	errBadSecret    = wire.Errorf(wire.Code_BAD_SECRET, "the secret is not the session's, or was replaced: get a new ticket")
@@ -73,8 +74,13 @@ func (c *access) checkAccess(st state, session string) error {
 		return errSessionReplaced
 	case wire.Code_BAD_SECRET:
 		return errBadSecret
+	case wire.Code_RETRY:
+		if c.listens {
+			return errListenExpelled
+		}
+		return wire.Errorf(code, "the user's access may have changed: retry")
 	default:
-		return wire.Errorf(code, "the credentials were revoked: log in again")
+		return errRevoked
 	}
 }
 
@@ -91,6 +97,8 @@ func (a authenticator) authenticate(ctx context.Context, q *request, r *http.Req
 		c, err = a.checkBearer(ctx, q, r)
 	case q.route.label == labelPushes && q.params.Has("token"):
 		c, err = a.checkListenToken(ctx, q.session, q.params.Get("token"), r.RemoteAddr)
+	case r.Header.Get("Baton-Credentials") != "" && (q.session != "" || q.route.label == labelList):
+		c, err = a.checkLogin(ctx, q, r)
 	default:
 		err = errNoBearer
 	}
@@ -100,7 +108,7 @@ func (a authenticator) authenticate(ctx context.Context, q *request, r *http.Req
 	case c.permission < q.route.needs:
 		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "this request needs the permission %s, but the caller has %s", q.route.needs.Label(), c.permission.Label())
 	case q.open && (c.token == nil || c.permission < mayCall):
-		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "the parameter open needs an API token with the permission call")
+		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "the parameter open needs a login, or an API token with the permission call")
 	}
 	return c, nil
 }
@@ -186,8 +194,8 @@ func (a authenticator) checkBearer(ctx context.Context, q *request, r *http.Requ
 		return c, err
 	case c.token.GetRole() != wire.TokenRole_TOKEN_ROLE_BACKEND:
 		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "this token has the role %s: use a token with the role backend", c.token.GetRole().Label())
-	case !c.token.Covers(q.session):
-		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "this token covers only sessions whose ids begin with %q", c.token.GetPrefix())
+	case !c.token.Covers(q.session) && q.route.label != labelList:
+		return c, errNotCovered(c.token)
 	}
 	c.permission = c.token.GetPermission()
 	return c, nil

@@ -28,6 +28,9 @@ type foreignCells struct {
 
 // find returns the cell that probably has a session, or nil for this node's cell.
 func (cs *foreignCells) find(session string) *foreignCell {
+	if session == "" {
+		return nil
+	}
 	var id, own uint32
 	cs.views.local.View(func(st *store.Reader) {
 		id, _ = st.Cells().CellOf(session)

@@ -84,6 +84,9 @@ func (x *exchange) serveWithCredentials() (err error) {
 		return err
 	}
 	x.who.bindTab(x.tab)
+	if x.who.grant.GetLogin() != nil && !x.who.listens {
+		x.w.Header().Set(headerLife, wire.PushCursor{Life: x.known}.String())
+	}
 	if x.admit(); x.route.label == labelPushes {
 		err = x.caller.Await(x.ctx, admission.WorkListen)
 	} else {
@@ -122,7 +125,7 @@ func (x *exchange) receive() error {
 // admit makes the sender, whose credentials are accepted, a caller of the node.
 func (x *exchange) admit() {
 	x.caller = x.api.cfg.Gate.Admit(admission.Credentials{Port: admission.HTTP, Token: x.who.token, Grant: x.who.grant, Session: x.session, Permission: x.who.permission})
-	if x.route.label != labelOpen {
+	if x.route.label != labelOpen && x.session != "" {
 		x.caller.Use()
 	}
 }
@@ -143,14 +146,14 @@ func (x *exchange) serveWithoutCredentials() (done bool, err error) {
 			return true, wire.Errorf(wire.Code_PERMISSION_DENIED, "pages of this origin may not use the API: start the node with --web-origin")
 		}
 		h.Set("Access-Control-Allow-Origin", origin)
-		h.Set("Access-Control-Expose-Headers", "Idempotent-Replayed, Baton-Last-Push, Retry-After")
+		h.Set("Access-Control-Expose-Headers", "Idempotent-Replayed, Baton-Last-Push, Baton-Life, Retry-After")
 		h.Set("Vary", "Origin")
 	}
 	switch {
 	case x.r.Method == http.MethodOptions:
 		x.route.label = "preflight"
 		h.Set("Access-Control-Allow-Methods", "GET, PUT, POST, DELETE")
-		h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Cache-Control, Idempotency-Key, Last-Event-ID, Baton-Credentials, Baton-Tab, Baton-Timeout-Ms, Traceparent, Tracestate")
+		h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Cache-Control, Idempotency-Key, Last-Event-ID, Baton-Credentials, Baton-Life, Baton-Tab, Baton-Timeout-Ms, Traceparent, Tracestate")
 		h.Set("Access-Control-Max-Age", "7200")
 		x.paceStranger()
 		x.write(http.StatusNoContent, nil, nil)

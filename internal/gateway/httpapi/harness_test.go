@@ -104,6 +104,7 @@ func (c *cluster) newMux() *server.Mux {
 		<-v.Context().Done()
 		return nil, nil
 	})
+	handleLogins(mux)
 	return mux
 }
 

@@ -14,7 +14,7 @@ import (
 // A listen token lets an EventSource, which cannot send headers, read the pushes of one session.
 // It is base64url of the length and the name of the API token that created it (empty for a ticket),
 // and a signed grant. The cluster does not store it. It ends at its expiry, with its session, with
-// that API token, when the secret is replaced, and by a revocation.
+// that API token, when the secret is replaced, by a revocation, and when its login is expelled.
 
 // listenSubject returns the value that is signed in place of a client's instance id. It is longer
 // than an instance id, so a listen token is never valid as a pass.
@@ -35,7 +35,7 @@ func (x *exchange) serveListenToken() error {
 	now := x.api.cfg.Wall().UnixMicro()
 	g := &wire.Grant{IssuedUs: now, ExpiresUs: now + options.TTL*time.Second.Microseconds()}
 	if page := x.who.grant; page != nil {
-		g.Identity, g.IssuedUs = page.GetIdentity(), page.GetIssuedUs()
+		g.Identity, g.IssuedUs, g.Login = page.GetIdentity(), page.GetIssuedUs(), page.GetLogin()
 		if us := page.GetExpiresUs(); us != 0 {
 			g.ExpiresUs = min(g.ExpiresUs, us)
 		}
@@ -66,6 +66,7 @@ func (x *exchange) serveListenToken() error {
 
 var (
 	errBadListenToken = wire.Errorf(wire.Code_TOKEN_UNKNOWN, "this is not a listen token of the session: create a token with POST …/listen-tokens")
+	errListenExpelled = wire.Errorf(wire.Code_TOKEN_EXPIRED, "the user's access may have changed: connect with a new listen token, and the parameter after")
 	errListenExpired  = wire.Errorf(wire.Code_TOKEN_EXPIRED, "the listen token or the credentials have expired: connect with a new token, and the parameter after")
 )
 

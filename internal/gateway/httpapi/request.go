@@ -36,6 +36,7 @@ const (
 const (
 	labelOpen   = "open"
 	labelPushes = "pushes"
+	labelList   = "list"
 )
 
 // sessionRoutes lists the routes below /v1/sessions/ID.
@@ -53,6 +54,14 @@ var sessionRoutes = []route{
 	{http.MethodGet, "/collections", "collections", wire.Permission_PERMISSION_INTERNAL, false, (*exchange).serveCollections},
 	{http.MethodPost, "/listen-tokens", "listen_token", mayListen, true, (*exchange).serveListenToken},
 	{http.MethodGet, "/pushes", labelPushes, mayListen, false, (*exchange).servePushes},
+	{http.MethodPost, "/open-tokens", "open_token", mayClose, false, (*exchange).serveOpenToken},
+	{http.MethodPost, "/revocations", "revoke", mayClose, false, (*exchange).serveRevoke},
+}
+
+// clusterRoutes lists the routes that name no session. Their paths follow Prefix.
+var clusterRoutes = []route{
+	{http.MethodGet, "sessions", labelList, mayListen, false, (*exchange).serveList},
+	{http.MethodPost, "revocations", "revoke", mayClose, false, (*exchange).serveRevoke},
 }
 
 // request holds the validated path, parameters and headers of a request.
@@ -66,6 +75,8 @@ type request struct {
 	timeout time.Duration
 	bearer  string
 	tab     []byte // the secret of a page's tab, or nil
+	// known is the life of a login's session, or zero; see headerLife.
+	known wire.Life
 	// after is the client's position in the pushes, if resumes is set.
 	after   wire.PushCursor
 	resumes bool
@@ -108,6 +119,14 @@ func (q *request) parse(r *http.Request) (err error) {
 // parsePath finds the route. It splits the path before it unescapes the segments, so that ids and
 // keys may contain slashes.
 func (q *request) parsePath(method, path string) error {
+	for _, rt := range clusterRoutes {
+		if path == Prefix+rt.path && method == rt.method {
+			q.route = rt
+			return nil
+		} else if path == Prefix+rt.path {
+			q.allow = append(q.allow, rt.method)
+		}
+	}
 	path, ok := strings.CutPrefix(path, Prefix+"sessions/")
 	if !ok {
 		return errUnknownRoute
@@ -180,6 +199,12 @@ func (q *request) parseHeaders(h http.Header) error {
 		var err error
 		if q.tab, err = hex.DecodeString(text); err != nil || len(q.tab) != wire.IDBytes {
 			return wire.Errorf(wire.Code_BAD_REQUEST, "Baton-Tab is %d random bytes in hexadecimal", wire.IDBytes)
+		}
+	}
+	if text := h.Get(headerLife); text != "" {
+		known, ok := wire.ParsePushCursor(text)
+		if q.known = known.Life; !ok {
+			return wire.Errorf(wire.Code_BAD_REQUEST, "Baton-Life holds the same header of an earlier response")
 		}
 	}
 	q.timeout = timeoutDefault

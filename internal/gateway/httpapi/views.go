@@ -262,7 +262,7 @@ func (v *Views) addLastPushes(view *wire.SessionView, st *store.Reader, req *wir
 // all cells.
 func readAccess(st *store.Reader, id string, loc *wire.Location) (digest uint64, revocations []*wire.Revocation) {
 	revocations = st.SessionRevocations(id)
-	b := binary.AppendUvarint(nil, loc.GetSecretVersion())
+	b := binary.AppendUvarint(binary.AppendUvarint(nil, loc.GetSecretVersion()), loc.GetExpulsions().GetCount())
 	for _, r := range revocations {
 		b = binary.AppendVarint(binary.AppendUvarint(b, uint64(len(r.GetIdentity()))), r.GetIssuedUs())
 		b = append(b, r.GetIdentity()...)

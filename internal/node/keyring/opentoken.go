@@ -22,6 +22,12 @@ import (
 // expires, and the nonce of the Open command. The log accepts each nonce once, so the token
 // opens one session and needs no storage until then.
 func (k *Keyring) CreateOpenToken(ctx context.Context, req admin.OpenTokenRequest) (admin.OpenToken, error) {
+	return k.CreateOpenTokenFor(ctx, "", req)
+}
+
+// CreateOpenTokenFor is CreateOpenToken for the back end whose API token has the name issuer. The open token ends with
+// that API token, and its session counts towards that token's quota. On a follower the token may end a moment early.
+func (k *Keyring) CreateOpenTokenFor(ctx context.Context, issuer string, req admin.OpenTokenRequest) (admin.OpenToken, error) {
 	life := time.Duration(req.LifeUS) * time.Microsecond
 	if req.LifeUS == 0 {
 		life = admin.OpenTokenLife
@@ -47,7 +53,7 @@ func (k *Keyring) CreateOpenToken(ctx context.Context, req admin.OpenTokenReques
 		return admin.OpenToken{}, wire.Errorf(wire.Code_BAD_REQUEST, "invalid permission %q: use listen, call, close or internal", req.Permission)
 	}
 	text, err := k.Ring().SignOpenToken(pki.OpenToken{
-		Session: req.Session, Identity: req.Identity, Permission: int32(permission),
+		Session: req.Session, Identity: req.Identity, Permission: int32(permission), Issuer: issuer,
 		IssuedUS: k.cfg.Wall().UnixMicro(), ExpiresUS: k.openClockUS() + uint64(life.Microseconds()),
 	})
 	return admin.OpenToken{Token: text, Session: req.Session, Identity: req.Identity, ExpiresInUS: life.Microseconds()}, err
@@ -65,13 +71,20 @@ func (k *Keyring) RedeemOpenToken(token []byte, session string, resume bool) (wo
 		return worker.Admission{}, err
 	case t.Session != session:
 		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_WRONG_SESSION, "the open token is for session %q: open that one", t.Session)
+	case !k.isIssuerValid(t):
+		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_EXPIRED, "the API token that has made the open token was revoked: get another open token")
 	case t.ExpiresUS <= k.openClockUS():
 		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_EXPIRED, "the open token has expired: get another one")
 	case !resume && (wire.Permission(t.Permission) == wire.Permission_PERMISSION_LISTEN || wire.Permission(t.Permission) == wire.Permission_PERMISSION_CALL):
 		return worker.Admission{}, wire.Errorf(wire.Code_PERMISSION_DENIED, "this token has the permission %s: it does not open the session", wire.Permission(t.Permission).Label())
 	}
 	grant := &wire.Grant{Identity: t.Identity, Allowed: wire.Permission(t.Permission), IssuedUs: t.IssuedUS, ByToken: true}
-	return worker.Admission{Grant: grant, Nonce: t.Nonce, DeadlineUS: t.ExpiresUS}, nil
+	return worker.Admission{Grant: grant, Nonce: t.Nonce, DeadlineUS: t.ExpiresUS, Issuer: t.Issuer}, nil
+}
+
+func (k *Keyring) isIssuerValid(t pki.OpenToken) (valid bool) {
+	k.cfg.View(func(st *store.Reader) { valid = t.Issuer == "" || st.APITokenByName(t.Issuer).Covers(t.Session) })
+	return valid
 }
 
 // openClockUS returns the open clock, which is log time in a cluster of one cell.

@@ -28,7 +28,7 @@ type changes struct {
 
 func (c changes) apply(m *message) error {
 	err := cmp.Or(c.applyState(m.Delete, m.Put), applyEdits(c.tx, m.Edits), c.applyPushes(m.Pushes), c.applyAlarms(m.Alarms), c.applyTasks(m.Tasks), c.applyMessages(m.Messages),
-		c.applySignals(m.Signals))
+		c.applySignals(m.Signals), c.applyExpulsions(m.Expel))
 	if m.Advance {
 		c.tx.AdvanceLabel()
 	}

@@ -36,6 +36,9 @@ type sessionType struct {
 	OnJoin    bool                   `json:"on_join"`
 	OnLeave   bool                   `json:"on_leave"`
 	OnExpiry  bool                   `json:"on_expiry"`
+
+	Authorize     bool `json:"authorize"`
+	AuthorizeOpen bool `json:"authorize_open"`
 }
 
 // handler holds the options of a call, a query, an alarm or a task. Zero selects the default.
@@ -134,6 +137,10 @@ func (t *sessionType) find(kind, name string) (h handlerSpec, found string, ok b
 	switch kind {
 	case kindAlarm:
 		h, ok = t.Alarms[name]
+	case kindAuthorize:
+		ok = t.Authorize
+	case kindAuthorizeOpen:
+		ok = t.Authorize && t.AuthorizeOpen
 	case kindFailure:
 		ok = t.OnFailure
 	case kindRoom, kindLoad, kindSave:

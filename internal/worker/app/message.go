@@ -36,6 +36,9 @@ const (
 	kindRoom       = "room"
 	kindLoad       = "load" // builds a session's memory
 	kindSave       = "save"
+
+	kindAuthorize     = "authorize"
+	kindAuthorizeOpen = "authorize_open"
 )
 
 // request is a message "run", "task" or "room" to an app.
@@ -50,6 +53,7 @@ type request struct {
 	Error       *failure        `json:"error,omitempty"`
 	Task        *endedTask      `json:"task,omitempty"`
 	Identity    string          `json:"identity,omitempty"`
+	Opener      string          `json:"opener,omitempty"`
 	Epoch       uint64          `json:"epoch,string"`
 	Request     string          `json:"request"`
 	Traceparent string          `json:"traceparent,omitempty"`
@@ -145,6 +149,7 @@ type message struct {
 	Alarms   json.RawMessage `json:"alarms"`
 	Tasks    json.RawMessage `json:"tasks"`
 	Messages json.RawMessage `json:"messages"`
+	Expel    json.RawMessage `json:"expel"`
 	Close    bool            `json:"close"`
 
 	Signals json.RawMessage `json:"signals"`

@@ -77,6 +77,8 @@ func (r *run) chooseApp() (app choice, err error) {
 	switch isMethod := req.Kind == kindCall || req.Kind == kindQuery; {
 	case err == errNoHandler && isMethod:
 		return app, wire.Errorf(wire.Code_UNKNOWN_METHOD, "no app that serves this session has the method %q", req.Name)
+	case err == errNoHandler && req.isOfLogin():
+		return app, handler.ErrNoAuthorizer
 	case err == errNoHandler && req.Kind == kindFailure:
 		return app, handler.ErrNoFailureHook
 	case err != nil && r.tx != nil:
@@ -158,7 +160,7 @@ func (r *run) judgeFailure(x *exchange, silences uint32, err error) error {
 // serveRead applies the edits of a message "read", and sends the page that it selects.
 func (r *run) serveRead(ctx context.Context, c *conn, m *message) (err error) {
 	var page []byte
-	if r.req.Kind != kindQuery {
+	if !r.req.onlyReads() {
 		err = applyEdits(r.tx, m.Edits)
 	}
 	if err == nil {
@@ -203,7 +205,7 @@ func (r *run) apply(c *conn, m *message) ([]byte, error) {
 		return nil, c.reportInvalid(r.req, wire.Errorf(wire.Code_BAD_REQUEST, "expected a result, not %q", m.Type))
 	case m.Error != nil:
 		return nil, m.Error.asError()
-	case r.req.Kind == kindQuery:
+	case r.req.onlyReads():
 		return orNull(m.Reply), nil
 	}
 	typ, _ := typeOf(r.req.Session)

@@ -12,6 +12,8 @@ import (
 // one. The worker checks a request against Method and Hooks before it passes the request on, and
 // recovers from panics.
 type Application interface {
+	Authorizer
+
 	// Method describes a method. The zero value stands for an unknown name.
 	Method(name string) Method
 	// Hooks reports which of the optional handlers the application has.

@@ -33,6 +33,9 @@ func EffectBytes(w *wire.Write) int {
 	for i, p := range w.Pushes {
 		n += len(p) + len(w.RecipientOf(i))
 	}
+	for _, user := range w.Expel {
+		n += len(user) + wire.EntryOverheadBytes
+	}
 	for _, t := range w.Timers {
 		n += proto.Size(t)
 	}
@@ -53,7 +56,7 @@ func (tx *Tx) End() {
 // EffectBytesMax, it discards them and fails with VALUE_TOO_LARGE.
 func (tx *Tx) Keep() (*wire.Write, error) {
 	o := tx.over
-	w := &wire.Write{Pushes: tx.pushes, Recipients: tx.recipients, Timers: tx.timers, Sends: tx.sends, Close: tx.closes, Collections: o.drafts.ownChanges()}
+	w := &wire.Write{Pushes: tx.pushes, Recipients: tx.recipients, Timers: tx.timers, Sends: tx.sends, Close: tx.closes, Expel: tx.expelled, Collections: o.drafts.ownChanges()}
 	for key, b := range o.own {
 		w.Changes = append(w.Changes, &wire.Change{Key: key, Value: b.value, Delete: b.delete})
 	}

@@ -33,6 +33,7 @@ type Tx struct {
 	sends      []*wire.Message
 	sent       int      // bytes of sends
 	recipients []string // as in wire.Write
+	expelled   []string
 	closes     bool
 	signals    []room.Addressed
 	advances   bool   // see AdvanceLabel

@@ -22,7 +22,7 @@ func (r *Router) Open(ctx context.Context, o *wire.OpenSession) (res *wire.Resul
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	defer r.cache.forget(o.GetSession())
-	err = r.follow(o.GetSession(), func(cell uint32) (uint32, bool, error) {
+	err = r.Follow(o.GetSession(), func(cell uint32) (uint32, bool, error) {
 		if cell == r.OwnCell() {
 			res, err = r.openHere(ctx, o, false)
 		} else {

@@ -80,8 +80,8 @@ func (r *Router) OwnCell() (id uint32) {
 	return id
 }
 
-// follow is Cells.Follow, also without Config.Cells.
-func (r *Router) follow(session string, try func(cell uint32) (uint32, bool, error)) error {
+// Follow is Cells.Follow, also without Config.Cells.
+func (r *Router) Follow(session string, try func(cell uint32) (uint32, bool, error)) error {
 	if r.cfg.Cells == nil {
 		_, _, err := try(r.OwnCell())
 		return err
@@ -99,7 +99,7 @@ func (r *Router) CheckServing() error {
 
 // Locate serves req in the cell that answers for its session. The location is never OTHER_CELL.
 func (r *Router) Locate(ctx context.Context, req *wire.LocateReq) (resp *wire.LocateResp, err error) {
-	err = r.follow(req.GetSession(), func(cell uint32) (uint32, bool, error) {
+	err = r.Follow(req.GetSession(), func(cell uint32) (uint32, bool, error) {
 		resp, err = r.locateIn(ctx, cell, req)
 		return resp.GetLocation().GetCell(), resp.GetLocation().GetGone() == wire.Code_OTHER_CELL, err
 	})

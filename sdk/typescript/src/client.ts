@@ -1,13 +1,13 @@
 // The client for pages and back ends. The build bundles it into one file without imports, which a page can load as it is.
 import { Connection } from './client/connection.js'
 import { HTTPTransport } from './client/http.js'
-import { type OpenOptions, Session, type Shared } from './client/session.js'
+import { type OpenOptions, type RequestOptions, type Revoked, type RevokeOptions, Session, type Shared } from './client/session.js'
 import type { AnyType } from './client/types.js'
 import { readTicket } from './client/values.js'
 
 export type { State } from './client/attachment.js'
 export { BatonError } from './client/errors.js'
-export { type OpenOptions, type RequestOptions, Session, type WriteOptions } from './client/session.js'
+export { type OpenOptions, type RequestOptions, type Revoked, type RevokeOptions, Session, type WriteOptions } from './client/session.js'
 export type { Presence, Sender } from './client/signals.js'
 export type { Arguments, Calls, EventOf, PresenceOf, Queries, Reply, Signals, TaskOutput } from './client/types.js'
 export { narrow, type PushEvent } from './client/values.js'
@@ -18,10 +18,10 @@ export interface ConnectOptions {
    * /baton.js if the client came from there, or the page's origin.
    */
   nodes?: string | readonly string[]
-  /** A back end's API token. The default is BATON_TOKEN. Never give it to a page. */
+  /** A back end's API token. The default is BATON_TOKEN, unless there are `credentials`. Never give it to a page. */
   token?: string
   /**
-   * A page's credentials, such as a JWT or an open token. A function gets the session's id. It is called when the page
+   * A page's credentials, such as a JWT or an open token; under `baton dev` a user's name. A function gets the session's id, or '' for `list`. It is called when the page
    * attaches, again if a node then refuses its result, and for each request over HTTP.
    */
   credentials?: Shared['credentials']
@@ -48,13 +48,41 @@ export class Client {
     }
     const http = new HTTPTransport(urls, attemptTimeoutMs)
     this.#shared = { http, connection: new Connection(urls, url => http.prefer(url)), timeoutMs, credentials }
-    this.#token = (token ?? env?.BATON_TOKEN) || undefined
+    this.#token = (token ?? (credentials ? '' : env?.BATON_TOKEN)) || undefined
   }
 
   get [Symbol.toStringTag](): string { return 'Client' }
 
-  /** Returns a handle of a session, without a request. `T` is `typeof` a result of `defineSession`. */
-  session<T extends AnyType = AnyType>(id: string): Session<T> { return new Session(this.#shared, id, { token: this.#token }) }
+  /**
+   * Returns a handle of a session, without a request. `T` is `typeof` a result of `defineSession`.
+   *
+   * With `credentials` the handle is a login: the `authorize` of the session's type decides what it may do. Its first use
+   * opens a missing session if the type's `authorizeOpen` allows that, unless `open` is false. Once it has reached a
+   * session, it never opens the id again, and never reaches a later session of that id.
+   */
+  session<T extends AnyType = AnyType>(id: string, { open = true } = {}): Session<T> { return new Session(this.#shared, id, { token: this.#token, open }) }
+
+  /**
+   * Yields the sessions that were opened with the user's identity or, for a back end, those that its token covers, in the
+   * order of their ids. `type` is a session type, or a prefix of ids that has a colon. Only back ends may name an `identity`.
+   */
+  async *list(type = '', options: RequestOptions & { identity?: string; after?: string } = {}): AsyncGenerator<{ id: string }, void> {
+    let { identity = '', after = '' } = options
+    do {
+      const query = new URLSearchParams({ prefix: type.replace(/^[^:]+$/, '$&:'), identity, after })
+      const page = await Session.request(this.#shared, this.#token, `/v1/sessions?${query}`, options)
+      yield* page.sessions
+      after = page.next
+    } while (after)
+  }
+
+  /**
+   * Disconnects a user from all sessions, and refuses the user's credentials that were issued until now. It needs an API
+   * token without a prefix, and with the permission `close`.
+   */
+  revoke(identity: string, options: RevokeOptions = {}): Promise<Revoked> {
+    return Session.request(this.#shared, this.#token, '/v1/revocations', options, { identity, for_s: options.forSeconds })
+  }
 
   /** Returns a handle that uses a ticket from `open` instead of the API token. It throws a TypeError for an invalid ticket. */
   resume<T extends AnyType = AnyType>(ticket: string): Session<T> { return new Session(this.#shared, readTicket(ticket).id, { ticket }) }

@@ -154,6 +154,11 @@ export interface TxMembers<S, D extends Declared = Undeclared> extends ViewMembe
   startTask<Name extends NameIn<D['tasks']>>(name: Name, ...input: Optional<D['tasks'][Name], [options?: Keyed]>): void
   /** Cancels a task, and returns whether it was running. Its `done` handler does not run. */
   cancelTask(name: NameIn<D['tasks']>, options?: Keyed): boolean
+  /**
+   * Puts a user out who has come by a login. With the commit, the user's streams end, and get no push of this handler.
+   * The user's next request asks `authorize` again, so also change the state from which that decides. Tickets stay valid.
+   */
+  expel(user: string | Member): void
   /** Deletes the session. */
   close(): void
 }

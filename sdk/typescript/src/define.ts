@@ -1,5 +1,6 @@
 import { Collection } from './collections.js'
 import type { Caller, Declared, FailedWork, Live, Member, TaskContext, TaskOutcome, Tx, View } from './context.js'
+import { type LoginHooks, loginHooksOf } from './login.js'
 import { checkName } from './protocol.js'
 import { type Accepted, isSchema, type Parsed, type Schema, type Schemas } from './schema.js'
 import { StateShape } from './state.js'
@@ -112,7 +113,7 @@ type Handlers<Context> = Record<string, Handler<Context, any, any>>
 type Alarm<Context, Input> = (tx: Context, input: Input, alarm: { readonly key: string }) => unknown
 
 /** The handlers of a definition. `S`, `C` and `D` are as in `Tx`. */
-export interface Code<S, C, D extends Declared, Inputs, Alarms extends string, Tasks extends string, Calls, Queries> extends Hooks<Tx<S, C, D>> {
+export interface Code<S, C, D extends Declared, Inputs, Alarms extends string, Tasks extends string, Calls, Queries> extends Hooks<Tx<S, C, D>>, LoginHooks<S, C> {
   calls?: Calls & Handlers<Tx<S, C, D>>
   queries?: Queries & Handlers<View<S, C, D>>
   alarms?: { [Name in Alarms]: Alarm<Tx<S, C, D>, NoInfer<InputOf<Inputs, Name>>> }
@@ -164,6 +165,7 @@ export class SessionType<T extends Types = Types> {
   readonly memory: ((view: View<any>) => unknown) | undefined
   readonly saveMemory: ((tx: Tx<any>) => unknown) | undefined
   readonly tick: { hz: number; run: (live: Live) => unknown } | undefined
+  readonly logins: LoginHooks<any, any>
 
   constructor(definition: Record<string, any>) {
     this.shape = new StateShape(definition.state ?? {})
@@ -183,6 +185,7 @@ export class SessionType<T extends Types = Types> {
     this.memory = definition.memory
     this.saveMemory = definition.saveMemory
     this.tick = definition.tick
+    this.logins = loginHooksOf(definition)
     this.#checkNames()
     this.#checkLiveCode()
   }
@@ -214,7 +217,7 @@ export class SessionType<T extends Types = Types> {
 
 // The members of Tx and TaskContext.
 const reservedNames = new Set(('state session identity member sender traceparent signal task fence push to send setAlarm cancelAlarm ' +
-  'memory peekMemory sendSignal members startTask cancelTask close key attempt idempotencyKey resume emit checkpoint').split(' '))
+  'memory peekMemory sendSignal members startTask cancelTask expel close key attempt idempotencyKey resume emit checkpoint').split(' '))
 
 function indexCollections(collections: Record<string, Collection> = {}): Map<string, Collection> {
   for (const [name, collection] of Object.entries(collections)) {

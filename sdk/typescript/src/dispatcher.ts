@@ -4,6 +4,7 @@ import { Cancellation } from './cancellation.js'
 import type { SessionType } from './define.js'
 import type { Fetch } from './edits.js'
 import { AppError, toFailure } from './errors.js'
+import { isLogin, runLogin } from './login.js'
 import type { Memories } from './memory.js'
 import type { Outbox } from './outbox.js'
 import { type Failure, maxMessageBytes, type Page, type RoomMessage, type RunMessage, type TaskMessage } from './protocol.js'
@@ -25,6 +26,8 @@ export interface Runtime {
   readonly suspects: Set<TaskMessage>
 }
 
+const noState = toState({})
+
 /** Executes the runs, tasks and rooms of one connection. */
 export class Dispatcher {
   readonly rooms: Rooms
@@ -41,8 +44,8 @@ export class Dispatcher {
 
   startRun(run: RunMessage): void {
     const { cache } = this.runtime
-    let state = cache.get(run.session, run.version)
-    if (run.state) {
+    let state = isLogin(run) ? noState : cache.get(run.session, run.version) // a stranger's login must not displace a cached state
+    if (run.state && !isLogin(run)) {
       state = toState(run.state)
       cache.set(run.session, run.version, state)
     }
@@ -111,6 +114,7 @@ export class Dispatcher {
       this.#fail(run, new Error(`this app does not have the type of the session ${run.session}`))
       return onEnd?.()
     }
+    if (isLogin(run)) return void this.#executeLogin(type, run, cancellation).then(onEnd)
     runHandler(type, run, state, cancellation, this.#fetchFor(run.id, cancellation), outcome => {
       if (!outcome.ok) this.#fail(run, outcome.thrown)
       else if (this.#succeed(run, encodeResult(run.id, outcome)) && (outcome.changes.size > 0 || outcome.effects.advance) && run.next) {
@@ -118,6 +122,13 @@ export class Dispatcher {
       }
       onEnd?.()
     }, type.memory && run.kind !== 'query' ? this.runtime.memories.get(run) : undefined)
+  }
+
+  #executeLogin(type: SessionType, run: RunMessage, cancellation: Cancellation): Promise<unknown> {
+    const { id } = run
+    return runLogin(type, run, cancellation, this.#fetchFor(id, cancellation)).then(
+      reply => this.#succeed(run, JSON.stringify(reply ? { type: 'result', id, reply } : { type: 'miss', id })),
+      thrown => this.#fail(run, thrown))
   }
 
   // If the process dies, the node blames the run that has started and has no result. So both messages are

@@ -11,7 +11,8 @@ interface Work { id: number; session: string; name: string; input?: unknown; key
 
 export interface RunMessage extends Work {
   type: 'run'
-  kind: 'call' | 'query' | 'alarm' | 'task_result' | 'failure' | 'join' | 'leave' | 'expiry' | 'load' | 'save'
+  kind: 'call' | 'query' | 'alarm' | 'task_result' | 'failure' | 'join' | 'leave' | 'expiry' | 'load' | 'save' | 'authorize' | 'authorize_open'
+  opener?: string
   member?: string
   tab?: string
   members?: string[]

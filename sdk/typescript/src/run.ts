@@ -178,6 +178,7 @@ export function encodeResult(id: number, { reply, changes, effects }: Success): 
   if (effects.messages) text += `,"messages":[${effects.messages}]`
   if (effects.signals) text += `,"signals":[${effects.signals}]`
   if (effects.advance) text += ',"advance":true'
+  if (effects.expel) text += `,"expel":[${effects.expel}]`
   if (effects.close) text += ',"close":true'
   return text + '}'
 }

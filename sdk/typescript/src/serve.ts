@@ -108,6 +108,8 @@ function encodeHello(types: ReadonlyMap<string, SessionType>, options: ServeOpti
         tasks: describe(type.tasks, ({ options }) => ({ attempts: options?.attempts, timeout_ms: options?.timeoutMs, backoff_ms: options?.backoffMs })),
         ...type.signals.size > 0 && { signals: describeSignals(type) },
         ...(type.memory || type.tick || type.signalHandlers.size > 0) && { room: true },
+        ...type.logins.authorize && { authorize: true },
+        ...type.logins.authorizeOpen && { authorize_open: true },
         ...type.hooks.onJoin && { on_join: true },
         ...type.hooks.onLeave && { on_leave: true },
         ...type.hooks.onExpiry && { on_expiry: true },

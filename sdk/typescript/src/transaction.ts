@@ -13,7 +13,7 @@ import { encodeSignal, maxSignals } from './signals.js'
 import type { Draft } from './state.js'
 
 /** The effects of a run other than changes of state. The lists hold JSON texts, as `result` carries them. */
-export interface Effects { edits?: readonly string[]; pushes?: string[]; alarms?: string[]; tasks?: string[]; messages?: string[]; signals?: string[]; close?: true; advance?: true }
+export interface Effects { edits?: readonly string[]; pushes?: string[]; alarms?: string[]; tasks?: string[]; messages?: string[]; signals?: string[]; expel?: string[]; close?: true; advance?: true }
 
 /** The `tx` of a handler. It encodes values at once, so later changes to them have no effect. */
 export class Transaction implements TxMembers<object> {
@@ -121,6 +121,12 @@ export class Transaction implements TxMembers<object> {
     return running !== undefined
   }
 
+  expel(user: string | Member): void {
+    const identity = typeof user === 'string' ? user : user?.identity
+    if (!identity) throw new TypeError('only a user can be expelled: pass an identity, or a member that has one')
+    this.#add('expel', JSON.stringify(identity))
+  }
+
   close(): void {
     this.#checkWritable()
     this.#effects.close = true
@@ -148,7 +154,7 @@ export class Transaction implements TxMembers<object> {
     return this.#tasks?.find(entry => entry.name === name && (entry.key ?? '') === key)
   }
 
-  #add(list: 'pushes' | 'alarms' | 'tasks' | 'messages' | 'signals', text: string): void {
+  #add(list: 'pushes' | 'alarms' | 'tasks' | 'messages' | 'signals' | 'expel', text: string): void {
     this.#checkWritable();
     (this.#effects[list] ??= []).push(text)
   }

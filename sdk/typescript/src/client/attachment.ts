@@ -23,7 +23,12 @@ export type State =
 export interface Access {
   readonly connection: Connection
   id: string
-  readonly secret: Uint8Array
+  /** A login has none. */
+  readonly secret?: Uint8Array
+  /** Whether a login may open its session. */
+  readonly open?: boolean
+  /** A position in the session that a login has reached. From then on it reaches no other session of the id (P3). */
+  known?: string
   /** The secret that shows which attachments belong to one handle. */
   readonly tab: Uint8Array
   credentials(): Promise<string | undefined>
@@ -192,10 +197,10 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
 
   /** Sends a first frame, and resolves when it has succeeded or failed: to the node's last frame, if there is one. */
   #try(socket: Socket, relayTo: string | undefined, timeoutMs: number): Promise<Frame | undefined> {
-    const { opening, access: { secret } } = this
+    const { opening, access: { secret, open, known } } = this
     const channel = opening
       ? socket.open(this, 'open', { ...this.#commonFields(), ...opening.fields, secret, nonce: opening.nonce, again: this.#openCopies++ > 0 })
-      : socket.open(this, 'attach', { ...this.#commonFields(), secret, relayTo })
+      : socket.open(this, 'attach', { ...this.#commonFields(), secret, relayTo, login: !secret, open, known })
     return new Promise(resolve => {
       const settle = (last?: Frame) => {
         cancel()
@@ -271,6 +276,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     this.#frozenAt = this.#lostAt = this.opening = undefined
     this.#renewedAt = -Infinity
     this.attached = frame
+    this.access.known ??= frame.lastPush
     this.hasBeenLive = true
     this.epoch = frame.epoch
     this.#set({ is: 'live', node: frame.node.name || frame.node.id, planned: frame.pivoted, pauseMs, gap: frame.gap })

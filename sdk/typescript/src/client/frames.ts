@@ -7,7 +7,7 @@ const clientFrames = {
   open: [2, { version: 1, session: 3, secret: 4, nonce: 5, instance: 6, ttlUs: 7, shared: 8, again: 9, disposable: 19, credentials: 60, guest: 526, tab: 540 }],
   attach: [3, {
     version: 1, clusterId: 2, session: 3, instance: 4, secret: 5, token: 6, migration: 7, fresh: 8, epoch: 9, pushAck: 10,
-    relay: 11, relayTo: 12, recovery: 16, credentials: 60, pass: 62, listen: 130, guest: 136, tab: 150,
+    relay: 11, relayTo: 12, recovery: 16, credentials: 60, pass: 62, listen: 130, guest: 136, login: 142, open: 143, known: 144, tab: 150,
   }],
   request: [4, { seq: 1, attempt: 2, prev: 3, ack: 4, readOnly: 5, timeoutUs: 6, method: 7, payload: 8, confirmed: 10, traceparent: 11, waitedUs: 250 }],
   cancel: [5, { seq: 1, prev: 2, ack: 3 }],

@@ -1,4 +1,4 @@
-import type { State } from './attachment.js'
+import type { Access, State } from './attachment.js'
 import { noBytes, randomBytes, sha256, toBase64, toBytes, toHex, toText } from './bytes.js'
 import type { Connection } from './connection.js'
 import { BatonError, hasCode } from './errors.js'
@@ -23,7 +23,7 @@ export interface WriteOptions extends RequestOptions {
    * HTTP. The client's own retries need no key.
    */
   idempotencyKey?: string
-  /** Opens the session first if it does not exist. Only for back ends. */
+  /** Opens the session first if it does not exist. Only for back ends: a login does so by itself. */
   open?: boolean
 }
 
@@ -42,6 +42,14 @@ export interface OpenOptions extends RequestOptions {
   /** 32 bytes in base64. The default is random. Repeating `open` with the same secret returns the ticket again. */
   secret?: string
 }
+
+export interface RevokeOptions extends RequestOptions {
+  /** How long the revocation is kept: at least the life of your credentials. By default an operator must lift it. */
+  forSeconds?: number
+}
+
+/** The number of clients that were disconnected, and the nodes that have yet to learn of the revocation. */
+export interface Revoked { clients: number; unreachable: string[] }
 
 /** What the handles of one client share. */
 export interface Shared {
@@ -78,13 +86,14 @@ export class Session<T extends AnyType = AnyType> {
   #page: Page | undefined
   #state: State = { is: 'idle' }
 
-  /** With neither an API token nor a ticket, the handle can only open its session. */
-  constructor(shared: Shared, id: string, access: { token?: string; ticket?: string }) {
+  /** With neither an API token nor a ticket, the handle is a login if the client has credentials. */
+  constructor(shared: Shared, id: string, access: { token?: string; ticket?: string; open?: boolean }) {
     pathSegment(id)
     this.#shared = shared
     this.#id = id
     this.#token = access.token
     if (access.ticket) this.#useTicket(access.ticket)
+    else if (!access.token && shared.credentials) this.#page = this.#newPage({ id, open: access.open })
   }
 
   /** Opens a session whose id is derived from a nonce. No other user can rely on such an id, so each may open it. */
@@ -94,6 +103,13 @@ export class Session<T extends AnyType = AnyType> {
     const session = new Session<T>(shared, id, { token })
     await session.#open(options, nonce, false)
     return session
+  }
+
+  /** Sends a request that names no session, and returns its reply. It is a POST if it has a body. */
+  static request(shared: Shared, token: string | undefined, path: string, options: RequestOptions, body?: object): Promise<any> {
+    const cluster = new Session(shared, '-', { token })
+    cluster.#id = ''
+    return cluster.#ask(path, options, body)
   }
 
   // Vue wraps untagged objects in proxies, which have no private fields.
@@ -113,7 +129,7 @@ export class Session<T extends AnyType = AnyType> {
   /**
    * Makes the page a member of the session until `detach`: the session does not expire, and its hooks see the page join
    * and leave. Without this, a page is a member from a call until ten seconds after its last request. It needs a ticket
-   * with the permission `call`, and fails with `too_many` if the session has 64 members.
+   * or a login with the permission `call`, and fails with `too_many` if the session has 64 members.
    */
   async attach(options: RequestOptions = {}): Promise<void> { await this.#needPage().attach(this.#limit(options)) }
 
@@ -155,6 +171,17 @@ export class Session<T extends AnyType = AnyType> {
     const { token, url, expires_in_s } = decodeReply(body)
     return { token, url: node + url, expiresInSeconds: expires_in_s }
   }
+
+  /**
+   * Returns credentials for a page: they name `identity` in this session, and let the page open it once. They last 600
+   * seconds by default, and at most a day. It needs an API token with the permission `close`, and at least `permission`.
+   */
+  async openToken(options: RequestOptions & { identity?: string; permission?: 'listen' | 'call' | 'close' | 'internal'; ttlSeconds?: number } = {}): Promise<string> {
+    return (await this.#ask('/open-tokens', options, { identity: options.identity, permission: options.permission, ttl_s: options.ttlSeconds })).token
+  }
+
+  /** Is `client.revoke` for this id alone. It needs an API token with the permission `close`. */
+  revoke(identity: string, options: RevokeOptions = {}): Promise<Revoked> { return this.#ask('/revocations', options, { identity, for_s: options.forSeconds }) }
 
   /**
    * Yields the pushes after a position, each once and in order. `after` is an event's `id`, a snapshot's `lastPush`,
@@ -222,11 +249,11 @@ export class Session<T extends AnyType = AnyType> {
   async #open(options: OpenOptions, nonce: Uint8Array, isNamed: boolean): Promise<string> {
     const { ttlSeconds, shared, identity, secret, disposable = !this.#token && !shared && ttlSeconds === undefined } = options
     if (ttlSeconds !== undefined && ttlSeconds !== 'never' && !(Number.isInteger(ttlSeconds) && ttlSeconds >= 0)) throw new TypeError("ttlSeconds is a whole number, or 'never'")
-    if (this.#token || this.#page || secret || identity) { // only HTTP has these options
+    if (this.#token || this.#ticket || secret || identity) { // only HTTP has these options
       const body = encodeJSON({ ttl_s: ttlSeconds, shared, identity, secret: secret ?? toBase64(randomBytes(32)), disposable: disposable || undefined })
       const { ticket } = decodeReply((await this.#send({ verb: 'PUT', path: '', body }, options, randomKey())).body)
       if (!ticket) throw new BatonError('session_exists', `the session ${this.id} exists: resume it with its ticket, or choose another id`, { status: 200 })
-      if (!this.#page) this.#useTicket(ticket)
+      if (this.#token || !this.#ticket) this.#useTicket(ticket)
       await this.#page?.attach(this.#limit(options))
       return ticket
     }
@@ -235,11 +262,11 @@ export class Session<T extends AnyType = AnyType> {
     await page.attach(this.#limit(options), { nonce, isNamed, fields: { ttlUs, shared, disposable } })
     this.#page = page
     this.#id = page.access.id
-    return this.#ticket = writeTicket(page.access)
+    return this.#ticket = writeTicket(page.access as Ticket)
   }
 
   #needPage(): Page {
-    if (!this.#page) throw new TypeError('only a handle with a ticket can attach: use client.resume(ticket)')
+    if (!this.#page) throw new TypeError('only a handle with a ticket or credentials can attach')
     return this.#page
   }
 
@@ -248,7 +275,7 @@ export class Session<T extends AnyType = AnyType> {
     if (!this.#token) this.#page = this.#newPage(readTicket(ticket))
   }
 
-  #newPage(ticket: Ticket): Page {
+  #newPage(ticket: Pick<Access, 'id' | 'secret' | 'open'>): Page {
     const access = { ...ticket, tab: randomBytes(16), connection: this.#shared.connection, credentials: () => this.#credentials(access.id) }
     return new Page(access, state => {
       this.#state = state
@@ -268,7 +295,7 @@ export class Session<T extends AnyType = AnyType> {
     }
     const key = writes ? options.idempotencyKey ?? randomKey() : undefined
     try {
-      const { body, headers } = await this.#send(writes && options.open ? { ...route, path: `${route.path}?open` } : route, options, key)
+      const { body, headers } = await this.#send(writes && (options.open || this.#page?.access.open) ? { ...route, path: `${route.path}?open` } : route, options, key)
       return { value: decodeRoute(body), lastPush: headers.get('baton-last-push')! }
     } catch (error) {
       if (error instanceof BatonError) error.idempotencyKey = key
@@ -276,19 +303,26 @@ export class Session<T extends AnyType = AnyType> {
     }
   }
 
+  async #ask(path: string, options: RequestOptions, body?: object): Promise<any> {
+    return decodeReply((await this.#send({ verb: body ? 'POST' : 'GET', path, body: encodeJSON(body) }, options)).body)
+  }
+
   async #send({ verb, path, body = noBytes, isRaw }: Route, options: RequestOptions, key?: string): Promise<Answer> {
     const headers = await this.#headers()
     if (key !== undefined) headers.set('idempotency-key', key)
     if (options.traceparent) headers.set('traceparent', options.traceparent)
     if (isRaw || body.length > 0) headers.set('content-type', isRaw ? 'application/octet-stream' : 'application/json')
-    return this.#shared.http.send(this.#path + path, { method: verb, headers, body: body.length > 0 ? body : undefined }, this.#limit(options))
+    const answer = await this.#shared.http.send(this.#path + path, { method: verb, headers, body: body.length > 0 ? body : undefined }, this.#limit(options))
+    if (this.#page) this.#page.access.known ??= answer.headers.get('baton-life') ?? undefined
+    return answer
   }
 
   async #headers(): Promise<Headers> {
-    const headers = new Headers(), bearer = this.#token ?? this.#ticket, credentials = await this.#credentials(this.#id)
+    const headers = new Headers(), bearer = this.#token ?? this.#ticket, credentials = await this.#credentials(this.#id), known = this.#page?.access.known
     if (bearer) headers.set('authorization', `Bearer ${bearer}`)
     if (credentials) headers.set('baton-credentials', credentials)
     if (this.#page) headers.set('baton-tab', toHex(this.#page.access.tab))
+    if (known) headers.set('baton-life', known)
     return headers
   }
 
@@ -304,7 +338,7 @@ export class Session<T extends AnyType = AnyType> {
     return { timeoutMs, signal }
   }
 
-  get #path(): string { return `/v1/sessions/${pathSegment(this.#id)}` }
+  get #path(): string { return this.#id && `/v1/sessions/${pathSegment(this.#id)}` }
 }
 
 function handlerOperation(writes: boolean, method: string, input: unknown): Operation {

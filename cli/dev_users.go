@@ -1,0 +1,37 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"unicode/utf8"
+
+	"github.com/baton-cluster/baton/server"
+)
+
+// authDevNames is the value of --auth with which "dev" starts its nodes. No help text offers it.
+const authDevNames = "dev-unchecked-names"
+
+const devNameBytesMax = 256
+
+// checkDevNames returns an error unless only this machine can reach the node, as far as its flags tell.
+func (s *startFlags) checkDevNames() error {
+	addr, _ := netip.ParseAddrPort(s.userAddr)
+	if addr.Addr().IsLoopback() && s.profile == "local" && len(s.trustedProxies) == 0 && s.advertiseHost+s.advertiseUser+s.webURL+s.webCert == "" {
+		return nil
+	}
+	return errors.New("--auth " + authDevNames + " lets anyone be any user, and is only for the nodes of `baton dev`: use JSON Web Tokens or open tokens")
+}
+
+// acceptName is a server.Config.Authorize that takes a client's credentials for the name of its user, who has just logged in.
+func acceptName(_ context.Context, r server.AuthRequest) (server.Identity, error) {
+	switch {
+	case len(r.Credentials) > devNameBytesMax || !utf8.Valid(r.Credentials):
+		return server.Identity{}, errors.New("under baton dev, credentials are the name of a user, such as ada")
+	case len(r.Credentials) == 0:
+		return server.Identity{}, nil
+	case r.Previous != nil:
+		return server.Identity{Name: string(r.Credentials), IssuedAt: r.Previous.IssuedAt}, nil
+	}
+	return server.Identity{Name: string(r.Credentials), IssuedAt: r.Now}, nil
+}

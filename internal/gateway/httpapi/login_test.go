@@ -1,0 +1,126 @@
+package httpapi_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/server"
+)
+
+// handleLogins lets Ada open the sessions doc:*, and admits all users but those that the method ban has expelled.
+func handleLogins(mux *server.Mux) {
+	mux.HandleLogins("doc:", server.Logins{
+		Authorize: func(v *server.View, l server.Login) (baton.Permission, error) {
+			switch _, banned := v.Get("banned " + l.User); {
+			case banned:
+				return 0, nil
+			case l.User == "debtor":
+				return 0, baton.AppError("unpaid", "pay first")
+			case l.User == "unlucky":
+				return 0, errors.New("the password is swordfish")
+			case l.User == "greedy":
+				return baton.PermitInternal, nil
+			case l.User == l.Opener:
+				return baton.PermitClose, nil
+			}
+			return baton.PermitCall, nil
+		},
+		AuthorizeOpen: func(_ context.Context, l server.Login) (time.Duration, error) {
+			return map[string]time.Duration{"ada": time.Hour}[l.User], nil
+		},
+	})
+	mux.Handle("ban", func(tx *server.Tx, _ []byte) ([]byte, error) {
+		return nil, errors.Join(tx.Put("banned eve", nil), tx.Expel("eve"), tx.Push([]byte("confidential")))
+	})
+}
+
+func (cl client) user(credentials string) client {
+	return cl.with("Authorization", "").with("Baton-Credentials", credentials)
+}
+
+func testLogins(t *testing.T, b client) {
+	ada, eve := b.user("ada"), b.user("eve").at(1)
+	ada.expect("404 unknown_session", "POST doc:1/calls/add", "")
+	eve.expect("404 unknown_session", "POST doc:1/calls/add?open", "")
+	life := ada.expect("200 1", "POST doc:1/calls/add?open", "").header.Get("Baton-Life")
+	eve.expect(`200 "eve"`, "POST doc:1/calls/whoami", "")
+	eve.expect("403 permission_denied", "DELETE doc:1", "")
+	ada.expect("403 permission_denied", "POST doc:1/calls/secret", "")
+	ada.expect("403 permission_denied", "POST doc:1/open-tokens", "")
+	ada.expect("403 permission_denied", "POST doc:1/revocations", `{"identity":"eve"}`)
+	b.user("debtor").expect("409 application_error", "POST doc:1/calls/add", "")
+	b.user("greedy").expect("500 handler_error", "POST doc:1/calls/secret", "")
+	if r := b.user("unlucky").expect("500 handler_error", "POST doc:1/calls/add", ""); strings.Contains(r.body, "swordfish") {
+		t.Errorf("a stranger sees the hook's error: %s", r.body)
+	}
+	b.expect("201", "PUT plain", `{"identity":"ada"}`)
+	ada.expect("403 permission_denied", "POST plain/calls/add", "")
+
+	url := eve.expect("200", "POST doc:1/listen-tokens", "").field("url")
+	stream := b.user("").listen(url).expect("1")
+	ada.expect("200", "POST doc:1/calls/ban", "")
+	stream.expect("end token_expired")
+	b.user("").expect("401 token_expired", "GET "+url, "")
+
+	// The retry of a call that has closed its session must not run in another.
+	finish := ada.with("Idempotency-Key", "k")
+	finish.expect("200", "POST doc:1/calls/finish", "")
+	finish.expect("404 session_closed", "POST doc:1/calls/finish?open", "")
+	ada.expect("200 1", "POST doc:1/calls/add?open", "")
+	ada.with("Baton-Life", life).expect("404 session_expired", "POST doc:1/calls/add?open", "")
+}
+
+func testLists(t *testing.T, b client) {
+	for _, id := range []string{"note:2", "note:1", "note:3", "other:1"} {
+		b.expect("201", "PUT "+id, `{"identity":"lister"}`)
+	}
+	b.expect("201", "PUT note:4", `{"identity":"lister2"}`)
+	user := b.user("lister").at(2)
+	user.expect(`200 {"sessions":[{"id":"note:1"},{"id":"note:2"}],"next":"note:2"}`, "GET /v1/sessions?limit=2", "")
+	user.expect(`200 {"sessions":[{"id":"note:3"}]}`, "GET /v1/sessions?limit=1&after=note:2&prefix=note:", "")
+	user.expect("403 permission_denied", "GET /v1/sessions?identity=lister2", "")
+	user.expect("400 bad_request", "GET /v1/sessions?limit=1001", "")
+	b.user("").expect("401 not_authorised", "GET /v1/sessions", "")
+
+	notes := b.as(b.c.createToken(t, admin.APITokenRequest{Name: "notes", Prefix: "note:"}))
+	notes.expect(`200 {"sessions":[{"id":"note:3"},{"id":"note:4"}]}`, "GET /v1/sessions?after=note:2", "")
+	notes.expect(`200 {"sessions":[{"id":"note:4"}]}`, "GET /v1/sessions?identity=lister2", "")
+	notes.expect("403 permission_denied", "GET /v1/sessions?prefix=other:", "")
+}
+
+func testOpenTokens(t *testing.T, b client) {
+	shop := b.as(b.c.createToken(t, admin.APITokenRequest{Name: "issuer", Prefix: "doc:", Permission: "close"}))
+	shop.expect("403 permission_denied", "POST cart:1/open-tokens", "")
+	shop.expect("403 permission_denied", "POST doc:2/open-tokens", `{"permission":"internal"}`)
+	page := b.user(shop.expect("200", "POST doc:2/open-tokens", `{"identity":"bob"}`).field("token"))
+	page.expect("401 token_wrong_session", "GET /v1/sessions", "")
+	page.expect("201", "PUT doc:2", "")
+	page.expect(`200 "bob"`, "POST doc:2/calls/whoami", "")
+	b.user(shop.expect("200", "POST doc:2/open-tokens", `{"identity":"bob","permission":"listen"}`).field("token")).expect("403 permission_denied", "POST doc:2/calls/add", "")
+	_, err := b.c.admin.RevokeAPIToken(testContext(t), "issuer")
+	must(t, err)
+	page.expect("401 token_expired", "POST doc:2/calls/whoami", "")
+}
+
+func testRevocations(t *testing.T, b client) {
+	shop := b.as(b.c.createToken(t, admin.APITokenRequest{Name: "revoker", Prefix: "doc:"}))
+	b.expect("201", "PUT doc:3", "")
+	b.expect("201", "PUT doc:4", "")
+	mallory := b.user("mallory").at(1)
+	stream := mallory.listen("doc:3/pushes").expect("0")
+	shop.expect("400 bad_request", "POST doc:3/revocations", "")
+	shop.expect("200", "POST doc:3/revocations", `{"identity":"mallory","for_s":3600}`)
+	stream.expect("end revoked")
+	mallory.expect("401 revoked", "POST doc:3/calls/add", "")
+	mallory.expect("200 1", "POST doc:4/calls/add", "")
+
+	shop.expect("403 permission_denied", "POST /v1/revocations", `{"identity":"mallory"}`)
+	b.expect("200", "POST /v1/revocations", `{"identity":"mallory"}`)
+	mallory.expect("401 revoked", "POST doc:4/calls/add", "")
+	mallory.expect("401 revoked", "GET /v1/sessions", "")
+}

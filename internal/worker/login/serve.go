@@ -1,0 +1,124 @@
+package login
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/store"
+)
+
+// Serve answers for a session of this cell, or returns a location with OTHER_CELL.
+func (s *Service) Serve(ctx context.Context, req *wire.LoginReq) (*wire.LoginResp, error) {
+	mayLag := !req.GetOpen() && !req.GetCurrent() // the session may have ended, or begun, just now
+	if resp := s.recall(req); resp != nil && mayLag {
+		return resp, nil
+	}
+	end, err := s.turns.await(ctx, key{req.GetSession(), req.GetUser()})
+	if err != nil {
+		return nil, err
+	}
+	defer end()
+	catchUp := s.cfg.Router.CatchUpPassively
+	if req.GetCurrent() || s.recall(req) != nil { // the user is no stranger
+		catchUp = s.cfg.Router.CatchUp
+	}
+	if err := catchUp(ctx); err != nil {
+		return nil, err
+	}
+	if resp := s.recall(req); resp != nil { // perhaps another stream of the same page has asked meanwhile
+		return resp, nil
+	}
+	resp, err := s.answerHere(ctx, req)
+	if err == handler.ErrNoAuthorizer || wire.CodeOf(err) == wire.Code_NO_APP {
+		return s.answerElsewhere(ctx, req, err)
+	}
+	return resp, err
+}
+
+// recall returns a recent answer that gives the needed permission, or nil. The local replica may lag, so the answer may
+// be that of a user who has just been expelled. The session's owner and the log check it again.
+func (s *Service) recall(req *wire.LoginReq) *wire.LoginResp {
+	a := s.answers.get(s.cfg.Clock.Now(), key{req.GetSession(), req.GetUser()})
+	if a.Login.GetPermission() < max(req.GetNeeds(), wire.Permission_PERMISSION_LISTEN) {
+		return nil
+	}
+	loc, _ := s.read(req.GetSession())
+	if loc.GetFirstEpoch() != a.FirstEpoch || !a.Login.Counts(req.GetUser(), loc.GetRecovery(), loc.GetExpulsions()) {
+		return nil
+	}
+	return &wire.LoginResp{Location: loc, Login: a.Login}
+}
+
+func (s *Service) read(session string) (loc *wire.Location, sum store.Summary) {
+	s.cfg.View(func(st *store.Reader) {
+		loc = st.Location(session)
+		sum, _ = st.Session(session)
+	})
+	return loc, sum
+}
+
+// answerHere runs this node's hooks, unless they have just answered on the same state.
+func (s *Service) answerHere(ctx context.Context, req *wire.LoginReq) (*wire.LoginResp, error) {
+	key, now := key{req.GetSession(), req.GetUser()}, s.cfg.Clock.Now()
+	loc, sum := s.read(key.session)
+	resp := &wire.LoginResp{Location: loc}
+	if !loc.GetFound() && (!req.GetOpen() || loc.GetGone() == wire.Code_OTHER_CELL) {
+		return resp, nil
+	}
+	if a := s.answers.get(now, key); loc.GetFound() && a.FirstEpoch == loc.GetFirstEpoch() && a.Change == sum.Change {
+		resp.Login = a.Login
+		return resp, nil
+	}
+	if err := s.answers.charge(now, key.user, sum.Bytes-sum.ItemBytes); err != nil {
+		return nil, err
+	}
+	if !loc.GetFound() {
+		ttl, err := s.cfg.Hooks.AuthorizeOpen(ctx, key.session, key.user)
+		resp.TtlUs = uint64(ttl / time.Microsecond)
+		return resp, err
+	}
+	a, err := s.cfg.Hooks.Authorize(ctx, key.session, key.user)
+	if err != nil {
+		return nil, err
+	}
+	if a.FirstEpoch != loc.GetFirstEpoch() {
+		return nil, wire.Errorf(wire.Code_RETRY, "the session was opened again in the meantime: retry")
+	}
+	s.answers.put(now, key, a)
+	resp.Login = a.Login
+	return resp, nil
+}
+
+// answerElsewhere passes a request to a node that has the session's app, if this node has none. lack is the error of this
+// node's hooks.
+func (s *Service) answerElsewhere(ctx context.Context, req *wire.LoginReq, lack error) (*wire.LoginResp, error) {
+	var workers []*wire.WorkerRow
+	var hasApp, hadApp bool
+	s.cfg.View(func(st *store.Reader) {
+		id := req.GetSession()
+		hasApp, hadApp = st.Worker(s.cfg.Self).HasApp(id), st.HasAppToken(id) && st.HasHadApp(id)
+		workers = slices.DeleteFunc(st.Workers(), func(w *wire.WorkerRow) bool {
+			return w.GetId() == s.cfg.Self || w.GetState() == wire.WorkerState_WORKER_STATE_FENCED || !w.HasApp(id)
+		})
+	})
+	switch {
+	case lack == handler.ErrNoAuthorizer && (hasApp || !hadApp):
+		if loc, _ := s.read(req.GetSession()); !loc.GetFound() {
+			return &wire.LoginResp{Location: loc}, nil
+		}
+		return nil, lack
+	case len(workers) > 0 && !req.GetForwarded():
+		req = proto.CloneOf(req)
+		req.Forwarded = true
+		return s.cfg.Peers.AskWorker(ctx, workers[rand.N(len(workers))], req)
+	case lack == handler.ErrNoAuthorizer: // this node has no web port
+		return nil, wire.Errorf(wire.Code_NO_APP, "no app that serves session %q is connected: start the app", req.GetSession())
+	}
+	return nil, lack
+}

@@ -1,0 +1,106 @@
+// The hooks that decide what a login gives.
+import { toState } from './cache.js'
+import type { Cancellation } from './cancellation.js'
+import { addCollections, type Readers } from './collections.js'
+import type { SessionType } from './define.js'
+import { Edits, type Fetch } from './edits.js'
+import type { RunMessage } from './protocol.js'
+import { Draft } from './state.js'
+
+/** Each permission includes those before it: read pushes and run queries; also call; also close the session. */
+export type Permission = 'listen' | 'call' | 'close'
+
+/** A logged-in user who wants a session. */
+export interface Applicant {
+  /** The session's id, such as `doc:7`. */
+  readonly id: string
+  /** The user's identity, which the node has verified. It is never empty. */
+  readonly user: string
+  /** Aborts when the node no longer waits, after two seconds at most. */
+  readonly signal: AbortSignal
+}
+
+/** The argument of `authorize`. It has a property for each of the collections in `C`. */
+export type Login<S, C = {}> = LoginMembers<S> & Readers<C>
+
+export interface LoginMembers<S> extends Applicant {
+  /** The identity with which the session was opened, or the empty string. */
+  readonly opener: string
+  /** The state, with all acknowledged calls. */
+  readonly state: Readonly<S>
+}
+
+type Answer<T> = T | false | null | undefined | Promise<T | false | null | undefined>
+
+export interface LoginHooks<S, C> {
+  /**
+   * Returns what a logged-in user without a ticket may do in an existing session, or false. Without this hook a login
+   * gives nothing. It must change nothing, and may run several times. Nodes use a permission again for up to five seconds,
+   * and a page that was admitted stays until `tx.expel` or a revocation. An AppError refuses the user with that error.
+   */
+  authorize?: (login: Login<S, C>) => Answer<Permission>
+  /**
+   * Returns whether a user may open a session that does not exist. With true, the session expires when it has been unused
+   * for an hour; `ttlSeconds` is 1 to 90 days, or 'never'. The user becomes its `opener`, and then `authorize` runs.
+   * Without this hook no login opens a session.
+   */
+  authorizeOpen?: (applicant: Applicant) => Answer<true | { ttlSeconds: number | 'never' }>
+}
+
+/** Returns the hooks of a definition. It throws a TypeError if they are invalid. */
+export function loginHooksOf({ authorize, authorizeOpen, collections = {} }: Record<string, any>): LoginHooks<any, any> {
+  for (const [name, hook] of Object.entries({ authorize, authorizeOpen })) {
+    if (hook !== undefined && typeof hook !== 'function') throw new TypeError(`${name} is not a function`)
+  }
+  if (authorizeOpen && !authorize) throw new TypeError('authorizeOpen needs authorize, which admits the user to the new session')
+  const taken = authorize && ['id', 'user', 'opener'].find(name => name in collections)
+  if (taken) throw new TypeError(`"${taken}" is a member of the argument of authorize: rename the collection`)
+  return { authorize, authorizeOpen }
+}
+
+export function isLogin(run: RunMessage): boolean { return run.kind === 'authorize' || run.kind === 'authorize_open' }
+
+/**
+ * Runs `authorize` or `authorizeOpen`, and resolves to the reply. The node sends the state only to a hook that reads it:
+ * runLogin resolves to undefined if the hook has tried that, and `run` has none.
+ */
+export async function runLogin(type: SessionType, run: RunMessage, cancellation: Cancellation, fetch: Fetch): Promise<object | undefined> {
+  const applicant = { id: run.session, user: run.identity!, signal: cancellation.signal }
+  if (run.kind === 'authorize_open') return openReply(await type.logins.authorizeOpen?.(applicant))
+
+  let state: object | undefined, lacksState = false
+  const reads = new Edits(fetch), login = {
+    ...applicant,
+    opener: run.opener ?? '',
+    get state() {
+      if (lacksState ||= !run.state) throw new Error('authorize runs again with the state')
+      return state ??= type.shape.createObject(new Draft(toState(run.state!)))
+    },
+  }
+  addCollections(login, type.collections, {
+    edit() { throw new TypeError('authorize cannot change the session') },
+    read: (selection, convert) => reads.read(selection, convert),
+  })
+  try {
+    const permission = await type.logins.authorize?.(login as Login<any, any>)
+    return lacksState ? undefined : permissionReply(permission)
+  } catch (thrown) {
+    if (!lacksState) throw thrown
+  } finally {
+    reads.end()
+  }
+}
+
+function permissionReply(permission: unknown): object {
+  if (!permission) return {}
+  if (permission === 'listen' || permission === 'call' || permission === 'close') return { permission }
+  throw new TypeError(`authorize must return 'listen', 'call', 'close' or false, not ${JSON.stringify(permission)}`)
+}
+
+function openReply(answer: unknown): object {
+  if (!answer) return {}
+  const ttl = answer === true ? 3600 : (answer as { ttlSeconds?: unknown }).ttlSeconds
+  if (ttl === 'never') return { forever: true }
+  if (typeof ttl === 'number' && ttl >= 1 && ttl <= 90 * 86400) return { ttl_ms: ttl * 1000 }
+  throw new TypeError(`authorizeOpen must return true, false, or { ttlSeconds } with 1 to 90 days or 'never', not ${JSON.stringify(answer)}`)
+}

@@ -1,0 +1,57 @@
+package state
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/baton-cluster/baton/store/table"
+)
+
+var (
+	sessionsByIdentity = &table.Index[Session]{ID: 111, Key: func(k table.Key, s *Session) table.Key {
+		if s.Identity == "" {
+			return nil
+		}
+		return k.Text(s.Identity).Tail(s.ID)
+	}}
+	// exportedByIdentity has each parcel under its identity, which may be empty.
+	exportedByIdentity = &table.Index[exportedSession]{ID: 112, Key: func(k table.Key, e *exportedSession) table.Key {
+		return k.Uint(e.number).Text(e.header.Identity).Tail(e.id)
+	}}
+)
+
+// ListSessions returns a page of the ids of the sessions that were opened with an identity, or of all sessions if that is
+// empty. It reads only indexes. It includes the sessions that the outgoing handoff has exported, because they may be in
+// no cell at the moment.
+func (r *Reader) ListSessions(identity string, p Page) (ids []string) {
+	departures := r.Cells().Row().GetDepartures()
+	if identity != "" {
+		ids = appendPage(ids, p, r, sessionsByIdentity, table.NewKey().Text(identity), anyID)
+		ids = appendPage(ids, p, r, exportedByIdentity, table.NewKey().Uint(departures).Text(identity), anyID)
+	} else {
+		for _, g := range r.ownerGroups() {
+			ids = append(ids, r.SessionIDsOf(g.owner, p)...)
+		}
+		ids = append(ids, r.Cells().exportedIDs(p)...)
+	}
+	slices.Sort(ids)
+	ids = slices.Compact(ids)
+	return ids[:min(len(ids), max(p.Limit, 0))]
+}
+
+func anyID(string) bool { return true }
+
+// exportedIDs returns a page of the ids of the parcels.
+func (c Cells) exportedIDs(p Page) (ids []string) {
+	from := table.NewKey().Text(p.Prefix)
+	if p.After >= p.Prefix {
+		from = table.NewKey().Text(p.After).Next()
+	}
+	for e := range exported.Scan(c.r, table.Range{Prefix: table.NewKey().Uint(c.Row().GetDepartures()), From: from}) {
+		if len(ids) >= p.Limit || !strings.HasPrefix(e.id, p.Prefix) {
+			break
+		}
+		ids = append(ids, e.id)
+	}
+	return ids
+}

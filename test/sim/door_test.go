@@ -1,0 +1,85 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/server"
+)
+
+// The door is a session that users reach by their logins, and from which a host bans them now and then. No call of a
+// user may run between a ban and its end (P7), whichever answers nodes and passes have kept.
+const doorID = "door"
+
+// authorize accepts all clients. A login's user is its address.
+func authorize(_ context.Context, r server.AuthRequest) (id server.Identity, err error) {
+	if r.Login {
+		id.Name, _, err = net.SplitHostPort(r.Remote)
+	}
+	return id, err
+}
+
+func handleDoor(m *server.Mux) {
+	m.HandleLogins(doorID, server.Logins{Authorize: func(v *server.View, l server.Login) (baton.Permission, error) {
+		if _, banned := v.Get(l.User); banned {
+			return 0, nil
+		}
+		return baton.PermitCall, nil
+	}})
+	m.Handle("door.toggle", func(tx *server.Tx, user []byte) ([]byte, error) {
+		if tx.Delete(string(user)) {
+			return nil, nil
+		}
+		return nil, errors.Join(tx.Put(string(user), nil), tx.Expel(string(user)))
+	})
+	m.Handle("door.knock", func(tx *server.Tx, _ []byte) ([]byte, error) {
+		if _, banned := tx.Get(tx.Identity().Name); banned {
+			return []byte("banned"), nil
+		}
+		return nil, nil
+	})
+}
+
+// loadDoor starts the host and a guest, and returns the session's id.
+func (w *world) loadDoor() string {
+	host, guest := w.clients[1], w.clients[0]
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	door, err := host.c.Open(ctx, baton.OpenOptions{ID: doorID, Shared: true, TTL: time.Hour})
+	must(w.t, err)
+	host.run(func(rng *rand.Rand) {
+		for host.pause(rng, 20*time.Second) {
+			ctx, cancel := context.WithTimeout(host.ctx, callTime)
+			_, _ = door.Call(ctx, "door.toggle", []byte(guest.ip(0))) // either outcome will do
+			cancel()
+		}
+	})
+	guest.run(func(rng *rand.Rand) {
+		for s := (*baton.Session)(nil); guest.pause(rng, 4*time.Second); {
+			s = w.knock(guest, s)
+		}
+	})
+	return doorID
+}
+
+// knock calls the door with the guest's session, or with a new one if that is nil or has ended. It returns that session.
+func (w *world) knock(guest *client, s *baton.Session) *baton.Session {
+	ctx, cancel := context.WithTimeout(guest.ctx, callTime)
+	defer cancel()
+	if s == nil || s.Err() != nil {
+		var err error
+		if s, err = guest.c.Join(ctx, doorID, baton.JoinOptions{}); err != nil {
+			return nil
+		}
+	}
+	if reply, err := s.Call(ctx, "door.knock", nil); err == nil && len(reply.Payload) > 0 {
+		w.violation("%s: a call of a user has run after the user's expulsion", doorID)
+	} else if err == nil {
+		w.count("knocks")
+	}
+	return s
+}
