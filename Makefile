@@ -308,6 +308,10 @@ bench-web: build ## Baton beside Socket.IO and centrifuge: a client while server
 	cd test/bench && $(GO) build -o ../../bin/bench-web ./web
 	cd test/bench/web && npm install --no-fund --no-audit --loglevel=error && node restart.mjs && node clients.mjs && node listeners.mjs
 
+.PHONY: bench-rooms
+bench-rooms: build sdk ## processor time of signals beside Socket.IO's, and of a game with ticks beside one with alarms; installs what it needs
+	cd test/bench/web && npm install --no-fund --no-audit --loglevel=error && node rooms.mjs
+
 .PHONY: bench-restate
 bench-restate: build ## HTTP calls of a TypeScript handler beside Restate's, with flags in PEER="-systems baton -parts speed -duration 5s"; installs what it needs
 	test/bench/restate/setup.sh
