@@ -43,11 +43,9 @@ release-native: ## only the archive, deb and rpm for this machine
 demo: build ## three real nodes, live sessions, kills, restarts, and a verdict
 	bin/baton demo
 
-HOST ?= 127.0.0.1
-
-.PHONY: example-web
-example-web: ## two pages whose servers are deployed while people use them; HOST=… for phones in the network
-	$(GO) run ./examples/web $(HOST)
+.PHONY: example-game
+example-game: build sdk ## a multiplayer game in TypeScript on three nodes; needs Node.js
+	cd examples/game && npm install --no-fund --no-audit --loglevel=error && ../../bin/baton dev -- node --import tsx main.ts
 
 # The limit is for tests that hang. Vet has a target of its own.
 GOTEST = $(GO) test -vet=off -timeout 20m

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"math"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -51,6 +52,9 @@ type limiter struct {
 	// queries has an element for each running query. The cost of a reply is known only afterwards, so only as many
 	// queries run at once as a burst could pay for.
 	queries chan struct{}
+	// replyWork is the cost of the recent large replies. A query pays it in advance, so that such replies come one by one
+	// and not in bursts.
+	replyWork atomic.Int64
 }
 
 // limiterFor returns the account's limiter, or nil if perSecond is 0.
@@ -60,7 +64,7 @@ func (a *account) limiterFor(perSecond int64) *limiter {
 	}
 	if a.limiter == nil || a.limiter.Limit() != rate.Limit(perSecond) { // a token may have been created again
 		burst := max(burstSeconds*int(perSecond), wire.FrameBytesMax+WorkCall)
-		a.limiter = &limiter{rate.NewLimiter(rate.Limit(perSecond), burst), make(chan struct{}, burst/workOfQueryMax)}
+		a.limiter = &limiter{Limiter: rate.NewLimiter(rate.Limit(perSecond), burst), queries: make(chan struct{}, burst/workOfQueryMax)}
 	}
 	return a.limiter
 }
@@ -72,6 +76,10 @@ func (c *Caller) HasRate() bool { return c.limiter != nil }
 
 // Charge charges work that has been done. It delays the caller's next requests.
 func (c *Caller) Charge(work int) {
+	if c.queries {
+		c.limiter.replyWork.Store(max(int64(work), c.limiter.replyWork.Load()/2))
+		work -= c.prepaid
+	}
 	if c.limiter != nil && work > 0 {
 		c.reserveWork(work)
 	}
@@ -109,8 +117,8 @@ func (c *Caller) AwaitQuery(ctx context.Context) error {
 	}
 	select {
 	case c.limiter.queries <- struct{}{}:
-		c.queries = true
-		return nil
+		c.queries, c.prepaid = true, int(c.limiter.replyWork.Load())
+		return c.Await(ctx, c.prepaid)
 	case <-ctx.Done():
 		return c.refuseOverRate()
 	}

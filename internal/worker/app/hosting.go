@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -30,7 +29,7 @@ type hosting struct {
 	woken chan struct{}
 
 	suspensions atomic.Int32
-	serving     sync.Mutex    // held during an exchange
+	serving     chan struct{} // has an element during an exchange
 	token       atomic.Uint64 // of that exchange, or 0
 }
 
@@ -60,8 +59,8 @@ func (h *hosting) serveOrWait() {
 
 // serve runs one exchange, and reports whether the next may follow at once.
 func (h *hosting) serve() bool {
-	h.serving.Lock()
-	defer h.serving.Unlock()
+	h.serving <- struct{}{}
+	defer func() { <-h.serving }()
 	app, err := h.pool.choose(h.room.Session, kindRoom, "")
 	if err != nil || h.suspensions.Load() > 0 {
 		return false
@@ -269,12 +268,17 @@ func (e *roomExchange) runCalls(ctx context.Context, token uint64) {
 // roomRequest returns the request in the payload of wire.RoomCallMethod, if its app still hosts the session's room.
 func (p *Pool) roomRequest(tx *handler.Tx, payload []byte) (*request, error) {
 	var call roomCall
-	h := p.hostings.find(tx.Session())
-	if json.Unmarshal(payload, &call) != nil || h == nil || h.room.Epoch != tx.Fence().Epoch || call.Token == 0 || h.token.Load() != call.Token {
+	if json.Unmarshal(payload, &call) != nil || !p.isHost(tx.Session(), tx.Fence().Epoch, call.Token) {
 		return nil, errNotHosted
 	}
 	if call.Kind != kindLoad && call.Kind != kindSave {
 		call.Kind = kindCall
 	}
 	return &request{Kind: call.Kind, Name: call.Name, Input: call.Input}, nil
+}
+
+// isHost reports whether token is that of the exchange in which an app hosts a session's room now.
+func (p *Pool) isHost(session string, epoch, token uint64) bool {
+	h := p.hostings.find(session)
+	return h != nil && h.room.Epoch == epoch && token != 0 && h.token.Load() == token
 }

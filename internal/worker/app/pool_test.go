@@ -89,17 +89,7 @@ func (p *testPool) connect(handle func() bool) *websocket.Conn {
 func (p *testPool) connectProcess(id string, handle func() bool) *websocket.Conn {
 	p.t.Helper()
 	ctx := p.t.Context()
-	ws, _, err := websocket.Dial(ctx, "ws://node"+Path, &websocket.DialOptions{
-		Subprotocols: []string{Subprotocol}, HTTPHeader: http.Header{"Authorization": {"Bearer secret"}},
-		HTTPClient: &http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
-			near, far := net.Pipe()
-			p.pipes <- far
-			return newBufferedConn(near), nil
-		}}},
-	})
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	ws := p.dial()
 	write := func(format string, args ...any) {
 		_ = ws.Write(ctx, websocket.MessageText, fmt.Appendf(nil, "["+format+"]", args...))
 	}
@@ -122,6 +112,22 @@ func (p *testPool) connectProcess(id string, handle func() bool) *websocket.Conn
 		}
 	}()
 	synctest.Wait()
+	return ws
+}
+
+func (p *testPool) dial() *websocket.Conn {
+	p.t.Helper()
+	ws, _, err := websocket.Dial(p.t.Context(), "ws://node"+Path, &websocket.DialOptions{
+		Subprotocols: []string{Subprotocol}, HTTPHeader: http.Header{"Authorization": {"Bearer secret"}},
+		HTTPClient: &http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+			near, far := net.Pipe()
+			p.pipes <- far
+			return newBufferedConn(near), nil
+		}}},
+	})
+	if err != nil {
+		p.t.Fatal(err)
+	}
 	return ws
 }
 

@@ -70,7 +70,7 @@ func (p *Pool) Occupied(r *room.Room) {
 	if hs.of == nil {
 		hs.of, hs.bySession = map[*room.Room]*hosting{}, map[string]*hosting{}
 	}
-	h := &hosting{pool: p, room: r, host: r.Host(), woken: make(chan struct{}, 1)}
+	h := &hosting{pool: p, room: r, host: r.Host(), woken: make(chan struct{}, 1), serving: make(chan struct{}, 1)}
 	hs.of[r], hs.bySession[r.Session] = h, h
 	go func() {
 		defer p.serving.Done()
@@ -127,8 +127,8 @@ func (p *Pool) Suspend(session string) (resume func()) {
 	}
 	h.suspensions.Add(1)
 	h.wake()
-	h.serving.Lock()
-	h.serving.Unlock() //lint:ignore SA2001 it only waits for the exchange to end
+	h.serving <- struct{}{}
+	<-h.serving
 	return func() {
 		h.suspensions.Add(-1)
 		h.wake()
