@@ -1,21 +1,21 @@
 // Measures the processor time of signals: relayed cursors beside Socket.IO, and a game with ticks beside the same game with
 // a recurring alarm and calls. The sides take turns, and the report has the medians. It needs Linux.
 import { spawn } from 'node:child_process'
-import { readFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { io } from 'socket.io-client'
 import { connect } from '../../../internal/gateway/web/jsclient/baton.mjs'
 import { Cluster } from '../../web/cluster.mjs'
 import { sleep, SocketIO } from './peers.mjs'
 
-const rooms = Number(process.env.ROOMS ?? 100), members = 8, hz = 20, games = 10, turns = Number(process.env.TURNS ?? 3), measureMs = 4000
+const rooms = Number(process.env.ROOMS ?? 100), members = 8, hz = 20, turns = Number(process.env.TURNS ?? 3), measureMs = 4000
 const range = n => [...Array(n).keys()]
 const median = list => list.toSorted((a, b) => a - b)[list.length >> 1]
 
 /** Returns the processor seconds of some processes and their children. */
 function seconds(pids) {
-  const children = pid => readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').split(' ').filter(Boolean)
-  const own = pid => readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ')[1].split(' ').slice(11, 13).reduce((sum, ticks) => sum + ticks / 100, 0)
-  return pids.reduce((sum, pid) => sum + own(pid) + seconds(children(pid)), 0)
+  const ofThreads = (pid, file) => readdirSync(`/proc/${pid}/task`).flatMap(id => readFileSync(`/proc/${pid}/task/${id}/${file}`, 'utf8').split('\n')[0] || [])
+  const own = pid => ofThreads(pid, 'schedstat').reduce((sum, line) => sum + parseInt(line) / 1e9, 0)
+  return pids.reduce((sum, pid) => sum + own(pid) + seconds(ofThreads(pid, 'children').join(' ').split(' ').filter(Boolean)), 0)
 }
 
 /** Calls each sender `rate` times a second, spread over the period, and returns the rates of what happens meanwhile. */
@@ -101,7 +101,7 @@ async function compareCursors() {
 }
 
 /** Runs games of two players, who each steer five times a second. */
-async function playGames(baton, type) {
+async function playGames(baton, type, games) {
   const counts = { received: 0 }, senders = [], sessions = []
   for (const _ of range(games)) {
     const { session, pages } = await baton.join(type, 2)
@@ -118,20 +118,23 @@ async function playGames(baton, type) {
   return result
 }
 
-async function compareGames() {
-  const baton = await startBaton(3), results = { idle: [], alarms: [], ticks: [] }
-  for (const _ of range(turns)) for (const type in results) results[type].push(type === 'idle' ? await measure(baton) : await playGames(baton, type))
+async function compareGames(baton, games) {
+  const results = { idle: [], alarms: [], ticks: [] }
+  for (const _ of range(turns)) for (const type in results) results[type].push(type === 'idle' ? await measure(baton) : await playGames(baton, type, games))
   const of = (type, key) => median(results[type].map(r => r[key])), ofGame = (type, key) => (of(type, key) - of('idle', key)) / games
-  console.log(`one of ${games} games of two players at ${hz} Hz, on three nodes and an app, beyond their idle load`)
+  console.log(`a game of two players at ${hz} Hz beside ${games - 1} others, on three nodes and an app, beyond their idle load`)
   console.table(Object.fromEntries(['alarms', 'ticks'].map(type => [type, {
     'frames/s of a player': +(ofGame(type, 'received') / 2).toFixed(1),
     'processor ms/s': +(1000 * ofGame(type, 'cpu')).toFixed(2),
     'log entries/s': +ofGame(type, 'entries').toFixed(1),
   }])))
   console.log(`ticks take ${(ofGame('ticks', 'cpu') / ofGame('alarms', 'cpu')).toFixed(3)} of the processor time of alarms`)
-  await baton.stop()
 }
 
-if (process.argv[2] !== 'cursors') await compareGames()
+if (process.argv[2] !== 'cursors') {
+  const baton = await startBaton(3)
+  for (const games of [10, 1]) await compareGames(baton, games)
+  await baton.stop()
+}
 if (process.argv[2] !== 'games') await compareCursors()
 process.exit()
