@@ -195,6 +195,12 @@ test-web: build ## Chromium, Firefox and Node.js against three nodes, through mo
 	node test/web/run.mjs
 	node test/web/dashboard.mjs
 
+.PHONY: test-game
+test-game: build sdk ## four players of examples/game in Chromium, through a deploy, a drain and kills; installs what it needs
+	test/web/setup.sh chromium
+	cd examples/game && npm install --no-fund --no-audit --loglevel=error
+	node test/web/game.mjs
+
 .PHONY: test-proxies
 test-proxies: build ## pages get 10,000 pushes behind nginx, HAProxy, Caddy and Traefik, while nodes and proxies restart and die; installs what it needs
 	test/web/setup.sh chromium

@@ -5,8 +5,10 @@ const element = (tag, textContent, more) => Object.assign(document.createElement
 
 /** Asks the lobby for a table, and returns its id. */
 async function findTable(lobby) {
-  await lobby.call('play', undefined, { open: true })
-  for await (const event of lobby.pushes({ after: 0 })) if (event.topic === 'table') return event.value
+  const { value, lastPush } = await lobby.snapshot('record')
+  $('h1').append(` (your record: ${value})`)
+  await lobby.call('play')
+  for await (const event of lobby.pushes({ after: lastPush })) if (event.topic === 'table') return event.value
 }
 
 function draw(user, { coin, bodies }) {
