@@ -1,6 +1,6 @@
 // The handlers of handlers_test.go, in an app.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { defineSession, serve } from '../../sdk/typescript/dist/index.js'
+import { defineSession, relay, serve, shape } from '../../sdk/typescript/dist/index.js'
 
 process.stdin.resume().on('end', () => process.exit())
 
@@ -12,6 +12,8 @@ await serve({
     state: { n: 0, users: {} },
     authorize: ({ id, user, opener, state }) => id.includes('doc') && (user === opener ? 'close' : state.users[user]),
     authorizeOpen: ({ id, user }) => id.endsWith(user),
+    signals: prefixed({ cursor: relay(), ping: shape(), pong: shape() }),
+    onSignal: prefixed({ ping: (live, n, { tab }) => live.to({ tab }).sendSignal('app.pong', n) }),
     calls: prefixed({
       share(tx, { user, permission = '' }) {
         tx.state.users[user] = permission

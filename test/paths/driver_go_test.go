@@ -32,8 +32,9 @@ type goSession struct {
 	id     string
 	secret []byte
 
-	mu     sync.Mutex
-	member *baton.Session
+	mu      sync.Mutex
+	member  *baton.Session
+	signals goSignals
 }
 
 func (s *goSession) request(ctx context.Context, in input, send func(*baton.Session, []byte) (baton.Reply, error)) (out output, err error) {

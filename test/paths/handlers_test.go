@@ -56,6 +56,7 @@ var counted = baton.Topic[int]("counted")
 
 func newMux() *server.Mux {
 	mux := server.NewMux()
+	handleSignals(mux)
 	// add counts, and pushes the sum.
 	mux.Handle("add", func(tx *server.Tx, payload []byte) ([]byte, error) {
 		var in input

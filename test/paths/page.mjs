@@ -2,7 +2,7 @@
 import { createInterface } from 'node:readline'
 import { connect } from '../../sdk/typescript/dist/client.js'
 
-const clients = new Map(), sessions = new Map(), running = new Map()
+const clients = new Map(), sessions = new Map(), running = new Map(), seen = new Map()
 const write = message => process.stdout.write(JSON.stringify(message) + '\n')
 
 const operations = {
@@ -18,6 +18,16 @@ const operations = {
   async listen({ id, session }, signal) {
     for await (const push of sessions.get(session).pushes({ signal })) write({ id, more: true, gap: push.type === 'gap', value: { n: push.value } })
     throw Object.assign(new Error('the pushes have ended'), { code: 'session_closed' })
+  },
+  signal: ({ session, name, input }) => name ? sessions.get(session).sendSignal(name, input) : sessions.get(session).setPresence(input),
+  seen({ session, input: names }) {
+    if (!seen.has(session)) {
+      const got = { signals: '', presence: '' }
+      seen.set(session, got)
+      for (const name of names) sessions.get(session).onSignal(name, (n, from) => { got.signals += ` ${name}=${n}@${from?.identity ?? ''} ` })
+      sessions.get(session).onPresence(others => { got.presence = others.map(({ value, identity }) => ` =${value}@${identity} `).join('') })
+    }
+    return { padding: Object.values(seen.get(session)).join('') }
   },
   leave: ({ session }) => sessions.get(session).detach(),
   cancel: ({ request }) => void running.get(request)?.abort(),

@@ -39,6 +39,7 @@ var scenarios = []scenario{
 	{"anonymous", "P9", "The same for an anonymous page behind a trusted proxy, and another page with another address.", false, anonymous},
 	{"many requests", "P9", "A user sends 300 slow calls at once. The node holds only that user's share of them, and serves another user.", true, manyRequests},
 	{"many replies", "P3 P9", "An anonymous page gets 2 MB of replies and goes on calling, and so does another page.", false, manyReplies},
+	{"signals", "P7 P8", "Signals name their true sender, and reach only their receivers. A viewer's signal and an undeclared one are refused. Presence is restored after a move, and ends with its tab or a revocation.", false, signals},
 	{"crash", "P2 P3 P4 P5", "The owner is killed during calls. Each call counts once, each push arrives in order, and `baton report` has the failover.", false, crash},
 	{"retry", "P3 P4", "The owner freezes during a call, and thaws after the client has repeated the call at the next owner. The call counts once.", true, retry},
 	{"restore", "P5 P8", "The cell is restored from a backup. A listener gets a gap or an error before any further push, and a new client finds the backup's state.", true, restore},

@@ -44,7 +44,10 @@ func signals(p *path) {
 	// A signal may be dropped, so it is sent until it has arrived.
 	exchange := func(from signaller, name string, n int, to signaller, text string) {
 		p.Helper()
-		must(p, until(p.ctx, text+" arrives", func() bool { return sees(to, text) || from.send(p.ctx, name, n) != nil && sees(to, text) }))
+		must(p, until(p.ctx, text+" arrives", func() bool {
+			must(p, from.send(p.ctx, name, n))
+			return sees(to, text)
+		}))
 	}
 	must(p, ada.send(p.ctx, "", 1))
 	must(p, eve.send(p.ctx, "", 2))
