@@ -79,7 +79,7 @@ async function test(browser) {
   for (const name of names) {
     const page = await (await browser.createBrowserContext()).newPage()
     await page.evaluateOnNewDocument(`{${readFileSync(here('player.js'), 'utf8')}}`)
-    await page.goto(`${cluster.app}?user=${name}`)
+    await page.goto(`${cluster.urls[0]}/?user=${name}`)
     await page.waitForSelector('#hand button')
     pages.push(page)
   }
