@@ -13,7 +13,6 @@ const maxCalls = 32
 /** A version that the memory lacks may be old news. So the room waits that long for the next before it loads. */
 const doubtMs = 50
 const maxLoadDelayMs = 30_000
-const logEveryMs = 10_000
 
 /** A room's way to its node. */
 export interface RoomLink {
@@ -36,7 +35,6 @@ export class Room {
   #loadTimer: ReturnType<typeof setTimeout> | undefined
   #failedLoads = 0
   #isStopped = false
-  #loggedAt = -Infinity
 
   constructor(readonly type: SessionType, readonly session: string, private readonly memory: Memory, private readonly link: RoomLink) {
     const room = this
@@ -143,8 +141,6 @@ export class Room {
   }
 
   #log(what: string, thrown: unknown): void {
-    if (performance.now() - this.#loggedAt < logEveryMs) return
-    this.#loggedAt = performance.now()
     this.link.logError(`baton: ${what} of ${JSON.stringify(this.session)} failed:`, thrown)
   }
 }

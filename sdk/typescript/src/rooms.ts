@@ -5,6 +5,9 @@ import type { Outbox } from './outbox.js'
 import type { Failure, RoomMessage, RoomUpdate } from './protocol.js'
 import { Room } from './room.js'
 
+/** A room logs at most one error in this time, as a tick may throw in each run. */
+const logEveryMs = 10_000
+
 interface Hosted {
   room: Room
   /** The calls without a reply. The node replies in order. */
@@ -22,6 +25,7 @@ export class Rooms {
     const { id, session } = message, { memories, ticker, log } = this.runtime, held = type && memories.hold(message)
     if (!held) return this.outbox.send(`{"type":"busy","id":${id}}`)
     const calls: Hosted['calls'] = []
+    let loggedAt = -Infinity
     const room = new Room(type, session, held.memory, {
       sendSignals: signals => this.outbox.send(`{"type":"signals","id":${id},"signals":[${signals}]}`),
       call: (kind, name, input) => new Promise((resolve, reject) => {
@@ -29,7 +33,11 @@ export class Rooms {
         calls.push({ resolve, reject })
         this.outbox.send(`{"type":"call","id":${id},"kind":"${kind}","name":"${name}","value":${input}}`)
       }),
-      logError: (text, thrown) => log.error(text, thrown),
+      logError: (text, thrown) => {
+        if (performance.now() - loggedAt < logEveryMs) return
+        loggedAt = performance.now()
+        log.error(text, thrown)
+      },
     })
     const stopTicks = type.tick && ticker.add(type.tick.hz, () => room.tick())
     this.#hosted.set(id, { room, calls, release() { stopTicks?.(); held.release() } })

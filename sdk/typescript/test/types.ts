@@ -1,7 +1,7 @@
 // Type tests: this file is compiled, and never runs.
 import { call, defineSession, list, map, type Member, query, relay, serve, shape, task, type Tx } from 'baton-sdk'
 import { connect } from 'baton-sdk/client'
-import { testSession } from 'baton-sdk/testing'
+import { testCluster, testSession } from 'baton-sdk/testing'
 import { z } from 'zod'
 
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false
@@ -271,3 +271,13 @@ player.sendSignal('steer', 'left')
 // @ts-expect-error: wrong value
 player.setPresence(1)
 untyped.sendSignal('anything', 1)
+
+const cluster = testCluster({ cart, arena })
+const tab = await cluster.open('cart:1', { state: { paid: true } }).join('ada')
+expectType<number>()(await tab.call('add', { sku: 'tea' }))
+expectType<{ x: number } | undefined>()(cluster.session('arena:1').memory)
+await cluster.session(String(1)).call('anything', 1)
+// @ts-expect-error: a call of another type
+await tab.call('reset')
+// @ts-expect-error: wrong value
+await (await cluster.login('arena:1', 'ada')).sendSignal('steer', 'left')

@@ -1,5 +1,5 @@
-import { BatonError } from './client.js'
-import type { Page, PageItem, Selection } from './protocol.js'
+import { BatonError } from '../client.js'
+import type { Page, PageItem, Selection } from '../protocol.js'
 
 // The limits of a page, and of one trim.
 const maxItems = 1000

@@ -1,0 +1,190 @@
+import { randomBytes } from 'node:crypto'
+import { applyChanges, type State } from '../cache.js'
+import { Cancellation } from '../cancellation.js'
+import { BatonError } from '../client.js'
+import type { SessionType } from '../define.js'
+import type { Fetch } from '../edits.js'
+import { AppError, toFailure } from '../errors.js'
+import { decode, encode } from '../json.js'
+import { Memory } from '../memory.js'
+import type { Failure, RunMessage } from '../protocol.js'
+import { type Outcome, runHandler, type Success } from '../run.js'
+import { Draft } from '../state.js'
+import type { Effects } from '../transaction.js'
+import { TestItems } from './items.js'
+
+export interface TestAlarm { name: string; key?: string; dueMs: number; everyMs?: number; input?: unknown }
+
+export interface TestTask { name: string; key: string; input?: unknown; attempts: number; outputs: number; checkpoint?: unknown }
+
+export interface AlarmRecord extends TestAlarm { request: string }
+
+export interface TaskRecord extends TestTask {
+  request: string
+  emitted: number
+  failures: number
+  /** Is set while an attempt runs. */
+  cancellation?: Cancellation
+  /** Is set while the task's `done` handler has failed. */
+  ended?: RunMessage['task']
+}
+
+export type Request = Pick<RunMessage, 'kind' | 'name' | 'input' | 'identity' | 'key' | 'error' | 'task' | 'request' | 'member' | 'tab' | 'sender' | 'to'>
+
+/** What surrounds a session. */
+export interface Surroundings {
+  nowMs(): number
+  members(): string[]
+  /** Is called after each run, with its effects if it was committed. */
+  ran(request: Request, effects: Effects | undefined): void
+}
+
+// How often a node runs a failing alarm or `done` handler.
+const maxRuns = 6
+
+/** The state, collections, alarms and tasks of a session. It runs handlers one after the other, and commits them as a node does. */
+export class StoredSession {
+  items = new TestItems()
+  /** Earliest first. */
+  alarms: AlarmRecord[] = []
+  tasks: TaskRecord[] = []
+  closed = false
+  memory = new Memory()
+  /** Resolves when all runs that were requested have ended. */
+  idle: Promise<unknown> = Promise.resolve()
+  #state: State
+  #version = newKey()
+
+  constructor(public type: SessionType, readonly id: string, readonly opener: string, state: object, private readonly around: Surroundings) {
+    this.#state = applyChanges(new Map(), new Map(Object.entries(state).map(([key, value]) => [key, encode(value, `state.${key}`)])))
+  }
+
+  get state(): Record<string, unknown> { return { ...this.type.shape.createObject(new Draft(this.#state)) } }
+
+  get lacksMemory(): boolean { return this.type.memory !== undefined && !this.memory.isValidFor(this.#version) }
+
+  /** Resolves to a handler's reply. `beforeCommit` runs if the handler has succeeded. */
+  run(request: Request, beforeCommit?: () => void): Promise<any> {
+    const input = decode(encode(request.input, 'the input')) ?? null, members = this.around.members()
+    const reply = this.idle.then(async () => {
+      if (this.closed) throw new BatonError('unknown_session', 'the session was closed')
+      let effects: Effects | undefined
+      try {
+        const outcome = await this.#transact({ ...request, input }, members, beforeCommit)
+        effects = outcome.effects
+        return decode(outcome.reply) ?? null
+      } finally {
+        this.around.ran(request, effects)
+      }
+    })
+    this.idle = reply.catch(() => {})
+    return reply
+  }
+
+  /** Runs an alarm or a `done` handler with its retries, and then `onFailure`, whose request also has the fields in `failure`. */
+  async runUntilApplied(request: Request, failure: Partial<Request>, beforeCommit?: () => void): Promise<void> {
+    for (let runs = 1; ; runs++) {
+      try {
+        return await this.run(request, beforeCommit)
+      } catch (thrown) {
+        const { code, message, permanent } = failureOf(thrown)
+        if (runs < maxRuns && !permanent) continue
+        if (!this.type.hooks.onFailure) throw thrown
+        return this.run({ ...request, ...failure, kind: 'failure', error: { code, message }, request: `failure-of-${request.request}` }, beforeCommit)
+      }
+    }
+  }
+
+  runAlarm(alarm: AlarmRecord): Promise<void> {
+    const { name, key, input, request, dueMs, everyMs } = alarm
+    return this.runUntilApplied({ kind: 'alarm', name, key, input, request }, {}, () =>
+      this.#setAlarm(alarm, everyMs ? { ...alarm, dueMs: dueMs + everyMs } : undefined))
+  }
+
+  close(): void {
+    this.closed = true
+    this.alarms = []
+    this.#setTasks([])
+  }
+
+  async #transact(request: Request, members: string[], beforeCommit?: () => void): Promise<Success> {
+    const isQuery = request.kind === 'query', items = new TestItems(this.items), next = newKey()
+    const tasks = this.tasks.map(describeTask).map(task => isQuery ? task : { ...task, checkpoint: undefined })
+    const run: RunMessage = {
+      ...request, type: 'run', id: 0, session: this.id, version: this.#version, next, members, tasks, lists: items.lists,
+      identity: request.identity ?? this.opener, epoch: '1', request: request.request ?? newKey(),
+    }
+    const outcome = await new Promise<Outcome>((resolve, reject) => {
+      const fetch: Fetch = async (selection, edits) => {
+        try {
+          items.apply(edits)
+        } catch (refusal) {
+          reject(refusal) // A node ends the run, whatever the handler does.
+          throw refusal
+        }
+        return items.read(selection)
+      }
+      runHandler(this.type, run, this.#state, new Cancellation(), fetch, resolve, this.type.memory && !isQuery ? this.memory : undefined)
+    })
+    if (!outcome.ok) throw toClientError(outcome.thrown)
+    const { changes, effects } = outcome
+    items.apply(effects.edits ?? [])
+    const tasksAfter = changeTasks(this.tasks, effects.tasks ?? [])
+
+    beforeCommit?.()
+    this.items = items
+    this.#state = applyChanges(this.#state, changes)
+    if (changes.size > 0 || effects.advance) this.#version = next
+    for (const text of effects.alarms ?? []) this.#changeAlarm(JSON.parse(text))
+    this.#setTasks(tasksAfter)
+    if (effects.close) this.close()
+    return outcome
+  }
+
+  #changeAlarm({ name, key, after_ms, at_ms, every_ms, input, cancel }: Record<string, any>): void {
+    const dueMs = this.around.nowMs() + (after_ms ?? Math.max(0, at_ms - Date.now()))
+    this.#setAlarm({ name, key }, cancel ? undefined : { name, ...key && { key }, dueMs, ...every_ms && { everyMs: every_ms }, ...input !== undefined && { input } })
+  }
+
+  #setAlarm({ name, key }: Pick<TestAlarm, 'name' | 'key'>, alarm: TestAlarm | undefined): void {
+    this.alarms = this.alarms.filter(other => other.name !== name || other.key !== key)
+      .concat(alarm ? { ...alarm, request: newKey() } : []).sort((a, b) => a.dueMs - b.dueMs)
+  }
+
+  #setTasks(tasks: TaskRecord[]): void {
+    for (const task of this.tasks) {
+      if (!tasks.includes(task)) task.cancellation?.cancel('the task was cancelled')
+    }
+    this.tasks = tasks
+  }
+}
+
+function changeTasks(tasks: TaskRecord[], changes: string[]): TaskRecord[] {
+  for (const { name, key, input, cancel } of changes.map(text => JSON.parse(text))) {
+    const running = tasks.find(task => task.name === name && task.key === key)
+    if (cancel) tasks = tasks.filter(task => task !== running)
+    else if (running) throw new BatonError('task_running', `the task "${name}" with the key "${key}" is running`)
+    else tasks = [...tasks, { name, key, input, attempts: 0, outputs: 0, emitted: 0, failures: 0, request: newKey() }]
+  }
+  return tasks
+}
+
+export function describeTask({ name, key, input, attempts, outputs, checkpoint }: TaskRecord): TestTask {
+  return structuredClone({ name, key, input, attempts, outputs, checkpoint })
+}
+
+/** Returns a new idempotency key, or the label of a new version. */
+function newKey(): string { return randomBytes(16).toString('hex') }
+
+export function toClientError(cause: unknown): BatonError {
+  const { code, message } = toFailure(cause)
+  return cause instanceof AppError && code !== 'bad_payload'
+    ? new BatonError('application_error', message, { appCode: code, cause })
+    : new BatonError(code, message, { cause })
+}
+
+/** Returns an error of `run` as the node tells it to an app. */
+export function failureOf(thrown: unknown): Failure {
+  const { cause, code, message } = thrown as BatonError
+  return cause === undefined ? { code, message } : toFailure(cause)
+}

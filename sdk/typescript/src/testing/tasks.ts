@@ -1,0 +1,65 @@
+import { runAttempt } from '../attempt.js'
+import { Cancellation } from '../cancellation.js'
+import { toFailure } from '../errors.js'
+import { decode } from '../json.js'
+import type { Failure, RunMessage } from '../protocol.js'
+import type { StoredSession, TaskRecord } from './stored.js'
+
+type Push = (topic: string, value: object) => void
+
+/** Returns a task that waits for an attempt, or for its `done` handler. */
+export function waitingTask(session: StoredSession): TaskRecord | undefined { return session.tasks.find(task => !task.cancellation) }
+
+/** Runs the attempts of a task and its `done` handler. It returns early if the task is cancelled, or its attempt is lost. */
+export async function runTask(session: StoredSession, task: TaskRecord, push: Push): Promise<void> {
+  const cancellation = task.cancellation = new Cancellation()
+  const maxAttempts = session.type.tasks.get(task.name)?.options?.attempts ?? 5
+  while (!task.ended) {
+    let result: unknown, error: Failure | undefined
+    try {
+      result = await attemptTask(session, task, cancellation, push)
+    } catch (thrown) {
+      error = toFailure(thrown)
+    }
+    await session.idle // A call that is running may still cancel the task.
+    if (cancellation.cancelled) return
+    if (!error) task.ended = { result: result ?? null }
+    else if (error.permanent || ++task.failures >= maxAttempts) task.ended = { error: { code: error.code, message: error.message } }
+  }
+  await applyResult(session, task, task.ended)
+}
+
+/** Ends the attempts that are running, as a crash of the app does. */
+export function loseAttempts(session: StoredSession): void {
+  for (const task of session.tasks) {
+    task.cancellation?.cancel('the app has crashed')
+    task.cancellation = undefined
+  }
+}
+
+async function attemptTask(session: StoredSession, task: TaskRecord, cancellation: Cancellation, push: Push): Promise<unknown> {
+  const { name, key } = task, attempt = ++task.attempts
+  const output = (fields: object) => push(name, { ...key && { key }, attempt, index: task.emitted, ...fields })
+  if (attempt > 1) {
+    task.emitted = task.outputs
+    output({ discard: true })
+  }
+  const { input, checkpoint } = structuredClone({ input: task.input, checkpoint: task.checkpoint })
+  const message = { type: 'task', id: 0, session: session.id, name, key, input, checkpoint, attempt, request: task.request, identity: session.opener } as const
+  return decode(await runAttempt(session.type, message, cancellation, async (kind, text) => {
+    if (kind === 'checkpoint') return void Object.assign(task, { checkpoint: decode(text), outputs: task.emitted })
+    output({ value: decode(text) })
+    task.emitted++
+  }, async selection => selection.state ? { state: session.state } : session.items.read(selection)))
+}
+
+async function applyResult(session: StoredSession, task: TaskRecord, ended: NonNullable<RunMessage['task']>): Promise<void> {
+  const { name, key, input } = task
+  session.tasks = session.tasks.filter(other => other !== task) // `done` may start its task again
+  try {
+    await session.runUntilApplied({ kind: 'task_result', name, key, input: ended.result, error: ended.error, request: `result-of-${task.request}` }, { input, task: ended })
+  } catch (error) {
+    if (!session.closed) session.tasks = [...session.tasks, { ...task, cancellation: undefined }]
+    throw error
+  }
+}
