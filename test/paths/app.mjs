@@ -21,6 +21,11 @@ await serve({
         tx.push('counted', ++tx.state.n)
         return { n: tx.state.n }
       },
+      whisper(tx, { user, pushes = 1 }) {
+        const { tab } = tx.member, n = ++tx.state.n
+        for (let i = 0; i < pushes; i++) tx.to(user ?? { tab }).push('counted', n)
+        return { n, tab }
+      },
       async add(tx, { sleepMs, replyBytes = 0 }) {
         if (sleepMs) await sleep(sleepMs)
         tx.push('counted', ++tx.state.n)

@@ -89,6 +89,11 @@ func (s *goSession) listen(ctx context.Context, deliver func(event)) error {
 }
 
 func (s *goSession) attachListener(ctx context.Context) (*baton.Session, error) {
+	s.mu.Lock()
+	member := s.member
+	if s.mu.Unlock(); member != nil {
+		return member, nil // another handle would be another tab
+	}
 	if s.secret == nil {
 		return s.client.Join(ctx, s.id, baton.JoinOptions{Listen: true})
 	}

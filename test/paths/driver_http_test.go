@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"io"
@@ -96,16 +97,18 @@ func (c *httpClient) session(id string, secret []byte) session {
 		own := &httpClient{login: c.login, http: c.http}
 		return httpSession{client: own, path: url.PathEscape(id)}
 	}
-	return httpSession{client: c, path: url.PathEscape(id), bearer: "Bearer " + baton.Ticket(id, secret)}
+	return httpSession{client: c, path: url.PathEscape(id), bearer: "Bearer " + baton.Ticket(id, secret), tab: hex.EncodeToString([]byte(rand.Text()[:16]))}
 }
 
 type httpSession struct {
 	client       *httpClient
 	path, bearer string
+	tab          string // the header Baton-Tab, if any
 }
 
 func (s httpSession) post(ctx context.Context, path string, header http.Header, in input) (out output, err error) {
 	header.Set("Authorization", s.bearer)
+	header.Set("Baton-Tab", s.tab)
 	err = s.client.repeat(ctx, http.MethodPost, s.path+path, header, in, func(r io.Reader) error { return json.NewDecoder(r).Decode(&out) })
 	return out, err
 }
@@ -122,7 +125,7 @@ func (s httpSession) query(ctx context.Context, method string, in input) (output
 }
 
 func (s httpSession) listen(ctx context.Context, deliver func(event)) error {
-	header := http.Header{"Authorization": {s.bearer}}
+	header := http.Header{"Authorization": {s.bearer}, "Baton-Tab": {s.tab}}
 	return s.client.repeat(ctx, http.MethodGet, s.path+"/pushes", header, nil, func(r io.Reader) error {
 		fields := map[string]string{}
 		for lines := bufio.NewScanner(r); lines.Scan(); {

@@ -53,7 +53,7 @@ type session interface {
 	query(ctx context.Context, method string, in input) (output, error)
 	// leave ends the membership, if the client is a member.
 	leave(ctx context.Context) error
-	// listen passes the pushes from now on to deliver, without becoming a member. It returns the reason why they ended.
+	// listen passes the pushes from now on to deliver, as the tab that makes the calls. It does not make the client a member. It returns the reason why they ended.
 	listen(ctx context.Context, deliver func(event)) error
 }
 

@@ -45,10 +45,12 @@ type input struct {
 	Padding    string `json:"padding,omitempty"`
 	User       string `json:"user,omitempty"`
 	Permission string `json:"permission,omitempty"`
+	Pushes     int    `json:"pushes,omitempty"`
 }
 
 type output struct {
 	N       int    `json:"n"`
+	Tab     string `json:"tab,omitempty"`
 	Padding string `json:"padding,omitempty"`
 }
 
@@ -65,13 +67,14 @@ func newMux() *server.Mux {
 		}
 		time.Sleep(time.Duration(in.SleepMS) * time.Millisecond)
 		n, err := tx.Incr("n", 1)
-		reply, _ := json.Marshal(output{int(n), strings.Repeat("x", in.ReplyBytes)})
+		reply, _ := json.Marshal(output{N: int(n), Padding: strings.Repeat("x", in.ReplyBytes)})
 		return reply, errors.Join(err, counted.Push(tx, int(n)))
 	})
 	mux.HandleRead("count", func(v *server.View, _ []byte) ([]byte, error) {
 		n, _ := v.Get("n")
 		return fmt.Appendf(nil, `{"n":%s}`, cmp.Or(string(n), "0")), nil
 	})
+	mux.Handle("whisper", handleWhisper)
 	handleLogins(mux)
 	return mux
 }

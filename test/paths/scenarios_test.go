@@ -27,6 +27,7 @@ type scenario struct {
 var scenarios = []scenario{
 	{"move", "P3 P4 P5", "The session moves twice between calls. Each call counts once, another client reads it at once, and each push arrives in order.", false, move},
 	{"reused id", "P3 P5 P7", "The id is closed and opened again. The former clients get an error, and nothing of the new session.", false, reusedID},
+	{"private pushes", "P5 P7", "A handler pushes to a user, to one of the user's tabs, and to an anonymous tab, while the session moves. Each push reaches only its recipient, and not a user who is named like the anonymous tab. Hundreds of pushes for others cause no gap.", false, privatePushes},
 	{"revocation", "P7", "A user who only listens is listed. A disconnect ends the listener and refuses the user's calls, although the issuer's clock is ahead.", false, revocation},
 	{"wrong secret", "P7 P8", "A wrong secret and an unknown id are refused, and cost no log entry.", false, wrongSecret},
 	{"login", "P3 P7", "Two devices of a user open a session at once, without a ticket. Another user gets the permission that the state gives. After the session has ended, no former handle opens it again or reaches its successor.", false, loginOnTwoDevices},

@@ -98,6 +98,7 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 	sceneWith(t, seed, lightLAN.sleepy(), probes.install, func(s *stage) {
 		ledgers, secrets := s.load()
 		accounts, accountIDs := s.openBank(s.c, 12, 2*time.Second)
+		s.loadWhispers()
 		added := slices.Concat(s.planCell("b"), s.planCell("c"))
 		probes.start(s)
 		trouble := &handoffNemesis{w: s.world, rng: rand.New(rand.NewPCG(seed, 7)), fired: map[string]int{}, last: map[string]time.Time{}, troubled: map[*machine]bool{}}

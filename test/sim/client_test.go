@@ -79,6 +79,7 @@ func (w *world) application() *server.Mux {
 	})
 	m.HandleRead("count with items", w.readCount)
 	m.Handle("tally", handleTally)
+	m.Handle("whisper", handleWhisper)
 	handleDoor(m)
 	bank.Register(m, w.ring)
 	m.HandleRead("count", func(v *server.View, _ []byte) ([]byte, error) {

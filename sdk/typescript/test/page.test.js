@@ -441,6 +441,17 @@ test('pushes come in order and once, through a move, and a gap is reported', asy
   ])
 })
 
+test('the pushes of others are no gap, and hide none', async () => {
+  const hidden = (seq, count) => ({ 5: { 1: seq, 2: 5, 4: count } })
+  const { events, done, channel } = await following(connect({ nodes }).resume(ticketOf('s')))
+  channel.end(push(1), hidden(300, 299), push(301), hidden(305, 2), hidden(306, 1), bye('moved', { 3: 1 }))
+  const b = await accept(ATTACH)
+  assert.equal(b.first[10], 306)
+  b.end(attached('b', 5, { 21: 305 }), hidden(308, 4), push(309), bye('session_closed'))
+  await done
+  assert.deepEqual(events.map(event => event.value ?? [event.id, event.missed]), [1, 301, [`303${life}`, 2], 309])
+})
+
 test('a position of another session, or from before a restore, gives a gap', async () => {
   const session = connect({ nodes }).resume(ticketOf('s')), now = attached('a', 5, { 30: `9${life}` })
   const other = await following(session, { after: '3-1-7' }, [now, push(4)]), anew = await accept(ATTACH)
