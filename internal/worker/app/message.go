@@ -216,6 +216,9 @@ func checkInput(input []byte) error {
 	if depth, _ := measureJSON(input); depth > inputDepthMax {
 		return wire.Errorf(wire.Code_BAD_PAYLOAD, "the request is nested %d levels deep; the limit is %d", depth, inputDepthMax)
 	}
+	if n := findInexactInteger(input); n != "" {
+		return wire.Errorf(wire.Code_BAD_PAYLOAD, "an app would round the integer %s: send it as a string", wire.Clip(n, labelBytesMax))
+	}
 	return nil
 }
 

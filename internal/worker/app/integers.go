@@ -1,0 +1,35 @@
+package app
+
+import (
+	"bytes"
+	"strconv"
+)
+
+// exactDigits is the length up to which a double holds every integer.
+const exactDigits = 15
+
+// findInexactInteger returns the first integer of a valid JSON text that JavaScript would write differently after reading
+// it, without its sign. It returns "" if there is none.
+func findInexactInteger(data []byte) string {
+	inString := false
+	for i := 0; i < len(data); i++ {
+		switch c := data[i]; {
+		case inString && c == '\\':
+			i++
+		case c == '"':
+			inString = !inString
+		case !inString && '0' <= c && c <= '9':
+			number := data[i : len(data)-len(bytes.TrimLeft(data[i:], "0123456789.eE+-"))]
+			if len(number) > exactDigits && !bytes.ContainsAny(number, ".eE") && !survivesDouble(string(number)) {
+				return string(number)
+			}
+			i += len(number) - 1
+		}
+	}
+	return ""
+}
+
+func survivesDouble(integer string) bool {
+	f, err := strconv.ParseFloat(integer, 64)
+	return err == nil && strconv.FormatFloat(f, 'f', -1, 64) == integer
+}
