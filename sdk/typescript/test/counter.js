@@ -1,4 +1,4 @@
-// The session type of the test vectors in docs/app-protocol.json.
+// The session types of the test vectors in docs/app-protocol.json.
 import { AppError, call, defineSession, list, map, PermanentError, query, task } from 'baton-sdk'
 
 const integer = {
@@ -63,5 +63,24 @@ export const counter = defineSession({
       done: (tx, { result, error }) => error ? tx.push('failed', error.code) : add(tx, result),
     }),
   },
+  onFailure: (tx, failure) => tx.push('failure', failure),
+})
+
+export const table = defineSession({
+  calls: {
+    deal(tx) {
+      tx.to(tx.member).push('hand', tx.members)
+      tx.to({ tab: tx.member.tab }).push('dealt')
+    },
+    invite(tx, id) { tx.send(id, { open: { ttlSeconds: 60, shared: true } }).seat(tx.sender) },
+    plan(tx, at) {
+      tx.setAlarm('turn', { key: 'ada', at })
+      tx.cancelAlarm('turn', { key: 'bob' })
+    },
+  },
+  alarms: { turn: (tx, _, { key }) => tx.push('turn', key) },
+  onJoin: (tx, member) => tx.push('joined', member),
+  onLeave: (tx, member) => tx.push('left', member),
+  onExpiry: tx => tx.send('lobby:main').ended(),
   onFailure: (tx, failure) => tx.push('failure', failure),
 })

@@ -1,0 +1,120 @@
+package application
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/baton-cluster/baton/server"
+)
+
+const featuresPage = "../../docs/handlers.md"
+
+// feature is a row of featuresPage. Each language has names of its API, separated by spaces, or none.
+type feature struct{ what, golang, typescript string }
+
+var features = []feature{
+	{"handle a call", "Mux.Handle server.Handle", "calls"},
+	{"handle a call that only back ends and sessions may make", "Mux.HandleInternal server.HandleInternal", "call.internal"},
+	{"handle a query", "Mux.HandleRead server.HandleRead", "queries"},
+	{"read and change the state", "Tx.Get Tx.Scan Tx.Put Tx.Delete Tx.Incr Tx.CompareAndSet server.Key", "state tx.state"},
+	{"keep [lists and maps](collections.md)", "server.List server.Map", "collections"},
+	{"know the session and the user", "Tx.Session Tx.Identity", "tx.session tx.identity"},
+	{"give other systems a key or a fencing token", "Tx.Fence", "tx.fence"},
+	{"notice a cancellation, and continue a [trace](tracing.md)", "Tx.Context", "tx.signal tx.traceparent"},
+	{"close the session", "Tx.Close", "tx.close"},
+	{"push to all clients", "Tx.Push", "topics tx.push"},
+	{"[push to one member or tab](members.md#private-pushes)", "Tx.To", "tx.to"},
+	{"know the [members](members.md), and who calls", "Tx.Members Tx.Member", "tx.members tx.member"},
+	{"act when a member joins or leaves", "Mux.OnJoin Mux.OnLeave", "onJoin onLeave"},
+	{"admit a [login](logins.md), and let it open a session", "Mux.HandleLogins", "authorize authorizeOpen"},
+	{"put a user out", "Tx.Expel", "tx.expel"},
+	{"send a message to another session", "Tx.Send Tx.Sender", "tx.send tx.sender"},
+	{"open the receiver of a message", "Tx.Opening", "send.open"},
+	{"take back a message that had no effect", "Mux.OnUndeliverable", "onFailure"},
+	{"set alarms with any name, also at a time of day", "Mux.OnAlarm Tx.SetAlarm Tx.CancelAlarm", "alarms inputs tx.setAlarm setAlarm.key setAlarm.at tx.cancelAlarm"},
+	{"repeat an alarm", "Tx.SetRecurringAlarm", "setAlarm.everyMs"},
+	{"run slow work as a task", "server.Task Tx.TaskKey", "tasks tx.startTask tx.cancelTask tx.task"},
+	{"emit a task's output, and save its progress", "TaskCtx.Emit TaskCtx.Checkpoint TaskCtx.Resume", "task.emit task.checkpoint task.resume"},
+	{"act when an alarm or a task's result keeps failing", "Mux.OnAlarmFailure Tx.TaskResult", "onFailure"},
+	{"act when the session expires", "Mux.OnExpiry", "onExpiry"},
+	{"relay and handle [signals](rooms.md#signals)", "Mux.RelaySignal Mux.HandleSignal", "signals onSignal"},
+	{"send signals", "Tx.SendSignal Tx.SendSignalTo Room.SendSignal Room.SendSignalTo", "tx.sendSignal live.sendSignal live.to"},
+	{"give [presence](rooms.md#presence) a type; it works without one", "", "presence"},
+	{"keep memory beside the state", "Mux.OnFreeze Mux.OnResume Mux.OnEnd", "memory saveMemory tx.memory tx.peekMemory"},
+	{"run a [tick](rooms.md#ticks) that writes no log", "", "tick live.call"},
+	{"serve byte streams", "Mux.HandleStream", ""},
+	{"wrap all handlers in middleware", "Mux.Use", ""},
+	{"upgrade the state by versions", "Mux.SetStateVersion", ""},
+}
+
+// goAPI returns the names that a cell may have. The value is true if some cell must have the name.
+func goAPI() map[string]bool {
+	api := map[string]bool{}
+	for name := range map[string]any{
+		"Handle": server.Handle[int, int], "HandleInternal": server.HandleInternal[int, int], "HandleRead": server.HandleRead[int, int],
+		"Key": server.Key[int], "List": server.List[int], "Map": server.Map[int], "Task": server.Task[int, int],
+	} {
+		api["server."+name] = true
+	}
+	for receiver, required := range map[any]bool{new(server.Mux): true, new(server.Tx): true, new(server.TaskCtx): false, new(server.Room): false} {
+		typ := reflect.TypeOf(receiver)
+		for i := range typ.NumMethod() {
+			api[typ.Elem().Name()+"."+typ.Method(i).Name] = required
+		}
+	}
+	return api
+}
+
+// TestFeatures checks the column for Go, and the page. sdk/typescript/test/features.test.js checks the page's column for TypeScript.
+func TestFeatures(t *testing.T) {
+	api := goAPI()
+	for _, f := range features {
+		for name := range strings.FieldsSeq(f.golang) {
+			if _, ok := api[name]; !ok {
+				t.Errorf("%q names %s, which does not exist", f.what, name)
+			}
+			api[name] = false
+		}
+	}
+	for name, missing := range api {
+		if missing {
+			t.Errorf("no feature names %s", name)
+		}
+	}
+	want := renderFeatures()
+	if os.Getenv("WRITE_GOLDEN") != "" {
+		if err := os.WriteFile(featuresPage, want, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if page, _ := os.ReadFile(featuresPage); !bytes.Equal(page, want) {
+		t.Errorf("%s has other features: write it with WRITE_GOLDEN=1", featuresPage)
+	}
+}
+
+func renderFeatures() []byte {
+	b := bytes.NewBufferString(`# What handlers can do
+
+You write handlers [in Go](applications.md), where they run in the nodes, or [in TypeScript](apps.md), where they run in an app. A dash means that the language lacks the feature.
+
+| a handler can | Go | TypeScript |
+|---|---|---|
+`)
+	for _, f := range features {
+		fmt.Fprintf(b, "| %s | %s | %s |\n", f.what, renderNames(f.golang), renderNames(f.typescript))
+	}
+	b.WriteString("\nIn the column for TypeScript, a single word is a field of `defineSession`, and `send.open` is the option `open` of `send`.\n\n" +
+		"`TestFeatures` in `test/application` writes this page. Tests fail if a name does not exist, or if a new method or field is missing here.\n")
+	return b.Bytes()
+}
+
+func renderNames(names string) string {
+	if names == "" {
+		return "–"
+	}
+	return "`" + strings.Join(strings.Fields(names), "`, `") + "`"
+}
