@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs the tests of the SDK and of the agent example, after installing their dependencies.
+# Runs the tests of the SDK and of the examples, after installing their dependencies.
 set -e
 cd "$(dirname "$0")/.."
 install() { npm install --prefer-offline --no-fund --no-audit --loglevel=error; }
@@ -12,3 +12,6 @@ cd ../../examples/agent-ts
 install
 npm test
 node --import tsx --test --test-reporter=spec long.test.ts
+cd ../game
+install
+npm test
