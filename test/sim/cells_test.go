@@ -118,6 +118,9 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		s.changeCells("balance", s.admin.BalanceCells)
 		time.Sleep(5 * time.Second)
 		probes.replayTokens()
+		if !faulty && !slices.Contains([]string{"b", "c"}, s.cellOf(whispersID)) {
+			t.Error("the session with private pushes was not handed off: give it another id")
+		}
 		for _, cell := range []string{"b", "c"} {
 			s.changeCells("removal of "+cell, func(ctx context.Context) error {
 				if err := s.admin.RemoveCell(ctx, cell); wire.CodeOf(err) != wire.Code_UNKNOWN_CELL {

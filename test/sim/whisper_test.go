@@ -15,6 +15,9 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
+// whispersID is in a slot that leaves the first cell when there are three.
+const whispersID = "private"
+
 // whisperLagMax is how many of its pushes a client may still wait for when it gets a reply.
 const whisperLagMax = 8
 
@@ -79,7 +82,7 @@ func (e *ear) expect(last int64, gaps int) {
 
 // loadWhispers opens a session in which each client has private pushes made for itself, while a listener must get none.
 func (w *world) loadWhispers() (id string) {
-	id = "whispers"
+	id = whispersID
 	first := w.clients[0]
 	opened, err := first.c.Open(first.within(patience), baton.OpenOptions{ID: id, Shared: true, TTL: time.Hour})
 	must(w.t, err)
