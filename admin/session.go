@@ -14,10 +14,11 @@ import (
 // ReadRequest selects the keys that ReadSession returns.
 type ReadRequest struct {
 	ID string `json:"id"`
-	// Key selects a single key. If it is empty, the keys with Prefix are listed without their
-	// values.
+	// Key selects a single key, or else the field of an app's state with that name. If it is empty,
+	// the keys with Prefix are listed, with their values only if Values is set.
 	Key    string `json:"key,omitempty"`
 	Prefix string `json:"prefix,omitempty"`
+	Values bool   `json:"values,omitempty"`
 	// SecretHash is HashSecret of the session's secret, and is optional. A read with it is not
 	// recorded as an operator's act. A wrong hash fails with BAD_SECRET.
 	SecretHash []byte `json:"secret_hash,omitempty"`

@@ -32,7 +32,7 @@ type devJSON struct {
 	Dir   string        `json:"dir"`
 	PKI   string        `json:"pki"`
 	Nodes []devNodeJSON `json:"nodes"`
-	Page  string        `json:"page,omitempty"`
+	Page  string        `json:"page"`
 	App   string        `json:"app,omitempty"`
 	Redis string        `json:"redis,omitempty"`
 	// URLs are the web ports, and Token is the bearer token for their HTTP API.
@@ -47,14 +47,14 @@ const devPort = 7400
 const devCellsMax = 16
 
 // newDevCmd returns the command "dev". app holds the application's page, or is nil.
-func newDevCmd(con *console, app fs.FS) *cobra.Command {
+func newDevCmd(con *console, app fs.FS, hasHandlers bool) *cobra.Command {
 	var dir, addr, redisAddr, page string
-	var cells int
+	var cells, port int
 	cmd := &cobra.Command{
 		Use:     "dev [-- COMMAND [ARG…]]",
 		Short:   "Run three nodes on this machine until Ctrl-C",
-		Long:    "Runs three real nodes on loopback, on ports 7400 to 7421 if they are free, and prints how to reach\nthem. Without --dir all data is removed afterwards. A node that you kill starts again.\n\nA command after -- is an app. It gets BATON_NODES, BATON_APP_TOKEN and BATON_TOKEN, and is restarted\nwhen it exits or a source file below the current directory changes.",
-		Example: "  baton dev\n  baton dev -- node app.js\n  baton dev --http 127.0.0.1:7402\n  baton dev --redis 127.0.0.1:6379\n  baton dev --dir ./dev --json",
+		Long:    "Runs three real nodes on loopback, on ports 7400 to 7421 if they are free, and prints how to reach\nthem. Without --dir all data is removed afterwards. A node that you kill starts again.\nA page shows your sessions, calls and errors. Any name is a user's credentials.\n\nA command after -- is an app. It gets BATON_NODES, BATON_APP_TOKEN and BATON_TOKEN, and is restarted\nwhen it exits or a source file below the current directory changes.",
+		Example: "  baton dev\n  baton dev -- node app.js\n  baton dev --port 8400\n  baton dev --redis 127.0.0.1:6379\n  baton dev --dir ./dev --json",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
 				return fmt.Errorf("unexpected argument %q: an app's command follows --", args[0])
@@ -63,7 +63,8 @@ func newDevCmd(con *console, app fs.FS) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&dir, "dir", "", "keep data and certificates here (default: a temporary directory)")
-	cmd.Flags().StringVar(&addr, "http", "", "serve a page here that shows the nodes and their sessions, and the first node's /livez, /readyz and /metrics,\nfor example 127.0.0.1:7402 (default: none, unless the application has a page)")
+	cmd.Flags().StringVar(&addr, "http", "", "serve the page that shows your application here, and the first node's /livez, /readyz and /metrics\n(default: two ports above --port, or any free port)")
+	cmd.Flags().IntVar(&port, "port", devPort, "the first node's port; the others follow, and 0 takes any free ports (if the default is in use, so does it)")
 	cmd.Flags().StringVar(&redisAddr, "redis", "", "serve Redis clients here through an agent, for example 127.0.0.1:6379 (default: none)")
 	cmd.Flags().StringVar(&page, "page", "", "serve this directory on the nodes' web ports (default with an app: ./"+devPageDir+", if it exists)")
 	cmd.Flags().IntVar(&cells, "cells", 1, "run this many cells of three nodes, which share the sessions")
@@ -79,36 +80,39 @@ func newDevCmd(con *console, app fs.FS) *cobra.Command {
 				return err
 			}
 		}
-		if addr == "" && app != nil {
-			addr = defaultPageAddr()
-		}
 		user, err := newDevApp(command, page)
 		if err != nil {
 			return err
 		}
-		f, err := newDevCluster(dir, cells, devPort)
-		if err != nil {
-			f, err = newDevCluster(dir, cells, 0)
+		f, err := newDevCluster(dir, cells, port)
+		if err != nil && !cmd.Flags().Changed("port") {
+			port = 0
+			f, err = newDevCluster(dir, cells, port)
 		}
 		if err != nil {
 			return localError{err}
 		}
 		defer f.Close()
-		return runDev(ctx, con, f, addr, redisAddr, app, user)
+		f.App = app
+		controls := user.newControls(con, f, hasHandlers)
+		view, err := serveDevPage(f, addr, port, controls)
+		if err != nil {
+			return localError{err}
+		}
+		defer view.Close()
+		return runDev(ctx, con, f, view, controls, redisAddr, user)
 	})
 	return cmd
 }
 
-// defaultPageAddr returns the address of the pages if --http is not set: the default HTTP port, or
-// any port if that is in use.
-func defaultPageAddr() string {
-	addr := localcluster.HostPort(devPort + 2)
-	l, err := net.Listen("tcp", addr)
-	if err != nil {
-		return localcluster.HostPort(0)
+// serveDevPage serves the page at addr. If that is empty, it takes the HTTP port that goes with the first node's port, or any free port.
+func serveDevPage(f *localcluster.Cluster, addr string, port int, controls *localcluster.Controls) (*localcluster.Page, error) {
+	if addr == "" && port != 0 {
+		if view, err := f.ServePage(localcluster.HostPort(port+2), controls); err == nil {
+			return view, nil
+		}
 	}
-	_ = l.Close()
-	return addr
+	return f.ServePage(cmp.Or(addr, localcluster.HostPort(0)), controls)
 }
 
 // newDevCluster prepares the nodes of all cells. The other arguments are those of localcluster.New.
@@ -130,18 +134,9 @@ func newDevCluster(dir string, cells, basePort int) (*localcluster.Cluster, erro
 	return f, nil
 }
 
-func runDev(ctx context.Context, con *console, f *localcluster.Cluster, addr, redisAddr string, app fs.FS, user devApp) error {
-	if addr == "" {
-		f.EnableWeb()
-	}
-	f.App = app
+func runDev(ctx context.Context, con *console, f *localcluster.Cluster, view *localcluster.Page, controls *localcluster.Controls, redisAddr string, user devApp) error {
 	f.AddFlags("--auth", authDevNames)
 	f.SetWebPage(user.page)
-	view, err := f.ServePage(addr, true)
-	if err != nil {
-		return localError{err}
-	}
-	defer view.Close()
 	agent, err := listenDevAgent(con, f, redisAddr)
 	if err != nil {
 		return localError{err}
@@ -166,41 +161,17 @@ func runDev(ctx context.Context, con *console, f *localcluster.Cluster, addr, re
 		}
 		return nil
 	})
-	parts.Go(func() error { return user.run(ctx, con, f) })
-	if view == nil { // the page has buttons that stop and start nodes
-		parts.Go(func() error { return restartKilledNodes(ctx, con, f) })
+	parts.Go(func() error { return user.run(ctx, f, controls.App) })
+	parts.Go(func() error { return view.KeepRunning(ctx, con.Stderr) })
+	for _, n := range f.Nodes {
+		parts.Go(func() error { return controls.Errors.FollowNode(ctx, n) })
 	}
 	if err := parts.Wait(); err != nil {
-		return err
+		return localError{err}
 	}
 	view.Close()
 	f.Stop(true)
 	return nil
-}
-
-// restartKilledNodes restarts each node that is killed or stopped, until ctx ends. It fails if a node
-// exits with an error.
-func restartKilledNodes(ctx context.Context, con *console, f *localcluster.Cluster) error {
-	nodes, ctx := errgroup.WithContext(ctx)
-	for _, n := range f.Nodes {
-		nodes.Go(func() error {
-			for {
-				select {
-				case <-n.Process.Done:
-				case <-ctx.Done():
-					return nil
-				}
-				if n.Process.ExitCode() > 0 {
-					return localError{fmt.Errorf("node %s ended: %s", n.Name, n.ExitReason())}
-				}
-				if err := f.StartNode(n); err != nil {
-					return localError{err}
-				}
-				fmt.Fprintf(con.Stderr, "%s has ended, and runs again with pid %d\n", n.Name, n.Process.PID())
-			}
-		})
-	}
-	return nodes.Wait()
 }
 
 // listenDevAgent enables the nodes' Redis ports and listens on addr. The returned function runs a
@@ -247,14 +218,12 @@ func printDev(con *console, f *localcluster.Cluster, view *localcluster.Page, re
 			fmt.Fprintf(w, "%s  clients %s  management %s  pid %d%s\n", n.Name, n.UserAddr, n.MgmtAddr, n.PID, cell)
 		}
 		fmt.Fprintf(w, "Their logs are in %s\n", f.Dir)
-		if out.App != "" {
-			fmt.Fprintf(w, "\nOpen %s in a browser; %s shows the nodes\n", out.App, out.Page)
-		} else if out.Page != "" {
-			fmt.Fprintf(w, "\nOpen %s in a browser\n", out.Page)
-		}
 		if user.page != "" {
-			fmt.Fprintf(w, "\nYour page is at %s\n", out.URLs[0])
+			fmt.Fprintf(w, "\nYour page is at %s", out.URLs[0])
+		} else if out.App != "" {
+			fmt.Fprintf(w, "\nYour page is at %s", out.App)
 		}
+		fmt.Fprintf(w, "\nWatch the sessions, and kill nodes, at %s\n", out.Page)
 		fmt.Fprintf(w, "\nThe HTTP API is at %s/v1, with the header 'Authorization: Bearer %s'\n", out.URLs[0], out.Token)
 		if out.Redis != "" {
 			fmt.Fprintf(w, "\nRedis clients connect to %s\n", out.Redis)

@@ -66,22 +66,31 @@ func (a devApp) createTokens(ctx context.Context, f *localcluster.Cluster) error
 	})
 }
 
-// run runs the app until ctx ends.
-func (a devApp) run(ctx context.Context, con *console, f *localcluster.Cluster) error {
-	if len(a.command) == 0 {
+// newControls returns what the page of "dev" shows and controls. hasHandlers says that the nodes run the user's handlers.
+func (a devApp) newControls(con *console, f *localcluster.Cluster, hasHandlers bool) *localcluster.Controls {
+	c := &localcluster.Controls{HasApplication: hasHandlers || len(a.command) > 0, Errors: &localcluster.ErrorLog{Output: con.Stderr}}
+	if a.page != "" {
+		c.AppURL = f.WebURLs()[0]
+	} else if f.App != nil {
+		c.AppURL = localcluster.AppPath
+	}
+	if len(a.command) > 0 {
+		c.App = &localcluster.AppRunner{
+			Command: a.command, Output: con.Stderr, Errors: c.Errors,
+			Env: []string{"BATON_NODES=" + strings.Join(f.WebURLs(), ","), "BATON_APP_TOKEN=" + a.token, "BATON_TOKEN=" + devToken},
+		}
+	}
+	return c
+}
+
+// run runs the app, if there is one, until ctx ends.
+func (a devApp) run(ctx context.Context, f *localcluster.Cluster, runner *localcluster.AppRunner) (err error) {
+	if runner == nil {
 		return nil
 	}
 	data, _ := filepath.Abs(f.Dir)
-	changes, err := localcluster.WatchSources(ctx, ".", data, a.page)
-	if err == nil {
-		runner := localcluster.AppRunner{
-			Command: a.command, Changes: changes, Output: con.Stderr,
-			Env: []string{"BATON_NODES=" + strings.Join(f.WebURLs(), ","), "BATON_APP_TOKEN=" + a.token, "BATON_TOKEN=" + devToken},
-		}
-		err = runner.Run(ctx)
+	if runner.Changes, err = localcluster.WatchSources(ctx, ".", data, a.page); err != nil {
+		return err
 	}
-	if err != nil {
-		return localError{err}
-	}
-	return nil
+	return runner.Run(ctx)
 }

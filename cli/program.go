@@ -149,7 +149,7 @@ type commandGroup struct {
 func (p *program) commandGroups() []commandGroup {
 	con := &p.console
 	groups := []commandGroup{
-		{"Run", []*cobra.Command{newDevCmd(con, p.page), p.newStartCmd(), newAgentCmd(con), newSuperviseCmd(con)}},
+		{"Run", []*cobra.Command{newDevCmd(con, p.page, p.mux != nil), p.newStartCmd(), newAgentCmd(con), newSuperviseCmd(con)}},
 		{"Watch", []*cobra.Command{newStatusCmd(con), newTopCmd(con), newReportCmd(con), newDashboardCmd(con), newMembersCmd(con), newConnectionsCmd(con), newVerifyCmd(con), newDebugCmd(con)}},
 		{"Sessions and users", []*cobra.Command{newSessionCmd(con), newClientsCmd(con), newTokenCmd(con), newOpenTokenCmd(con), newLimitsCmd(con), newRedisCmd(con)}},
 		{"Move sessions", []*cobra.Command{newDrainCmd(con), newUndrainCmd(con), newRebalanceCmd(con), newMigrateCmd(con), newMigrationsCmd(con), newJobsCmd(con)}},

@@ -259,7 +259,11 @@ func (s *startFlags) webConfig(page fs.FS) *server.Web {
 	if s.webPage != "" {
 		page = os.DirFS(s.webPage)
 	}
-	return &server.Web{CertFile: s.webCert, KeyFile: s.webKey, Origins: s.webOrigins, Page: page, AdvertiseURL: s.webURL, TrustedProxies: s.trustedProxies}
+	web := &server.Web{CertFile: s.webCert, KeyFile: s.webKey, Origins: s.webOrigins, Page: page, AdvertiseURL: s.webURL, TrustedProxies: s.trustedProxies}
+	if s.auth == authDevNames {
+		web.AwaitedToken = devToken
+	}
+	return web
 }
 
 // The special values of --auth. Any other value is a key file or a JWKS URL.

@@ -29,7 +29,7 @@ func (n *Node) openGateways(context.Context) error {
 // openHTTPAPI constructs the HTTP API of the web port.
 func (n *Node) openHTTPAPI(auth *authorizer) *httpapi.API {
 	api := httpapi.New(httpapi.Config{
-		Sessions: n.backend, Views: n.web.views, Gate: n.gate, Authorize: auth.admitRequest, Signer: n.identity, Wall: n.wall,
+		Sessions: n.backend, Views: n.web.views, Gate: n.gate, Authorize: auth.admitRequest, Signer: n.identity, Wall: n.wall, AwaitedToken: n.cfg.Web.AwaitedToken,
 		Logins: n.worker.Logins(), CreateOpenToken: n.keys.CreateOpenTokenFor, Revoke: n.access.Disconnect,
 		List: func(ctx context.Context, o httpapi.ListOptions) ([]string, bool, error) {
 			return n.ListSessions(ctx, ListOptions(o))

@@ -42,6 +42,9 @@ type Web struct {
 	// them counts for the client that its header X-Forwarded-For names. Otherwise all anonymous pages behind a proxy
 	// share one set of limits.
 	TrustedProxies []string
+	// AwaitedToken is the text of an API token that a script creates as soon as the cluster has formed. While it does not
+	// exist, requests with it fail with a retryable error instead of token_unknown.
+	AwaitedToken string
 }
 
 // isWebURL reports whether text is valid as Web.AdvertiseURL.

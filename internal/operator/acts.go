@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/subtle"
+	"slices"
 	"strings"
 	"time"
 
@@ -75,9 +76,13 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 	if sum.Valid {
 		out.Owner = o.cfg.Roster.WorkerName(sum.Owner.GetWorker())
 	}
+	key := req.Key
+	if !slices.ContainsFunc(row.GetState(), func(c *wire.Change) bool { return c.GetKey() == key }) {
+		key = wire.AppPrefix + key
+	}
 	for _, c := range row.GetState() {
 		switch {
-		case req.Key != "" && c.GetKey() == req.Key:
+		case req.Key != "" && c.GetKey() == key, req.Key == "" && req.Values && strings.HasPrefix(c.GetKey(), req.Prefix):
 			out.Keys = append(out.Keys, admin.KeyValue{Key: c.GetKey(), Bytes: len(c.GetValue()), Value: c.GetValue()})
 		case req.Key == "" && strings.HasPrefix(c.GetKey(), req.Prefix):
 			out.Keys = append(out.Keys, admin.KeyValue{Key: c.GetKey(), Bytes: len(c.GetValue())})

@@ -42,7 +42,7 @@ func (r *request) ownMeterName() (meter.Kind, string) {
 // worker's own, and not an invention of the caller.
 func isKnownMethod(r *request) bool {
 	switch r.method {
-	case wire.StreamCommitMethod, wire.PushMethod, wire.TaskReportMethod, wire.ResolveMethod, wire.ReadMethod, wire.RoomCallMethod:
+	case wire.StreamCommitMethod, wire.PushMethod, wire.ResolveMethod, wire.ReadMethod, wire.RoomCallMethod:
 		return true
 	}
 	return r.origin >= handler.FromAlarm || r.hasHandler()
@@ -62,7 +62,7 @@ func (run *handlerRun) end(now time.Duration, reply []byte, err, abandoned error
 		run.batch.recordCutOff(wire.Code_SHUTTING_DOWN) // the handler returned before its session was deactivated
 	}
 	run.batch.current.Store(nil)
-	if _, notRun := err.(handler.NotRunError); notRun || r.method == wire.AckMethod {
+	if _, notRun := err.(handler.NotRunError); notRun || r.method == wire.AckMethod || r.method == wire.TaskReportMethod {
 		return
 	}
 	code := wire.Code_OK

@@ -99,7 +99,7 @@ var importTable = map[string]string{
 	"internal/leader/autobackup":          "admin internal/env server/backup internal/wire",
 	"server/auth":                         "internal/env/livefile internal/wire server",
 	"internal/lab/checker":                "admin",
-	"internal/lab/localcluster":           "admin internal/lab/pages internal/net/httphost internal/gateway/web/jsclient pki",
+	"internal/lab/localcluster":           "admin internal/observe/dashboard internal/lab/pages internal/net/httphost internal/gateway/web/jsclient pki",
 	"internal/lab/pages":                  "",
 	"internal/lab/workload":               "internal/lab/checker internal/lab/localcluster",
 	"cmd/baton":                           "cli internal/lab/commands",

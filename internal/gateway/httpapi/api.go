@@ -63,6 +63,8 @@ type Config struct {
 	List            func(context.Context, ListOptions) (ids []string, more bool, err error)
 	CreateOpenToken func(ctx context.Context, issuer string, req admin.OpenTokenRequest) (admin.OpenToken, error)
 	Revoke          func(context.Context, admin.DisconnectRequest) (admin.Disconnected, error)
+	// AwaitedToken is that of server.Web.
+	AwaitedToken string
 	// AllowOrigin reports whether the page that sends a request may use the node.
 	AllowOrigin func(*http.Request) bool
 	Wall        func() time.Time

@@ -190,6 +190,8 @@ func (a authenticator) checkBearer(ctx context.Context, q *request, r *http.Requ
 		err = a.runCheck(ctx, subject{}, passive, find)
 	}
 	switch {
+	case err == errUnknownToken && q.bearer == a.cfg.AwaitedToken:
+		return c, wire.Errorf(wire.Code_UNAVAILABLE, "the cluster is starting, and does not have this API token yet: retry")
 	case err != nil:
 		return c, err
 	case c.token.GetRole() != wire.TokenRole_TOKEN_ROLE_BACKEND:

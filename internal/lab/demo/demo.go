@@ -122,7 +122,7 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	f.UseKV()
 	f.KeepPlacement()
 	defer f.Close()
-	view, err := f.ServePage(o.HTTPAddr, false)
+	view, err := f.ServePage(o.HTTPAddr, nil)
 	if err != nil {
 		return Result{}, LocalError{err}
 	}

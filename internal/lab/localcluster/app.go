@@ -2,11 +2,13 @@ package localcluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -26,8 +28,38 @@ type AppRunner struct {
 	Command []string // the program and its arguments
 	Env     []string // added to the environment of this process
 	Changes <-chan string
-	// Output gets the app's output, and a line for each restart.
-	Output io.Writer
+	// Output gets the app's standard output, and a line for each restart. Errors gets its standard error.
+	Output, Errors io.Writer
+
+	once   sync.Once
+	orders chan order
+}
+
+// order asks Run to kill the app, or to deploy it if countApps is set.
+type order struct {
+	ctx       context.Context
+	countApps func(context.Context) int
+	done      chan error
+}
+
+func (a *AppRunner) orderQueue() chan order {
+	a.once.Do(func() { a.orders = make(chan order) })
+	return a.orders
+}
+
+// Kill ends the app with SIGKILL. Run starts it again.
+func (a *AppRunner) Kill(ctx context.Context) error { return a.Deploy(ctx, nil) }
+
+// Deploy starts a new process of the app, waits until countApps has risen, and then lets the old process leave.
+// If it fails, the old process stays.
+func (a *AppRunner) Deploy(ctx context.Context, countApps func(context.Context) int) error {
+	o := order{ctx, countApps, make(chan error, 1)}
+	select {
+	case a.orderQueue() <- o:
+		return <-o.done
+	case <-ctx.Done():
+		return errors.New("the app does not run")
+	}
 }
 
 // Run runs the app until ctx ends. It fails if the app cannot be started.
@@ -35,22 +67,30 @@ func (a *AppRunner) Run(ctx context.Context) error {
 	spawn := newSpawner()
 	defer spawn.close()
 	for exits := 0; ctx.Err() == nil; {
-		cmd := exec.Command(a.Command[0], a.Command[1:]...)
-		cmd.Stdout, cmd.Stderr, cmd.Env = a.Output, a.Output, append(os.Environ(), a.Env...)
-		cmd.WaitDelay = time.Second // a child of the app may hold its output open
-		p, err := spawn.startCommand(cmd)
+		p, err := a.start(spawn)
 		if err != nil {
 			return err
 		}
 		began := time.Now()
-		select {
-		case <-ctx.Done():
-		case file := <-a.Changes:
-			fmt.Fprintf(a.Output, "%s has changed: restarting the app\n", file)
-			exits = 0
-		case <-p.Done:
-			if exits++; time.Since(began) > appStableAfter {
-				exits = 1
+		for running := true; running; {
+			running = false
+			select {
+			case <-ctx.Done():
+			case file := <-a.Changes:
+				fmt.Fprintf(a.Output, "%s has changed: restarting the app\n", file)
+				exits = 0
+			case <-p.Done:
+				if exits++; time.Since(began) > appStableAfter {
+					exits = 1
+				}
+			case o := <-a.orderQueue():
+				if running = o.countApps != nil; running {
+					p, err = a.replace(ctx, spawn, p, o)
+				} else {
+					exits, err = 1, syscall.Kill(-p.PID(), syscall.SIGKILL)
+					<-p.Done
+				}
+				o.done <- err
 			}
 		}
 		stopProcessGroup(p)
@@ -59,6 +99,40 @@ func (a *AppRunner) Run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+func (a *AppRunner) start(spawn *spawner) (*Process, error) {
+	cmd := exec.Command(a.Command[0], a.Command[1:]...)
+	cmd.Stdout, cmd.Stderr, cmd.Env = a.Output, a.Errors, append(os.Environ(), a.Env...)
+	cmd.WaitDelay = time.Second // a child of the app may hold its output open
+	return spawn.startCommand(cmd)
+}
+
+// replace carries out a deploy, and returns the process that remains.
+func (a *AppRunner) replace(ctx context.Context, spawn *spawner, old *Process, o order) (*Process, error) {
+	before := max(o.countApps(o.ctx), 1) // the old process may still be connecting
+	next, err := a.start(spawn)
+	if err != nil {
+		return old, err
+	}
+	for err == nil && o.countApps(o.ctx) <= before {
+		select {
+		case <-next.Done:
+			err = fmt.Errorf("the new process has ended (%v), so the old one stays", next.cmd.ProcessState)
+		case <-o.ctx.Done():
+			err = errors.New("the new process has not connected in time, so the old one stays")
+		case <-ctx.Done():
+			err = ctx.Err()
+		case <-time.After(healthPollEvery):
+		}
+	}
+	if err != nil {
+		stopProcessGroup(next)
+		return old, err
+	}
+	fmt.Fprintf(a.Output, "deploying the app: pid %d has connected, and pid %d leaves\n", next.PID(), old.PID())
+	stopProcessGroup(old)
+	return next, nil
 }
 
 // awaitRestart waits before an app that has exited starts again. It reports whether a file has changed.

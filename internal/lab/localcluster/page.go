@@ -3,7 +3,6 @@ package localcluster
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -11,6 +10,8 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"path"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,41 +20,46 @@ import (
 	"github.com/baton-cluster/baton/internal/gateway/web/jsclient"
 	"github.com/baton-cluster/baton/internal/lab/pages"
 	"github.com/baton-cluster/baton/internal/net/httphost"
+	"github.com/baton-cluster/baton/internal/observe/dashboard"
 )
 
-// Page serves a web view of a cluster: its nodes, the owner of each session,
-// and, unless a demo drives the cluster, buttons to kill, drain and restart
-// nodes. Each visitor's page opens its own session.
+// Page serves two web views of a cluster. The demo view has the nodes and the owner of each session, and each visitor's
+// page opens its own session. The application's view has the user's sessions, calls and errors. That view, and the buttons
+// that kill, drain and restart nodes, exist only with Controls.
 type Page struct {
 	cluster  *Cluster
-	controls bool
+	controls *Controls     // nil if a demo drives the cluster
+	admin    *admin.Client // of the dashboard
 	http     http.Server
 	metrics  string // address of the first node's HTTP port
 	addr     net.Addr
 	dials    atomic.Int64
-	jobs     sync.WaitGroup // restarts in progress, and the HTTP server
+	jobs     sync.WaitGroup // the HTTP server
 
 	mu     sync.Mutex // with controls: guards the processes of the cluster's nodes
-	closed bool
+	pauses map[*Node]pause
 }
 
 // AppPath is the path at which a Page serves Cluster.App.
 const AppPath = "/app/"
 
 // ServePage serves the cluster's page at addr. It returns nil if addr is empty. Call
-// it before Run.
-func (f *Cluster) ServePage(addr string, controls bool) (*Page, error) {
+// it before Run. If it fails, it may be called again with another address.
+func (f *Cluster) ServePage(addr string, controls *Controls) (*Page, error) {
 	if addr == "" {
 		return nil, nil
 	}
-	free, err := net.Listen("tcp", net.JoinHostPort(Host, "0"))
+	spare, err := FindPorts(0)
 	if err != nil {
 		return nil, err
 	}
-	p := &Page{cluster: f, controls: controls, metrics: free.Addr().String()}
-	_ = free.Close()
+	p := &Page{cluster: f, controls: controls, metrics: HostPort(spare[0].User), pauses: map[*Node]pause{}}
+	if p.admin, err = admin.Dial(context.Background(), admin.Config{Addrs: f.MgmtAddrs(), PKI: f.PKI}); err != nil {
+		return nil, err
+	}
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
+		_ = p.admin.Close()
 		return nil, fmt.Errorf("--http: %w", err)
 	}
 	f.enableHTTP(p.metrics)
@@ -72,28 +78,29 @@ func (p *Page) URL() string {
 	return "http://" + p.addr.String()
 }
 
-// Close stops the server and waits for restarts in progress. It does nothing
-// for a nil Page.
+// Close stops the server. It does nothing for a nil Page.
 func (p *Page) Close() {
 	if p == nil {
 		return
 	}
-	p.mu.Lock()
-	p.closed = true
-	p.mu.Unlock()
 	_ = p.http.Close()
+	_ = p.admin.Close()
 	p.jobs.Wait()
 }
 
 // handler serves requests whose Host is an IP address, localhost or addr.
 func (p *Page) handler(addr string) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET /", pages.Handler())
-	mux.HandleFunc("GET /cluster", p.showCluster)
+	mux.Handle("GET /", refuseOtherSites(pages.Handler(p.controls != nil && p.controls.HasApplication)))
+	mux.Handle("GET /cluster", refuseOtherSites(http.HandlerFunc(p.showCluster)))
 	if app := p.cluster.App; app != nil {
 		mux.Handle("GET "+AppPath, http.StripPrefix(AppPath, http.FileServerFS(app)))
 	}
-	if p.controls {
+	if p.controls != nil {
+		mux.Handle("GET /dashboard/", refuseOtherSites(http.StripPrefix("/dashboard", dashboard.Handler(dashboard.API(p.admin, AdminTimeout)))))
+		mux.Handle("GET /session", refuseOtherSites(http.HandlerFunc(p.showSession)))
+		mux.Handle("GET /errors", refuseOtherSites(http.HandlerFunc(p.showErrors)))
+		mux.HandleFunc("POST /app/{act}", p.handleAppAction)
 		mux.HandleFunc("POST /nodes/{node}/{act}", p.handleNodeAction)
 		mux.HandleFunc("POST /sessions/{id}/move/{node}", p.moveSession)
 	}
@@ -101,12 +108,28 @@ func (p *Page) handler(addr string) http.Handler {
 	// A phone can reach this address, but not the nodes on loopback, so proxy to
 	// any node, which relays to the session's owner.
 	mux.Handle("GET /baton", p.forward(p.dialNode))
-	for _, path := range []string{"/livez", "/readyz", "/metrics"} {
-		mux.Handle("GET "+path, p.forward(func(ctx context.Context, _, _ string) (net.Conn, error) {
+	for _, probe := range []string{"/livez", "/readyz", "/metrics"} {
+		mux.Handle("GET "+probe, p.forward(func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", p.metrics)
 		}))
 	}
 	return httphost.RequireTrustedHost(http.NewCrossOriginProtection().Handler(mux), addr)
+}
+
+// refuseOtherSites keeps other web sites from showing a response in a frame, and from causing requests other than by a link.
+// Browsers already keep them from reading responses.
+func refuseOtherSites(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		site, isPage := r.Header.Get("Sec-Fetch-Site"), path.Ext(r.URL.Path) == ".html" || strings.HasSuffix(r.URL.Path, "/")
+		if site != "" && site != "same-origin" && site != "none" && !isPage {
+			http.Error(w, "other web sites cannot use this page", http.StatusForbidden)
+			return
+		}
+		w.Header().Set("Content-Security-Policy", "frame-ancestors 'none'")
+		w.Header().Set("Cross-Origin-Resource-Policy", "same-origin")
+		w.Header().Set("Cache-Control", "no-store")
+		next.ServeHTTP(w, r)
+	})
 }
 
 // forward proxies requests, including WebSockets, over connections from dial.
@@ -144,20 +167,28 @@ type pageNode struct {
 	State    string `json:"state"` // active, draining, …, down, starting
 	Leader   bool   `json:"leader"`
 	Sessions int    `json:"sessions"`
+	Apps     int    `json:"apps"` // that are connected
 }
 
 type pageCluster struct {
 	Nodes    []pageNode        `json:"nodes"`
 	Sessions map[string]string `json:"sessions"` // maps a session's id to its owner's name
 	Controls bool              `json:"controls"`
-	Error    string            `json:"error,omitempty"` // why the cluster's status is unavailable
+	App      string            `json:"app,omitempty"`     // its command
+	AppURL   string            `json:"app_url,omitempty"` // of the application's own page
+	Error    string            `json:"error,omitempty"`   // why the cluster's status is unavailable
 }
 
 // shownMax bounds how many sessions the page lists individually.
 const shownMax = 300
 
 func (p *Page) showCluster(w http.ResponseWriter, r *http.Request) {
-	out := pageCluster{Sessions: map[string]string{}, Controls: p.controls}
+	out := pageCluster{Sessions: map[string]string{}, Controls: p.controls != nil}
+	if c := p.controls; c != nil {
+		if out.AppURL = c.AppURL; c.App != nil {
+			out.App = strings.Join(c.App.Command, " ")
+		}
+	}
 	var st admin.Status
 	ctx, cancel := context.WithTimeout(r.Context(), time.Second)
 	defer cancel()
@@ -179,88 +210,28 @@ func (p *Page) showCluster(w http.ResponseWriter, r *http.Request) {
 		out.Nodes = append(out.Nodes, p.describeNode(n, st))
 	}
 	p.mu.Unlock()
+	writeJSON(w, out)
+}
+
+func writeJSON(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Cache-Control", "no-store")
-	_ = json.NewEncoder(w).Encode(out)
+	_ = json.NewEncoder(w).Encode(v)
 }
 
 // describeNode returns a node's row on the page. p.mu is held. Without controls
 // a demo owns the processes, so they are not inspected.
 func (p *Page) describeNode(n *Node, st admin.Status) pageNode {
 	out := pageNode{Name: n.Name, URL: "http://" + n.User, State: "starting"}
-	if p.controls && (n.Process == nil || n.Process.Ended()) {
+	if p.controls != nil && (n.Process == nil || n.Process.Ended()) {
 		out.State = "down"
 		return out
 	}
 	for _, s := range st.Nodes {
 		if s.Name == n.Name {
-			out.State, out.Sessions, out.Leader = s.State, s.Sessions, st.Leader == n.Name
+			out.State, out.Sessions, out.Apps, out.Leader = s.State, s.Sessions, s.Apps, st.Leader == n.Name
 		}
 	}
 	return out
-}
-
-// handleNodeAction performs a button's action. It responds once the action has
-// started.
-func (p *Page) handleNodeAction(w http.ResponseWriter, r *http.Request) {
-	n := p.cluster.Node(r.PathValue("node"))
-	if n == nil {
-		http.Error(w, "there is no such node", http.StatusNotFound)
-		return
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), AdminTimeout)
-	defer cancel()
-	var err error
-	switch r.PathValue("act") {
-	case "kill":
-		err = p.stopNode(n, false)
-	case "restart":
-		err = p.stopNode(n, true)
-	case "drain":
-		err = p.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-			_, err := a.StartDrain(ctx, n.Name, admin.DrainOptions{By: "the page"})
-			return err
-		})
-	case "undrain":
-		err = p.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error { return a.Undrain(ctx, n.Name) })
-	default:
-		err = errors.New("a node can be killed, restarted, drained and undrained")
-	}
-	writeActionResult(w, err)
-}
-
-func writeActionResult(w http.ResponseWriter, err error) {
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusConflict)
-		return
-	}
-	w.WriteHeader(http.StatusNoContent)
-}
-
-// stopNode kills a node, or, if restart is set, terminates it gracefully and
-// starts it again.
-func (p *Page) stopNode(n *Node, restart bool) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.closed {
-		return errors.New("the nodes are being stopped")
-	}
-	was := n.Process
-	if !restart {
-		p.cluster.SetUnreachable(n.Name, true)
-		was.Kill()
-		return nil
-	}
-	p.jobs.Go(func() {
-		_ = was.Terminate(TerminateTimeout)
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		if n.Process == was && !p.closed {
-			_ = p.cluster.StartNode(n) // the page shows whether it runs
-			p.cluster.SetUnreachable(n.Name, false)
-		}
-	})
-	return nil
 }
 
 func (p *Page) moveSession(w http.ResponseWriter, r *http.Request) {

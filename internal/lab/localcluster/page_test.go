@@ -13,8 +13,9 @@ import (
 // has none while a demo drives the nodes.
 func TestPage(t *testing.T) {
 	f := &Cluster{PKI: t.TempDir(), unreachable: map[string]bool{}, Nodes: []*Node{{Name: "n1", User: "127.0.0.1:1", Mgmt: "127.0.0.1:2"}}}
-	for _, controls := range []bool{true, false} {
-		srv := httptest.NewServer((&Page{cluster: f, controls: controls}).handler(""))
+	for _, given := range []*Controls{{}, nil} {
+		controls := given != nil
+		srv := httptest.NewServer((&Page{cluster: f, controls: given}).handler(""))
 		defer srv.Close()
 		get := func(path string) string {
 			r, err := http.Get(srv.URL + path)
@@ -68,5 +69,35 @@ func TestPageRefusesForeignHosts(t *testing.T) {
 	(&Page{cluster: &Cluster{}}).handler("127.0.0.1:7402").ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://rebound.example:7402/", nil))
 	if w.Code != http.StatusForbidden {
 		t.Errorf("status %d", w.Code)
+	}
+}
+
+func TestPageRefusesOtherSites(t *testing.T) {
+	page := (&Page{cluster: &Cluster{}, controls: &Controls{HasApplication: true, Errors: &ErrorLog{}}}).handler("")
+	for _, route := range []string{"GET /session?id=s", "GET /errors", "GET /cluster", "GET /dashboard/api/status", "POST /app/kill", "POST /app/deploy", "GET /"} {
+		for _, site := range []string{"cross-site", "same-site"} { // another port of this machine is the same site
+			method, path, _ := strings.Cut(route, " ")
+			w, r := httptest.NewRecorder(), httptest.NewRequest(method, "http://127.0.0.1:7402"+path, nil)
+			r.Header.Set("Sec-Fetch-Site", site)
+			page.ServeHTTP(w, r)
+			if path == "/" && (!strings.Contains(w.Body.String(), "dev.js") || w.Header().Get("Content-Security-Policy") != "frame-ancestors 'none'") {
+				t.Errorf("a link to the page gives %v %s", w.Header(), w.Body)
+			} else if path != "/" && w.Code != http.StatusForbidden {
+				t.Errorf("%s, %s: status %d", route, site, w.Code)
+			}
+		}
+	}
+}
+
+func TestApplicationError(t *testing.T) {
+	for line, want := range map[string]string{
+		`time=1 level=ERROR msg="a \"hook\" failed" hook=join session=chat:1`: `a "hook" failed: hook=join session=chat:1`,
+		`time=1 level=WARN msg="an app was refused" err=why`:                  "an app was refused: err=why",
+		`time=1 level=WARN msg="a node is suspect" node=n2`:                   "",
+		`time=1 level=INFO msg="a session has moved" session=chat:1`:          "",
+	} {
+		if got := applicationError(line + "\n"); got != want {
+			t.Errorf("%s gives %q", line, got)
+		}
 	}
 }

@@ -47,7 +47,7 @@ class DevCluster:
     @contextmanager
     def killed(self, url):
         """Ends a node with SIGKILL, and starts it again after the block."""
-        httpx.post(f"{self._page}/nodes/{self._names[url]}/kill").raise_for_status()
+        httpx.post(f"{self._page}/nodes/{self._names[url]}/kill?stay").raise_for_status()
         try:
             yield
         finally:
@@ -64,8 +64,7 @@ class DevCluster:
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory):
-    # With --http, dev serves the controls that kill and restart nodes.
-    command = [BATON, "dev", "--json", "--http", "127.0.0.1:0", "--", "node", Path(__file__).with_name("app.mjs")]
+    command = [BATON, "dev", "--json", "--", "node", Path(__file__).with_name("app.mjs")]
     with running(command, cwd=tmp_path_factory.mktemp("dev"), stdout=subprocess.PIPE, text=True) as dev:
         yield DevCluster(json.loads(dev.stdout.readline()))
 
