@@ -87,6 +87,7 @@ func (l *ErrorLog) FollowNode(ctx context.Context, n *Node) error {
 
 var (
 	warning       = regexp.MustCompile(`^time=\S+ level=(?:WARN|ERROR) msg=("(?:[^"\\]|\\.)*")(.*)`)
+	nodeName      = regexp.MustCompile(`^ node=\S+`)
 	ofApplication = regexp.MustCompile(` (session|method|task)=|^"an app was refused`)
 )
 
@@ -97,5 +98,5 @@ func applicationError(line string) string {
 		return ""
 	}
 	message, _ := strconv.Unquote(m[1])
-	return message + ":" + m[2]
+	return message + ":" + nodeName.ReplaceAllString(m[2], "")
 }

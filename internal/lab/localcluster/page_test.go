@@ -91,10 +91,10 @@ func TestPageRefusesOtherSites(t *testing.T) {
 
 func TestApplicationError(t *testing.T) {
 	for line, want := range map[string]string{
-		`time=1 level=ERROR msg="a \"hook\" failed" hook=join session=chat:1`: `a "hook" failed: hook=join session=chat:1`,
-		`time=1 level=WARN msg="an app was refused" err=why`:                  "an app was refused: err=why",
-		`time=1 level=WARN msg="a node is suspect" node=n2`:                   "",
-		`time=1 level=INFO msg="a session has moved" session=chat:1`:          "",
+		`time=1 level=ERROR msg="a \"hook\" failed" node=n1 hook=join session=chat:1`: `a "hook" failed: hook=join session=chat:1`,
+		`time=1 level=WARN msg="an app was refused" err=why`:                          "an app was refused: err=why",
+		`time=1 level=WARN msg="a node is suspect" node=n2`:                           "",
+		`time=1 level=INFO msg="a session has moved" session=chat:1`:                  "",
 	} {
 		if got := applicationError(line + "\n"); got != want {
 			t.Errorf("%s gives %q", line, got)

@@ -82,7 +82,7 @@ async function showSession() {
     html('h2', {}, name(id), ' ', html('small', {}, session.asleep ? 'asleep' : `on ${session.owner}`, !!session.identity && `, opened by ${session.identity}`)),
     part('State', '', fields, ['Field', k => ownName(k.key), 'narrow'], ['Value', value]) || html('p', { class: 'empty' }, 'No handler has changed the state.'),
     collections.map(collectionPart),
-    part('Members', '', clients.clients, ['User', c => c.identity ? name(c.identity) : span('dim', 'anonymous')], ['Permission', c => c.permission], ['Via', c => c.via]),
+    part('Clients', '', clients.clients, ['User', c => c.identity ? name(c.identity) : span('dim', 'anonymous')], ['Permission', c => c.permission], ['Via', c => c.via]),
     part('Alarms', '', alarms, ['Name', a => ownName(a.name)], ['Due', a => a.due_in_us > 0 ? `in ${duration(a.due_in_us)}` : 'now']),
     part('Tasks', '', tasks, ['Name', t => [ownName(t.name), ' ', name(t.key)]], ['State', t => t.state], ['Attempts', t => t.attempts, 'number']),
     part('Failures', 'kept until baton session retry or baton session discard', failures, ['Work', f => [f.kind, ' ', ownName(f.name)]], ['Error', f => [span('bad', words(f.code)), ' ', f.message]]))

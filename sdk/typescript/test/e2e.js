@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath, pathToFileURL } from 'node:url'
+import { checkLogins } from './e2e-logins.js'
 import { checkMembers } from './e2e-members.js'
 import { checkLibrary } from './library.js'
 
@@ -131,6 +132,17 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     assert.equal(curl('/v1/sessions/counter:1/calls/plus', '-d', '1'), '7')
   })
 
+  await t.test('the page of baton dev deploys and kills the app, and shows its errors', async () => {
+    const press = async path => assert.equal((await fetch(`${cluster.page}/${path}`, { method: 'POST' })).status, 204)
+    dev.output = ''
+    await press('app/deploy')
+    await dev.until(/(baton: connected to [^]*){3}baton: leaving/)
+    await press('app/kill')
+    await dev.until(/killed.*restarting it/)
+    assert.equal(curl('/v1/sessions/counter:1/calls/plus', '-d', '0'), '7')
+    assert.ok((await (await fetch(`${cluster.page}/errors`)).json()).some(({ source, text }) => source === 'app' && text.includes('SyntaxError')))
+  })
+
   await t.test('a call waits for an app until its deadline', async () => {
     await assert.rejects(client.session('tally:0').call('add', 1, { open: true, timeoutMs: 1000 }), { retryable: true, code: /^(no_app|deadline_exceeded)$/ })
   })
@@ -241,6 +253,7 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
   })
 
   await t.test('members, messages and hooks', t => checkMembers(t, nodes, baton))
+  await t.test('logins and React', t => checkLogins(t, cluster, baton))
 
   await t.test('failed work goes to onFailure', async t => {
     const { session, pushes } = await follow(t, 'hooked:1'), error = { code: 'handler_error', message: 'a bug' }

@@ -2,6 +2,8 @@
 import { call, defineSession, list, map, type Member, query, relay, serve, shape, task, type Tx } from 'baton-sdk'
 import { connect } from 'baton-sdk/client'
 import { testCluster, testSession } from 'baton-sdk/testing'
+import { usePresence, useQuery } from 'baton-sdk/react'
+import { testSession } from 'baton-sdk/testing'
 import { z } from 'zod'
 
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false
@@ -281,3 +283,21 @@ await cluster.session(String(1)).call('anything', 1)
 await tab.call('reset')
 // @ts-expect-error: wrong value
 await (await cluster.login('arena:1', 'ada')).sendSignal('steer', 'left')
+const board = defineSession({
+  state: { title: '', editors: [] as string[] },
+  presence: shape<{ x: number }>(),
+  authorize: ({ user, state }) => state.editors.includes(user) && 'call',
+  queries: { title: view => view.state.title, letter: (view, index: number) => view.state.title.charAt(index) },
+})
+defineSession({
+  // @ts-expect-error: not a permission
+  authorize: () => true,
+})
+const boardHandle = connect().session<typeof board>('board:1')
+expectType<string | undefined>()(useQuery(boardHandle, 'title').data)
+useQuery(boardHandle, 'letter', 1, { pollMs: 1000 })
+// @ts-expect-error: the input is missing
+useQuery(boardHandle, 'letter')
+// @ts-expect-error: not a query
+useQuery(boardHandle, 'titel')
+expectType<number>()(usePresence(boardHandle)[0]!.value.x)

@@ -1,0 +1,150 @@
+// Logins, the React hooks, and the page of `baton dev`, against real nodes.
+import assert from 'node:assert/strict'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
+import { AppError, defineSession, list, serve } from 'baton-sdk'
+import { connect } from 'baton-sdk/client'
+import { usePresence, useQuery } from 'baton-sdk/react'
+import { createElement, StrictMode } from 'react'
+import { create } from 'react-test-renderer'
+
+let titleRuns = 0
+
+const doc = defineSession({
+  state: { title: '', readers: [] },
+  collections: { notes: list() },
+  authorizeOpen: ({ id, user }) => id.startsWith(`doc:${user}-`),
+  authorize: ({ user, opener, state }) => user === opener ? 'close' : state.readers.includes(user) && 'listen',
+  calls: {
+    rename(tx, title) { tx.push('title', tx.state.title = title) },
+    renameQuietly(tx, title) { tx.state.title = title },
+    note(tx, text) { tx.notes.append(text) },
+    share(tx, user) { tx.state.readers.push(user) },
+    unshare(tx, user) {
+      tx.state.readers = []
+      tx.expel(user)
+    },
+  },
+  queries: {
+    title(view, suffix) {
+      titleRuns++
+      if (view.state.title === 'secret') throw new AppError('hidden', 'the title is secret')
+      return view.state.title + (suffix?.text ?? '')
+    },
+  },
+})
+
+async function untilEqual(read, want) {
+  for (const deadline = Date.now() + 30_000; !isDeepStrictEqual(await read(), want) && Date.now() < deadline;) await sleep(10)
+  assert.deepEqual(await read(), want)
+}
+
+async function listIds(client, ...args) {
+  const ids = []
+  for await (const { id } of client.list(...args)) ids.push(id)
+  return ids
+}
+
+/** Renders a hook in StrictMode, which mounts it twice. `last` is its latest result. */
+function renderHook(t, useHook, props) {
+  const Probe = props => void (hook.last = useHook(props))
+  const tree = props => createElement(StrictMode, null, createElement(Probe, props))
+  const hook = { update: props => root.update(tree(props)), unmount: () => root.unmount() }
+  t.mock.method(console, 'error', (...args) => assert.match(args[0], /react-test-renderer is deprecated/))
+  const root = create(tree(props))
+  t.after(hook.unmount)
+  return hook
+}
+
+/** `cluster` is the output of `baton dev --json`, and `baton` runs a command against it. */
+export async function checkLogins(t, cluster, baton) {
+  const nodes = cluster.urls, token = baton('token', 'create', 'docs', '--role', 'app', '--prefix', 'doc:')
+  const app = await serve({ doc }, { nodes, token, handleSignals: false, log: { info() {}, error() {} } })
+  t.after(() => app.close())
+  const as = user => connect({ nodes, credentials: user }), backEnd = connect({ nodes, token: 'dev' })
+  const handle = (t, user, id) => {
+    const session = as(user).session(id)
+    t.after(() => session.detach())
+    return session
+  }
+
+  await t.test('a user opens, shares, expels and lists', async t => {
+    const ada = handle(t, 'ada', 'doc:ada-1'), bob = handle(t, 'bob', 'doc:ada-1')
+    await assert.rejects(bob.query('title'), { code: 'unknown_session' })
+    await Promise.all([ada.call('rename', 'plan'), handle(t, 'ada', 'doc:ada-1').call('note', 'from the phone')])
+    await assert.rejects(bob.query('title'), { code: 'permission_denied' })
+    await ada.call('share', 'bob')
+    assert.equal(await bob.query('title'), 'plan')
+    await assert.rejects(bob.call('rename', 'mine'), { code: 'permission_denied' })
+    const pushes = bob.pushes({ after: 0 })
+    assert.equal((await pushes.next()).value.value, 'plan')
+    await ada.call('unshare', 'bob')
+    await assert.rejects(pushes.next(), { code: 'permission_denied' })
+
+    await handle(t, 'bob', 'doc:bob-1').call('rename', 'list')
+    assert.deepEqual(await listIds(as('ada'), 'doc'), ['doc:ada-1'])
+    assert.deepEqual(await listIds(backEnd, 'doc'), ['doc:ada-1', 'doc:bob-1'])
+    assert.deepEqual(await listIds(backEnd, 'doc', { identity: 'bob' }), ['doc:bob-1'])
+  })
+
+  await t.test('a back end makes open tokens, and revokes', async t => {
+    const credentials = await backEnd.session('doc:eve-1').openToken({ identity: 'eve' })
+    const eve = handle(t, credentials, 'doc:eve-1')
+    await eve.open()
+    assert.equal((await backEnd.revoke('eve', { forSeconds: 60 })).unreachable.length, 0)
+    await assert.rejects(eve.call('rename', 'late'), { code: 'revoked' })
+  })
+
+  await t.test('useQuery follows pushes, inputs and errors', async t => {
+    const session = handle(t, 'ada', 'doc:ada-2'), other = handle(t, 'ada', 'doc:ada-2')
+    const hook = renderHook(t, ({ text }) => useQuery(session, 'title', { text }), { text: '!' })
+    const want = (data, code) => untilEqual(() => [hook.last?.data, hook.last?.error?.code], [data, code])
+    await want('!')
+    for (let i = 1; i <= 20; i++) void other.call('rename', `v${i}`)
+    await want('v20!')
+    hook.update({ text: '?' })
+    await want('v20?')
+    await other.call('rename', 'secret')
+    await want('v20?', 'application_error')
+    await other.call('renameQuietly', 'quiet')
+    hook.last.refresh()
+    await want('quiet?')
+    await other.close()
+    await want('quiet?', 'session_closed')
+  })
+
+  await t.test('useQuery polls, and stops with its component', async t => {
+    const session = handle(t, 'ada', 'doc:ada-3')
+    const hook = renderHook(t, props => useQuery(props.session, 'title', undefined, { pollMs: 10 }), { session })
+    await untilEqual(() => hook.last?.data, '')
+    await session.call('renameQuietly', 'quiet')
+    await untilEqual(() => hook.last.data, 'quiet')
+    hook.update({})
+    await untilEqual(() => hook.last.data, undefined)
+    await session.call('rename', 'settled')
+    const before = titleRuns
+    for (let i = 0; i < 10; i++) await session.call('rename', 'unseen')
+    assert.ok(titleRuns <= before + 1, 'the query still runs')
+  })
+
+  await t.test('usePresence shows the other tabs, also to a later component', async t => {
+    const session = handle(t, 'ada', 'doc:ada-4'), other = handle(t, 'ada', 'doc:ada-4')
+    const want = (hook, values) => untilEqual(() => hook.last?.map(p => [p.identity, p.value]), values)
+    const first = renderHook(t, () => usePresence(session))
+    await want(first, [])
+    other.setPresence('typing')
+    await want(first, [['ada', 'typing']])
+    const second = renderHook(t, () => usePresence(session))
+    await want(second, [['ada', 'typing']])
+    first.unmount()
+    other.setPresence(undefined)
+    await want(second, [])
+  })
+
+  await t.test('baton dev shows state and collections', async () => {
+    const { keys, collections } = await (await fetch(`${cluster.page}/session?id=doc:ada-1`)).json()
+    assert.equal(atob(keys.find(({ key }) => key.endsWith('/title')).value), '"plan"')
+    assert.equal(atob(collections[0].items[0].value), '"from the phone"')
+    assert.equal(baton('session', 'get', 'doc:ada-1', 'title'), '"plan"')
+  })
+}
