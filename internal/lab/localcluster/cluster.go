@@ -197,13 +197,12 @@ func (f *Cluster) WebURLs() (urls []string) {
 // addresses. Call it before Run.
 func (f *Cluster) EnableRedis() (addrs []string, err error) {
 	for _, n := range f.Nodes {
-		l, err := net.Listen("tcp", HostPort(0))
+		spare, err := FindPorts(0)
 		if err != nil {
 			return nil, err
 		}
-		defer l.Close() // hold the port until all are chosen
-		addrs = append(addrs, l.Addr().String())
-		n.Args = append(n.Args, "--redis", l.Addr().String())
+		addrs = append(addrs, HostPort(spare[0].User))
+		n.Args = append(n.Args, "--redis", HostPort(spare[0].User))
 	}
 	return addrs, nil
 }

@@ -3,6 +3,8 @@ import { AppError, defineSession, serve } from '../../typescript/dist/index.js'
 
 const counter = defineSession({
   state: { count: 0 },
+  authorizeOpen: () => true,
+  authorize: ({ user, opener }) => user === opener && 'close',
   calls: {
     add(tx, n) {
       tx.state.count += n

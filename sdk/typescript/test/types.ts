@@ -1,9 +1,8 @@
 // Type tests: this file is compiled, and never runs.
 import { call, defineSession, list, map, type Member, query, relay, serve, shape, task, type Tx } from 'baton-sdk'
 import { connect } from 'baton-sdk/client'
-import { testCluster, testSession } from 'baton-sdk/testing'
 import { usePresence, useQuery } from 'baton-sdk/react'
-import { testSession } from 'baton-sdk/testing'
+import { testCluster, testSession } from 'baton-sdk/testing'
 import { z } from 'zod'
 
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false
@@ -283,6 +282,7 @@ await cluster.session(String(1)).call('anything', 1)
 await tab.call('reset')
 // @ts-expect-error: wrong value
 await (await cluster.login('arena:1', 'ada')).sendSignal('steer', 'left')
+
 const board = defineSession({
   state: { title: '', editors: [] as string[] },
   presence: shape<{ x: number }>(),

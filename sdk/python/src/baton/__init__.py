@@ -16,7 +16,7 @@ from ._errors import (
     SessionExistsError,
     UnknownSessionError,
 )
-from ._operations import MISSING, ListenToken, Snapshot
+from ._operations import MISSING, ListenToken, Revoked, Snapshot
 from ._pushes import Gap, Push
 
 __all__ = [
@@ -34,6 +34,7 @@ __all__ = [
     "ListenToken",
     "Push",
     "RetryableError",
+    "Revoked",
     "Session",
     "SessionExistsError",
     "Snapshot",

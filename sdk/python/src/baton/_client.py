@@ -13,7 +13,7 @@ import httpx
 from ._cluster import Cluster, Operation, Outcome
 from ._connections import HTTP, Connections, borrow, borrow_async
 from ._errors import BatonError, error_from_response
-from ._operations import SessionOperations
+from ._operations import Revoked, SessionOperations, list_page, revoke
 from ._pushes import Gap, Position, Push, PushReader, is_event_stream
 
 P = ParamSpec("P")
@@ -24,7 +24,7 @@ class _ClientBase(Generic[HTTP]):
     _http_class: type[HTTP]
 
     def __init__(self, nodes: str | Sequence[str] | None = None, token: str | None = None, *, timeout: float = 15,
-                 attempt_timeout: float = 2, verify: ssl.SSLContext | bool = True) -> None:
+                 attempt_timeout: float = 2, verify: ssl.SSLContext | bool = True, credentials: str | None = None) -> None:
         """Checks the settings, and raises ValueError if one is invalid. It opens no connection.
 
         nodes: the URLs of the nodes, as a list or separated by commas. The default is BATON_NODES.
@@ -34,8 +34,10 @@ class _ClientBase(Generic[HTTP]):
         attempt_timeout: the seconds without a response after which a request is retried at the next
             node. Each such retry waits four times as long. Set it above the time of your slowest handler.
         verify: the TLS settings, as in httpx.
+        credentials: a user's login, such as a JWT, instead of a token. The `authorize` of a session's type
+            then decides what the client may do, and its `authorizeOpen` whether `open=True` opens a session.
         """
-        self._cluster = Cluster(nodes, token, timeout, attempt_timeout)
+        self._cluster = Cluster(nodes, token, timeout, attempt_timeout, credentials)
         self._connections: Connections[HTTP] = Connections(self._http_class, verify)
 
 
@@ -46,7 +48,41 @@ class _SessionBase(Generic[HTTP]):
         self._operations = SessionOperations(cluster, id)
 
     def _new_reader(self, after: Position | None) -> PushReader:
-        return PushReader(self._operations.cluster, self._operations.path, after)
+        return PushReader(self._operations.cluster, self._operations.path, after, self._operations.headers)
+
+
+def _run(connections: Connections[httpx.Client], operation: Operation[T]) -> T:
+    try:
+        delay, request = next(operation)
+        while True:
+            if delay:
+                time.sleep(delay)
+            try:
+                with borrow(connections) as http:
+                    outcome: Outcome = http.send(request)
+            except httpx.RequestError as error:
+                outcome = error
+            delay, request = operation.send(outcome)
+    except StopIteration as done:
+        result: T = done.value
+        return result
+
+
+async def _run_async(connections: Connections[httpx.AsyncClient], operation: Operation[T]) -> T:
+    try:
+        delay, request = next(operation)
+        while True:
+            if delay:
+                await asyncio.sleep(delay)
+            try:
+                async with borrow_async(connections) as http:
+                    outcome: Outcome = await http.send(request)
+            except httpx.RequestError as error:
+                outcome = error
+            delay, request = operation.send(outcome)
+    except StopIteration as done:
+        result: T = done.value
+        return result
 
 
 def _blocking(begin: Callable[Concatenate[SessionOperations, P], Operation[T]]) -> Callable[Concatenate["Session", P], T]:
@@ -54,21 +90,7 @@ def _blocking(begin: Callable[Concatenate[SessionOperations, P], Operation[T]]) 
 
     @functools.wraps(begin)
     def run(session: "Session", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        operation = begin(session._operations, *args, **kwargs)
-        try:
-            delay, request = next(operation)
-            while True:
-                if delay:
-                    time.sleep(delay)
-                try:
-                    with borrow(session._connections) as http:
-                        outcome: Outcome = http.send(request)
-                except httpx.RequestError as error:
-                    outcome = error
-                delay, request = operation.send(outcome)
-        except StopIteration as done:
-            result: T = done.value
-            return result
+        return _run(session._connections, begin(session._operations, *args, **kwargs))
 
     return run
 
@@ -80,21 +102,7 @@ def _awaitable(
 
     @functools.wraps(begin)
     async def run(session: "AsyncSession", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        operation = begin(session._operations, *args, **kwargs)
-        try:
-            delay, request = next(operation)
-            while True:
-                if delay:
-                    await asyncio.sleep(delay)
-                try:
-                    async with borrow_async(session._connections) as http:
-                        outcome: Outcome = await http.send(request)
-                except httpx.RequestError as error:
-                    outcome = error
-                delay, request = operation.send(outcome)
-        except StopIteration as done:
-            result: T = done.value
-            return result
+        return await _run_async(session._connections, begin(session._operations, *args, **kwargs))
 
     return run
 
@@ -108,6 +116,8 @@ class Session(_SessionBase[httpx.Client]):
     query = _blocking(SessionOperations.query)
     snapshot = _blocking(SessionOperations.snapshot)
     listen_token = _blocking(SessionOperations.listen_token)
+    open_token = _blocking(SessionOperations.open_token)
+    revoke = _blocking(SessionOperations.revoke)
     get = _blocking(SessionOperations.get)
     put = _blocking(SessionOperations.put)
     delete = _blocking(SessionOperations.delete)
@@ -150,6 +160,8 @@ class AsyncSession(_SessionBase[httpx.AsyncClient]):
     query = _awaitable(SessionOperations.query)
     snapshot = _awaitable(SessionOperations.snapshot)
     listen_token = _awaitable(SessionOperations.listen_token)
+    open_token = _awaitable(SessionOperations.open_token)
+    revoke = _awaitable(SessionOperations.revoke)
     get = _awaitable(SessionOperations.get)
     put = _awaitable(SessionOperations.put)
     delete = _awaitable(SessionOperations.delete)
@@ -185,6 +197,25 @@ class Client(_ClientBase[httpx.Client]):
         """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
         return Session(self._connections, self._cluster, id)
 
+    def list(self, type: str = "", *, identity: str = "", after: str = "", timeout: float | None = None) -> Generator[str, None, None]:
+        """Yields, in order, the ids that the token covers or, with credentials, those that were opened with the user's identity.
+
+        `type` is a session type, or a prefix of ids that has a colon. Only a token may name an `identity`.
+        """
+        while True:
+            ids, after = _run(self._connections, list_page(self._cluster, type, identity, after, timeout))
+            yield from ids
+            if not after:
+                return
+
+    def revoke(self, identity: str, *, duration: int | None = None, timeout: float | None = None) -> Revoked:
+        """Disconnects a user from all sessions, and refuses the user's credentials that were issued until now.
+
+        The revocation is kept for `duration` seconds, which should be at least the life of your credentials. By default
+        an operator must lift it. The API token needs the permission `close`, and must have no prefix.
+        """
+        return _run(self._connections, revoke(self._cluster, "/v1", identity, duration, timeout))
+
     def close(self) -> None:
         """Closes the connections. Sessions are not affected."""
         for http in self._connections.all():
@@ -205,6 +236,19 @@ class AsyncClient(_ClientBase[httpx.AsyncClient]):
     def session(self, id: str) -> AsyncSession:
         """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
         return AsyncSession(self._connections, self._cluster, id)
+
+    async def list(self, type: str = "", *, identity: str = "", after: str = "", timeout: float | None = None) -> AsyncGenerator[str, None]:
+        """Is Client.list for `async for`."""
+        while True:
+            ids, after = await _run_async(self._connections, list_page(self._cluster, type, identity, after, timeout))
+            for id in ids:
+                yield id
+            if not after:
+                return
+
+    async def revoke(self, identity: str, *, duration: int | None = None, timeout: float | None = None) -> Revoked:
+        """Is Client.revoke for asyncio."""
+        return await _run_async(self._connections, revoke(self._cluster, "/v1", identity, duration, timeout))
 
     async def aclose(self) -> None:
         """Closes the connections. Sessions are not affected."""

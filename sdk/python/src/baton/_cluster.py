@@ -39,12 +39,10 @@ Operation = Generator[Attempt, Outcome, T]
 class Cluster:
     """Holds a client's settings and its current node. Threads may share it: a race only changes the choice of node."""
 
-    def __init__(self, nodes: str | Sequence[str] | None, token: str | None, timeout: float, attempt_timeout: float) -> None:
+    def __init__(self, nodes: str | Sequence[str] | None, token: str | None, timeout: float, attempt_timeout: float,
+                 credentials: str | None = None) -> None:
         self._nodes = _parse_nodes(os.environ.get("BATON_NODES", "") if nodes is None else nodes)
-        token = (os.environ.get("BATON_TOKEN", "") if token is None else token).strip()
-        if not re.fullmatch("[!-~]+", token):
-            raise ValueError("set token or BATON_TOKEN to a token from `baton token create NAME`")
-        self._authorization = f"Bearer {token}"
+        self._access = _access_headers(token, credentials)
         self._timeout = _check_timeout("timeout", timeout)
         self.attempt_timeout = _check_timeout("attempt_timeout", attempt_timeout)
         #: The URL of the node that gets the next request.
@@ -63,7 +61,7 @@ class Cluster:
 
     def build_request(self, method: str, url: str, headers: dict[str, str], body: bytes, timeout: float) -> httpx.Request:
         timeouts = httpx.Timeout(timeout, connect=min(timeout, self.attempt_timeout))
-        headers = {"Authorization": self._authorization, **headers}
+        headers = {**self._access, **headers}
         return httpx.Request(method, url, headers=headers, content=body, extensions={"timeout": timeouts.as_dict()})
 
     def send(self, method: str, path: str, headers: dict[str, str], body: bytes, timeout: float | None) -> Operation[tuple[str, httpx.Response]]:
@@ -92,6 +90,17 @@ class Cluster:
             failures += 1
             delay = self.retry_delay(failures)
         raise reported
+
+
+def _access_headers(token: str | None, credentials: str | None) -> dict[str, str]:
+    if credentials is not None:
+        if token is not None or not re.fullmatch("[!-~]([ -~]*[!-~])?", credentials):
+            raise ValueError("credentials are printable ASCII, and replace the token")
+        return {"Baton-Credentials": credentials}
+    token = (os.environ.get("BATON_TOKEN", "") if token is None else token).strip()
+    if not re.fullmatch("[!-~]+", token):
+        raise ValueError("set token or BATON_TOKEN to a token from `baton token create NAME`")
+    return {"Authorization": f"Bearer {token}"}
 
 
 def _parse_nodes(nodes: str | Sequence[str]) -> list[str]:

@@ -6,7 +6,7 @@ import re
 import secrets
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal, NamedTuple
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 import httpx
 
@@ -42,12 +42,37 @@ class ListenToken:
         return self.node + self.path
 
 
+class Revoked(NamedTuple):
+    """The number of clients that were disconnected, and the nodes that have yet to learn of the revocation."""
+
+    clients: int
+    unreachable: list[str]
+
+
+def revoke(cluster: Cluster, path: str, identity: str, duration: int | None, timeout: float | None) -> Operation[Revoked]:
+    """Revokes an identity below `path`: that of a session, or of the whole API."""
+    body = _encode_options(identity=identity, for_s=duration)
+    _, response = yield from cluster.send("POST", f"{path}/revocations", {"Content-Type": "application/json"}, body, timeout)
+    result = _decode(response)
+    return Revoked(result["clients"], result["unreachable"])
+
+
+def list_page(cluster: Cluster, type: str, identity: str, after: str, timeout: float | None) -> Operation[tuple[list[str], str]]:
+    """Returns a page of ids, and the `after` of the next page, which is empty at the end."""
+    query = urlencode({"prefix": f"{type}:" if type and ":" not in type else type, "identity": identity, "after": after})
+    _, response = yield from cluster.send("GET", f"/v1/sessions?{query}", {}, b"", timeout)
+    page = _decode(response)
+    return [session["id"] for session in page["sessions"]], page.get("next") or ""
+
+
 class SessionOperations:
     """The methods that Session and AsyncSession share."""
 
     def __init__(self, cluster: Cluster, id: str) -> None:
         self.cluster = cluster
         self.path = f"/v1/sessions/{_escape(id)}"
+        #: Of every request. A login's Baton-Life keeps the handle from reaching or opening a later session with this id.
+        self.headers: dict[str, str] = {}
 
     def open(self, *, ttl: int | Literal["never"] | None = None, shared: bool = False, identity: str | None = None,
              secret: bytes | None = None, timeout: float | None = None) -> Operation[str]:
@@ -101,6 +126,21 @@ class SessionOperations:
         issued = _decode(response)
         return ListenToken(issued["token"], issued["url"], node, issued["expires_in_s"])
 
+    def open_token(self, *, identity: str | None = None, permission: Literal["listen", "call", "close", "internal"] | None = None,
+                   ttl: int | None = None, timeout: float | None = None) -> Operation[str]:
+        """Returns credentials for a page: they name `identity` in this session, and let the page open it once.
+
+        They last `ttl` seconds: 600 by default, a day at most. The API token needs the permission
+        `close`, and at least `permission`.
+        """
+        _, response = yield from self._send("POST", "/open-tokens", _encode_options(identity=identity, permission=permission, ttl_s=ttl), timeout)
+        token: str = _decode(response)["token"]
+        return token
+
+    def revoke(self, identity: str, *, duration: int | None = None, timeout: float | None = None) -> Operation[Revoked]:
+        """Is Client.revoke for this id alone. The API token needs the permission `close`."""
+        return revoke(self.cluster, self.path, identity, duration, timeout)
+
     def get(self, key: str, default: Any = None, *, timeout: float | None = None) -> Operation[Any]:
         """Returns the value of a key, or `default`. The key-value methods never reach an app's state."""
         try:
@@ -149,10 +189,13 @@ class SessionOperations:
             raise
 
     def _send(self, method: str, path: str, body: bytes, timeout: float | None, key: str | None = None) -> Operation[tuple[str, httpx.Response]]:
-        headers = {"Content-Type": "application/json"} if body else {}
+        headers = {**self.headers, "Content-Type": "application/json"} if body else dict(self.headers)
         if key is not None:
             headers["Idempotency-Key"] = key
-        return self.cluster.send(method, self.path + path, headers, body, timeout)
+        node, response = yield from self.cluster.send(method, self.path + path, headers, body, timeout)
+        if life := response.headers.get("Baton-Life"):
+            self.headers.setdefault("Baton-Life", life)
+        return node, response
 
 
 def _escape(name: str) -> str:

@@ -43,8 +43,9 @@ class Gap:
 class PushReader:
     """Follows the pushes of one session over successive connections."""
 
-    def __init__(self, cluster: Cluster, session_path: str, after: Position | None) -> None:
+    def __init__(self, cluster: Cluster, session_path: str, after: Position | None, headers: dict[str, str] | None = None) -> None:
         self._cluster = cluster
+        self._headers = headers or {}
         self._path = session_path
         self._after = after
         self._failures = 0
@@ -55,7 +56,7 @@ class PushReader:
     def begin_connection(self) -> httpx.Request:
         """Discards the incomplete event of the previous connection, and returns the request that resumes."""
         self._node, self._partial_line, self._fields = self._cluster.node, b"", {}
-        headers = {} if self._after is None else {"Last-Event-ID": str(self._after)}
+        headers = self._headers if self._after is None else {**self._headers, "Last-Event-ID": str(self._after)}
         return self._cluster.build_request("GET", f"{self._node}{self._path}/pushes", headers, b"", _SILENCE_TIMEOUT)
 
     def end_connection(self, cause: BatonError | httpx.RequestError | None) -> float | None:
