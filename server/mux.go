@@ -68,6 +68,7 @@ type StreamHandler func(st *ServerStream) error
 func NewMux() *Mux {
 	m := &Mux{methods: map[string]*method{}, tasks: map[string]*taskDefinition{}, signals: map[string]SignalHandler{}}
 	m.invoke = m.dispatch
+	m.register(wire.OutputMethod, &method{Method: handler.Method{Kind: handler.MethodRead, Builtin: true}, read: serveOutput})
 	return m
 }
 

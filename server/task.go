@@ -201,8 +201,9 @@ func (t *TaskCtx) Attempt() int { return int(t.attempt.Number) }
 // for no other task; see [Fence.IdempotencyKey]. Pass it to services that deduplicate requests.
 func (t *TaskCtx) IdempotencyKey() string { return t.attempt.Fence().IdempotencyKey() }
 
-// Emit pushes v, up to 64 KiB of JSON, to the session's clients as a [baton.Output]. It returns before
-// the push is committed, and blocks only while 64 values are waiting. Values arrive once and in
+// Emit pushes v, up to 1008 KiB of JSON, to the session's clients as a [baton.Output], and the session
+// keeps it until the task has ended; see [TypedTask.Output]. Emit returns before the push is committed,
+// so that values which follow each other within 50 ms share a commit. It blocks only while 64 values are waiting. Values arrive once and in
 // order, and before the result is applied. After an error other than BAD_PAYLOAD or VALUE_TOO_LARGE
 // the attempt is over, and the task should return.
 func (t *TaskCtx) Emit(v any) error {
@@ -211,6 +212,19 @@ func (t *TaskCtx) Emit(v any) error {
 		return err
 	}
 	return t.attempt.Emit(value)
+}
+
+// Call runs a method of the task's own session, also an internal one, after the values that were emitted before. It takes
+// effect once, or fails with [baton.CodeTaskSuperseded] if the task was cancelled or a later attempt has begun. That
+// attempt does not know of the call, unless it looks at the session. The call ends with t, whatever ctx is.
+func (t *TaskCtx) Call(_ context.Context, method string, payload []byte) (baton.Reply, error) {
+	reply, err := t.attempt.Call(method, payload)
+	return baton.Reply{Payload: reply}, err
+}
+
+// Query is like Call, so that a TaskCtx is a [baton.Caller].
+func (t *TaskCtx) Query(ctx context.Context, method string, payload []byte, _ ...baton.QueryOption) (baton.Reply, error) {
+	return t.Call(ctx, method, payload)
 }
 
 // Checkpoint saves v as JSON for later attempts, and returns when it is committed, together with all

@@ -12,13 +12,14 @@ func (p *writePlan) planCollections(tx *state.Tx, s *state.Session, changes []*w
 	if len(changes) > 0 && tx.WaitsForCopy(s.ID) {
 		return wire.Code_RETRY
 	}
-	count, changed := s.CollectionCount(), 0
+	all, own := s.CollectionCounts()
+	changed := 0
 	for i, c := range changes {
 		old := s.Collection(c.GetName())
-		if changed += len(c.GetItems()); changed > wire.ItemChangesMax || len(changes) > 2*wire.CollectionsMax {
+		if changed += len(c.GetItems()); changed > wire.ItemChangesMax || len(changes) > 2*wire.AllCollectionsMax {
 			return wire.Code_TOO_MANY_ITEMS
 		}
-		if code := checkItems(c.GetItems()); code != wire.Code_OK {
+		if code := checkItems(c); code != wire.Code_OK {
 			return code
 		}
 		after := state.CollectionAfter(old, c)
@@ -26,14 +27,18 @@ func (p *writePlan) planCollections(tx *state.Tx, s *state.Session, changes []*w
 			return wire.Code_BAD_REQUEST
 		}
 		p.itemBytes += int(after.GetBytes()) - int(old.GetBytes())
+		added := 0
 		switch {
 		case old == nil && after != nil:
-			count, p.grown = count+1, p.grown+state.CollectionCharge(c.GetName())
+			added = 1
 		case old != nil && after == nil:
-			count, p.grown = count-1, p.grown-state.CollectionCharge(c.GetName())
+			added = -1
+		}
+		if all, p.grown = all+added, p.grown+added*state.CollectionCharge(c.GetName()); !wire.IsOutputList(c.GetName()) {
+			own += added
 		}
 	}
-	if count > wire.CollectionsMax || p.itemBytes > 0 && uint64(s.ItemBytes()+p.itemBytes) > tx.ItemBytesMax() {
+	if own > wire.CollectionsMax || all > wire.AllCollectionsMax || p.itemBytes > 0 && uint64(s.ItemBytes()+p.itemBytes) > tx.ItemBytesMax() {
 		return wire.Code_COLLECTIONS_FULL
 	}
 	p.grown += p.itemBytes
@@ -41,14 +46,18 @@ func (p *writePlan) planCollections(tx *state.Tx, s *state.Session, changes []*w
 }
 
 // checkItems validates the changes of one collection's items without reference to the state.
-func checkItems(items []*wire.ItemChange) wire.Code {
+func checkItems(change *wire.CollectionChange) wire.Code {
+	items, bytesMax := change.GetItems(), wire.ValueBytesMax
+	if wire.IsOutputList(change.GetName()) {
+		bytesMax = wire.OutputBytesMax
+	}
 	for i, c := range items {
 		switch {
 		case c.GetKey() == "" || len(c.GetKey()) > wire.KeyBytesMax:
 			return wire.Code_BAD_KEY
-		case max(len(c.GetValue()), int(c.GetReplaced().GetBytes())) > wire.ValueBytesMax:
+		case max(len(c.GetValue()), int(c.GetReplaced().GetBytes())) > bytesMax:
 			return wire.Code_VALUE_TOO_LARGE
-		case i > 0 && c.GetKey() <= items[i-1].GetKey(), c.GetDelete() && c.GetReplaced() == nil:
+		case i > 0 && c.GetKey() <= items[i-1].GetKey(), c.GetDelete() && c.GetReplaced() == nil, c.GetPush() != 0:
 			return wire.Code_BAD_REQUEST
 		}
 	}

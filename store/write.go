@@ -146,7 +146,7 @@ func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p w
 	if p.grown > 0 && s.StateBytes()+p.grown > stateBytesMax {
 		return p, wire.Code_STATE_TOO_LARGE
 	}
-	if code := p.planCollections(tx, s, c.GetCollections()); code != wire.Code_OK {
+	if code := p.planCollections(tx, s, c.ResolvedCollections()); code != wire.Code_OK {
 		return p, code
 	}
 	return p, p.planOutbox(tx, s, c, floor)
@@ -215,7 +215,7 @@ func (p *writePlan) apply(tx *state.Tx, s *state.Session, c *wire.Write, res *wi
 	if len(c.GetCollections()) > 0 {
 		tx.DropStalledCopy(s.ID)
 	}
-	for _, change := range c.GetCollections() {
+	for _, change := range c.ResolvedCollections() {
 		tx.ChangeCollection(s, change)
 	}
 	for _, e := range p.timers {
@@ -276,7 +276,7 @@ func checkPushes(c *wire.Write) wire.Code {
 	}
 	for i, p := range c.GetPushes() {
 		switch {
-		case len(p) > wire.ValueBytesMax:
+		case len(p) > wire.ValueBytesMax && (c.GetNode().GetReport() == nil || len(p) > wire.OutputBytesMax):
 			return wire.Code_VALUE_TOO_LARGE
 		case len(c.RecipientOf(i)) > wire.MemberIDBytesMax:
 			return wire.Code_BAD_REQUEST

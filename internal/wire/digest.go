@@ -70,6 +70,9 @@ func writeCollectionChange(d *xxhash.Digest, c *CollectionChange) {
 		writeString(d, item.GetKey())
 		writeBytes(d, item.GetValue())
 		writeBool(d, item.GetDelete())
+		if n := item.GetPush(); n != 0 {
+			writeUint(d, uint64(n))
+		}
 	}
 }
 

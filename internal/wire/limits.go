@@ -240,6 +240,9 @@ func IsAppTask(name string) bool { return strings.Contains(name, ":") }
 // TaskReportMethod is the method that a node calls with a TaskReport.
 const TaskReportMethod = "baton.task.report"
 
+// TaskCallMethod is the method that a node calls with a TaskCall.
+const TaskCallMethod = "baton.task.call"
+
 // ResolveMethod is the method with which a node retries or discards a KeptFailure. Its payload is a ResolveFailure.
 const ResolveMethod = "baton.failure.resolve"
 
@@ -247,7 +250,7 @@ const ResolveMethod = "baton.failure.resolve"
 // neither register nor call such a method.
 func IsReservedMethod(name string) bool {
 	return name == StreamCommitMethod || name == PushMethod || name == AckMethod || name == TaskReportMethod || name == ResolveMethod || name == ReadMethod ||
-		name == RoomCallMethod
+		name == RoomCallMethod || name == TaskCallMethod
 }
 
 // SuspectsBytesMax bounds NoteRun.Suspects.

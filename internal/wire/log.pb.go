@@ -3648,11 +3648,14 @@ func (x *CollectionChange) GetItems() []*ItemChange {
 
 // ItemChange sets or deletes an item. It describes the value that it replaces, so that the store need not read it.
 type ItemChange struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"` // in a list, the ListKey of the item's number
-	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	Delete        bool                   `protobuf:"varint,3,opt,name=delete,proto3" json:"delete,omitempty"`
-	Replaced      *Replaced              `protobuf:"bytes,4,opt,name=replaced,proto3" json:"replaced,omitempty"` // absent if there is no item with the key
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Key      string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"` // in a list, the ListKey of the item's number
+	Value    []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	Delete   bool                   `protobuf:"varint,3,opt,name=delete,proto3" json:"delete,omitempty"`
+	Replaced *Replaced              `protobuf:"bytes,4,opt,name=replaced,proto3" json:"replaced,omitempty"` // absent if there is no item with the key
+	// If push is not 0, the value is that of this push of the Write, counted from 1, without its topic. So the output of a
+	// task is in the log once. See Write.ResolvedCollections.
+	Push          uint32 `protobuf:"varint,5,opt,name=push,proto3" json:"push,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3708,6 +3711,13 @@ func (x *ItemChange) GetReplaced() *Replaced {
 		return x.Replaced
 	}
 	return nil
+}
+
+func (x *ItemChange) GetPush() uint32 {
+	if x != nil {
+		return x.Push
+	}
+	return 0
 }
 
 // Replaced describes the value of an item.
@@ -5444,7 +5454,7 @@ func (x *TimerState) GetLosses() *TaskLosses {
 type TaskLosses struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Count         uint32                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
-	Excused       uint32                 `protobuf:"varint,2,opt,name=excused,proto3" json:"excused,omitempty"`          // those of count that do not count against the task's attempts
+	Excused       uint32                 `protobuf:"varint,2,opt,name=excused,proto3" json:"excused,omitempty"`          // those of count, and the broken links, that do not count against the task's attempts
 	RanUs         uint64                 `protobuf:"varint,3,opt,name=ran_us,json=ranUs,proto3" json:"ran_us,omitempty"` // how long the last of them had run
 	Alike         uint32                 `protobuf:"varint,4,opt,name=alike,proto3" json:"alike,omitempty"`              // how many in a row have run for as long as the one before
 	unknownFields protoimpl.UnknownFields
@@ -5745,6 +5755,62 @@ func (x *TaskReport) GetPostponed() bool {
 	return false
 }
 
+// TaskCall is the payload of TaskCallMethod: a call that an attempt makes of its own session.
+type TaskCall struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Attempt       *AttemptRef            `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Method        string                 `protobuf:"bytes,2,opt,name=method,proto3" json:"method,omitempty"`
+	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TaskCall) Reset() {
+	*x = TaskCall{}
+	mi := &file_wire_log_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TaskCall) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TaskCall) ProtoMessage() {}
+
+func (x *TaskCall) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *TaskCall) GetAttempt() *AttemptRef {
+	if x != nil {
+		return x.Attempt
+	}
+	return nil
+}
+
+func (x *TaskCall) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+func (x *TaskCall) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
 // Cancel records the outcome CANCELLED for a seq, unless the request already ran. It is
 // never refused for lack of space.
 type Cancel struct {
@@ -5762,7 +5828,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5774,7 +5840,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5849,7 +5915,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5861,7 +5927,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5925,7 +5991,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5937,7 +6003,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5981,7 +6047,7 @@ type CloseUnowned struct {
 
 func (x *CloseUnowned) Reset() {
 	*x = CloseUnowned{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5993,7 +6059,7 @@ func (x *CloseUnowned) String() string {
 func (*CloseUnowned) ProtoMessage() {}
 
 func (x *CloseUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6031,7 +6097,7 @@ type BindClose struct {
 
 func (x *BindClose) Reset() {
 	*x = BindClose{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6043,7 +6109,7 @@ func (x *BindClose) String() string {
 func (*BindClose) ProtoMessage() {}
 
 func (x *BindClose) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6093,7 +6159,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6105,7 +6171,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6180,7 +6246,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6192,7 +6258,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6245,7 +6311,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6257,7 +6323,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6363,7 +6429,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6375,7 +6441,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6415,7 +6481,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6427,7 +6493,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6483,7 +6549,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6495,7 +6561,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6531,7 +6597,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6543,7 +6609,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6590,7 +6656,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6602,7 +6668,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6669,7 +6735,7 @@ type Sleep struct {
 
 func (x *Sleep) Reset() {
 	*x = Sleep{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6681,7 +6747,7 @@ func (x *Sleep) String() string {
 func (*Sleep) ProtoMessage() {}
 
 func (x *Sleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6732,7 +6798,7 @@ type ReportDisk struct {
 
 func (x *ReportDisk) Reset() {
 	*x = ReportDisk{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6744,7 +6810,7 @@ func (x *ReportDisk) String() string {
 func (*ReportDisk) ProtoMessage() {}
 
 func (x *ReportDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6782,7 +6848,7 @@ type ReportApps struct {
 
 func (x *ReportApps) Reset() {
 	*x = ReportApps{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6794,7 +6860,7 @@ func (x *ReportApps) String() string {
 func (*ReportApps) ProtoMessage() {}
 
 func (x *ReportApps) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6836,7 +6902,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6848,7 +6914,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6875,7 +6941,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6887,7 +6953,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6913,7 +6979,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6925,7 +6991,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6955,7 +7021,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6967,7 +7033,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7025,7 +7091,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7037,7 +7103,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7082,7 +7148,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7094,7 +7160,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7149,7 +7215,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7161,7 +7227,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7270,7 +7336,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7282,7 +7348,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7344,7 +7410,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7356,7 +7422,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7424,7 +7490,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7436,7 +7502,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7499,7 +7565,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7511,7 +7577,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7579,7 +7645,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7591,7 +7657,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7641,7 +7707,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7653,7 +7719,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7692,7 +7758,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7704,7 +7770,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7787,7 +7853,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7799,7 +7865,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7891,7 +7957,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7903,7 +7969,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7959,7 +8025,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7971,7 +8037,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8017,7 +8083,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8029,7 +8095,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8129,7 +8195,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8141,7 +8207,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8183,7 +8249,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8195,7 +8261,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8234,7 +8300,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8246,7 +8312,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8302,7 +8368,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8314,7 +8380,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8356,7 +8422,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8368,7 +8434,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8440,7 +8506,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8452,7 +8518,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8498,7 +8564,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8510,7 +8576,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8556,7 +8622,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8568,7 +8634,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8625,7 +8691,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8637,7 +8703,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8709,7 +8775,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8721,7 +8787,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8814,7 +8880,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8826,7 +8892,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8861,7 +8927,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8873,7 +8939,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8905,7 +8971,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8917,7 +8983,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8964,7 +9030,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8976,7 +9042,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9030,7 +9096,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9042,7 +9108,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9098,7 +9164,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9110,7 +9176,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9139,7 +9205,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9151,7 +9217,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9193,7 +9259,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9205,7 +9271,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9336,7 +9402,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9348,7 +9414,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9414,7 +9480,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9426,7 +9492,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9475,7 +9541,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9487,7 +9553,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9565,7 +9631,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9577,7 +9643,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9662,7 +9728,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9674,7 +9740,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9717,7 +9783,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9729,7 +9795,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9825,7 +9891,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9837,7 +9903,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9991,7 +10057,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10003,7 +10069,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10038,7 +10104,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10050,7 +10116,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10094,7 +10160,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10106,7 +10172,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10191,7 +10257,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10203,7 +10269,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10253,7 +10319,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10265,7 +10331,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10396,7 +10462,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10408,7 +10474,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10721,7 +10787,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10733,7 +10799,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10924,7 +10990,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10936,7 +11002,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11119,7 +11185,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11131,7 +11197,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11169,7 +11235,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11181,7 +11247,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11234,7 +11300,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11246,7 +11312,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11303,7 +11369,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11315,7 +11381,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11359,7 +11425,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11371,7 +11437,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11508,7 +11574,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11520,7 +11586,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11550,7 +11616,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11562,7 +11628,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11604,7 +11670,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11616,7 +11682,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11639,7 +11705,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11651,7 +11717,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11697,7 +11763,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11709,7 +11775,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11767,7 +11833,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11779,7 +11845,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11830,7 +11896,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11842,7 +11908,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11903,7 +11969,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11915,7 +11981,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12071,7 +12137,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12083,7 +12149,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12176,7 +12242,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12188,7 +12254,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12242,7 +12308,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12254,7 +12320,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12354,7 +12420,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12366,7 +12432,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12417,7 +12483,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12429,7 +12495,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12514,7 +12580,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12526,7 +12592,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12564,7 +12630,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12576,7 +12642,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12623,7 +12689,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12635,7 +12701,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12743,7 +12809,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12755,7 +12821,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12810,7 +12876,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12822,7 +12888,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12892,7 +12958,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12904,7 +12970,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12975,7 +13041,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12987,7 +13053,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13022,7 +13088,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13034,7 +13100,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13072,7 +13138,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13084,7 +13150,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13135,7 +13201,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13147,7 +13213,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13184,7 +13250,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13196,7 +13262,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13231,7 +13297,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13243,7 +13309,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13271,7 +13337,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13283,7 +13349,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13305,7 +13371,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13317,7 +13383,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13350,7 +13416,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13362,7 +13428,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13417,7 +13483,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13429,7 +13495,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13480,7 +13546,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13492,7 +13558,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13542,7 +13608,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13554,7 +13620,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13659,7 +13725,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13671,7 +13737,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13703,7 +13769,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13715,7 +13781,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13765,7 +13831,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13777,7 +13843,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13808,7 +13874,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13820,7 +13886,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13866,7 +13932,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13878,7 +13944,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13930,7 +13996,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13942,7 +14008,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13987,7 +14053,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13999,7 +14065,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14041,7 +14107,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14053,7 +14119,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14133,7 +14199,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14145,7 +14211,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14180,7 +14246,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14192,7 +14258,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14214,7 +14280,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14226,7 +14292,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14518,13 +14584,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04list\x18\x02 \x01(\bR\x04list\x12\x14\n" +
 	"\x05clear\x18\x03 \x01(\bR\x05clear\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\x04R\x04last\x12/\n" +
-	"\x05items\x18\x05 \x03(\v2\x19.baton.wire.v1.ItemChangeR\x05items\"\x81\x01\n" +
+	"\x05items\x18\x05 \x03(\v2\x19.baton.wire.v1.ItemChangeR\x05items\"\x95\x01\n" +
 	"\n" +
 	"ItemChange\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x16\n" +
 	"\x06delete\x18\x03 \x01(\bR\x06delete\x123\n" +
-	"\breplaced\x18\x04 \x01(\v2\x17.baton.wire.v1.ReplacedR\breplaced\"4\n" +
+	"\breplaced\x18\x04 \x01(\v2\x17.baton.wire.v1.ReplacedR\breplaced\x12\x12\n" +
+	"\x04push\x18\x05 \x01(\rR\x04push\"4\n" +
 	"\bReplaced\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\rR\x05bytes\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\x04R\x04hash\"\xf7\x01\n" +
@@ -14717,7 +14784,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06result\x18\x06 \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12\x19\n" +
 	"\bretry_us\x18\a \x01(\x04R\aretryUs\x121\n" +
 	"\x06losses\x18\b \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\x12\x1c\n" +
-	"\tpostponed\x18\t \x01(\bR\tpostponed\"\xb4\x01\n" +
+	"\tpostponed\x18\t \x01(\bR\tpostponed\"q\n" +
+	"\bTaskCall\x123\n" +
+	"\aattempt\x18\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\aattempt\x12\x16\n" +
+	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +
+	"\apayload\x18\x03 \x01(\fR\apayload\"\xb4\x01\n" +
 	"\x06Cancel\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -15630,7 +15701,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 161)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 162)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
@@ -15692,123 +15763,124 @@ var file_wire_log_proto_goTypes = []any{
 	(*KeptFailure)(nil),      // 57: baton.wire.v1.KeptFailure
 	(*ResolveFailure)(nil),   // 58: baton.wire.v1.ResolveFailure
 	(*TaskReport)(nil),       // 59: baton.wire.v1.TaskReport
-	(*Cancel)(nil),           // 60: baton.wire.v1.Cancel
-	(*Ack)(nil),              // 61: baton.wire.v1.Ack
-	(*CloseSession)(nil),     // 62: baton.wire.v1.CloseSession
-	(*CloseUnowned)(nil),     // 63: baton.wire.v1.CloseUnowned
-	(*BindClose)(nil),        // 64: baton.wire.v1.BindClose
-	(*Assign)(nil),           // 65: baton.wire.v1.Assign
-	(*Expire)(nil),           // 66: baton.wire.v1.Expire
-	(*BeginMigration)(nil),   // 67: baton.wire.v1.BeginMigration
-	(*Label)(nil),            // 68: baton.wire.v1.Label
-	(*CommitPivot)(nil),      // 69: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),   // 70: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),     // 71: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),         // 72: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),            // 73: baton.wire.v1.Sleep
-	(*ReportDisk)(nil),       // 74: baton.wire.v1.ReportDisk
-	(*ReportApps)(nil),       // 75: baton.wire.v1.ReportApps
-	(*ReadMarker)(nil),       // 76: baton.wire.v1.ReadMarker
-	(*Locate)(nil),           // 77: baton.wire.v1.Locate
-	(*Tick)(nil),             // 78: baton.wire.v1.Tick
-	(*SyncTime)(nil),         // 79: baton.wire.v1.SyncTime
-	(*Pace)(nil),             // 80: baton.wire.v1.Pace
-	(*PlannedMove)(nil),      // 81: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),         // 82: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),        // 83: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),           // 84: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),       // 85: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),    // 86: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),     // 87: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),  // 88: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),         // 89: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),            // 90: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),         // 91: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),        // 92: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),           // 93: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),       // 94: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),       // 95: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),        // 96: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),      // 97: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),        // 98: baton.wire.v1.SetLimits
-	(*Quota)(nil),            // 99: baton.wire.v1.Quota
-	(*KeyQuota)(nil),         // 100: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),          // 101: baton.wire.v1.NoteAct
-	(*Revoke)(nil),           // 102: baton.wire.v1.Revoke
-	(*APIToken)(nil),         // 103: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),   // 104: baton.wire.v1.CreateAPIToken
-	(*RevokeAPIToken)(nil),   // 105: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),   // 106: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),    // 107: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),          // 108: baton.wire.v1.NoteRun
-	(*Suspects)(nil),         // 109: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),       // 110: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),       // 111: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),        // 112: baton.wire.v1.WallClock
-	(*TimeJump)(nil),         // 113: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),      // 114: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),        // 115: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),     // 116: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),    // 117: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),        // 118: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),       // 119: baton.wire.v1.Attachment
-	(*CachedReply)(nil),      // 120: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),     // 121: baton.wire.v1.ClientWindow
-	(*Push)(nil),             // 122: baton.wire.v1.Push
-	(*OwnerChange)(nil),      // 123: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),       // 124: baton.wire.v1.SessionRow
-	(*Migration)(nil),        // 125: baton.wire.v1.Migration
-	(*Job)(nil),              // 126: baton.wire.v1.Job
-	(*PauseBucket)(nil),      // 127: baton.wire.v1.PauseBucket
-	(*Closed)(nil),           // 128: baton.wire.v1.Closed
-	(*Revocation)(nil),       // 129: baton.wire.v1.Revocation
-	(*Row)(nil),              // 130: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),   // 131: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),    // 132: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),      // 133: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),       // 134: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),        // 135: baton.wire.v1.SlotRange
-	(*Handoff)(nil),          // 136: baton.wire.v1.Handoff
-	(*CellMember)(nil),       // 137: baton.wire.v1.CellMember
-	(*CellList)(nil),         // 138: baton.wire.v1.CellList
-	(*CellRecord)(nil),       // 139: baton.wire.v1.CellRecord
-	(*Settings)(nil),         // 140: baton.wire.v1.Settings
-	(*RevocationRange)(nil),  // 141: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),          // 142: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),     // 143: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),         // 144: baton.wire.v1.CellLink
-	(*MessageRef)(nil),       // 145: baton.wire.v1.MessageRef
-	(*Receipt)(nil),          // 146: baton.wire.v1.Receipt
-	(*Parcel)(nil),           // 147: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),       // 148: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),        // 149: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),        // 150: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),    // 151: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),      // 152: baton.wire.v1.CellVersion
-	(*NewCell)(nil),          // 153: baton.wire.v1.NewCell
-	(*AddCell)(nil),          // 154: baton.wire.v1.AddCell
-	(*SetCellState)(nil),     // 155: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),    // 156: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),       // 157: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),       // 158: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),       // 159: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),      // 160: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),       // 161: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),   // 162: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),        // 163: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),         // 164: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),      // 165: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil), // 166: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),  // 167: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),   // 168: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),        // 169: baton.wire.v1.FenceCell
-	(*CellReport)(nil),       // 170: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),    // 171: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),    // 172: baton.wire.v1.PurgeSessions
-	(*Suspects_Run)(nil),     // 173: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 174: baton.wire.v1.Code
-	(*Login)(nil),            // 175: baton.wire.v1.Login
-	(Permission)(0),          // 176: baton.wire.v1.Permission
+	(*TaskCall)(nil),         // 60: baton.wire.v1.TaskCall
+	(*Cancel)(nil),           // 61: baton.wire.v1.Cancel
+	(*Ack)(nil),              // 62: baton.wire.v1.Ack
+	(*CloseSession)(nil),     // 63: baton.wire.v1.CloseSession
+	(*CloseUnowned)(nil),     // 64: baton.wire.v1.CloseUnowned
+	(*BindClose)(nil),        // 65: baton.wire.v1.BindClose
+	(*Assign)(nil),           // 66: baton.wire.v1.Assign
+	(*Expire)(nil),           // 67: baton.wire.v1.Expire
+	(*BeginMigration)(nil),   // 68: baton.wire.v1.BeginMigration
+	(*Label)(nil),            // 69: baton.wire.v1.Label
+	(*CommitPivot)(nil),      // 70: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),   // 71: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),     // 72: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),         // 73: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),            // 74: baton.wire.v1.Sleep
+	(*ReportDisk)(nil),       // 75: baton.wire.v1.ReportDisk
+	(*ReportApps)(nil),       // 76: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),       // 77: baton.wire.v1.ReadMarker
+	(*Locate)(nil),           // 78: baton.wire.v1.Locate
+	(*Tick)(nil),             // 79: baton.wire.v1.Tick
+	(*SyncTime)(nil),         // 80: baton.wire.v1.SyncTime
+	(*Pace)(nil),             // 81: baton.wire.v1.Pace
+	(*PlannedMove)(nil),      // 82: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),         // 83: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),        // 84: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),           // 85: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),       // 86: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),    // 87: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),     // 88: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),  // 89: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),         // 90: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),            // 91: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),         // 92: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),        // 93: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),           // 94: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),       // 95: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),       // 96: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),        // 97: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),      // 98: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),        // 99: baton.wire.v1.SetLimits
+	(*Quota)(nil),            // 100: baton.wire.v1.Quota
+	(*KeyQuota)(nil),         // 101: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),          // 102: baton.wire.v1.NoteAct
+	(*Revoke)(nil),           // 103: baton.wire.v1.Revoke
+	(*APIToken)(nil),         // 104: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),   // 105: baton.wire.v1.CreateAPIToken
+	(*RevokeAPIToken)(nil),   // 106: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),   // 107: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),    // 108: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),          // 109: baton.wire.v1.NoteRun
+	(*Suspects)(nil),         // 110: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),       // 111: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),       // 112: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),        // 113: baton.wire.v1.WallClock
+	(*TimeJump)(nil),         // 114: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),      // 115: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),        // 116: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),     // 117: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),    // 118: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),        // 119: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),       // 120: baton.wire.v1.Attachment
+	(*CachedReply)(nil),      // 121: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),     // 122: baton.wire.v1.ClientWindow
+	(*Push)(nil),             // 123: baton.wire.v1.Push
+	(*OwnerChange)(nil),      // 124: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),       // 125: baton.wire.v1.SessionRow
+	(*Migration)(nil),        // 126: baton.wire.v1.Migration
+	(*Job)(nil),              // 127: baton.wire.v1.Job
+	(*PauseBucket)(nil),      // 128: baton.wire.v1.PauseBucket
+	(*Closed)(nil),           // 129: baton.wire.v1.Closed
+	(*Revocation)(nil),       // 130: baton.wire.v1.Revocation
+	(*Row)(nil),              // 131: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),   // 132: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),    // 133: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),      // 134: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),       // 135: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),        // 136: baton.wire.v1.SlotRange
+	(*Handoff)(nil),          // 137: baton.wire.v1.Handoff
+	(*CellMember)(nil),       // 138: baton.wire.v1.CellMember
+	(*CellList)(nil),         // 139: baton.wire.v1.CellList
+	(*CellRecord)(nil),       // 140: baton.wire.v1.CellRecord
+	(*Settings)(nil),         // 141: baton.wire.v1.Settings
+	(*RevocationRange)(nil),  // 142: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),          // 143: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),     // 144: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),         // 145: baton.wire.v1.CellLink
+	(*MessageRef)(nil),       // 146: baton.wire.v1.MessageRef
+	(*Receipt)(nil),          // 147: baton.wire.v1.Receipt
+	(*Parcel)(nil),           // 148: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),       // 149: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),        // 150: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),        // 151: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),    // 152: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),      // 153: baton.wire.v1.CellVersion
+	(*NewCell)(nil),          // 154: baton.wire.v1.NewCell
+	(*AddCell)(nil),          // 155: baton.wire.v1.AddCell
+	(*SetCellState)(nil),     // 156: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),    // 157: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),       // 158: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),       // 159: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),       // 160: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),      // 161: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),       // 162: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),   // 163: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),        // 164: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),         // 165: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),      // 166: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil), // 167: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),  // 168: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),   // 169: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),        // 170: baton.wire.v1.FenceCell
+	(*CellReport)(nil),       // 171: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),    // 172: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),    // 173: baton.wire.v1.PurgeSessions
+	(*Suspects_Run)(nil),     // 174: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 175: baton.wire.v1.Code
+	(*Login)(nil),            // 176: baton.wire.v1.Login
+	(Permission)(0),          // 177: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -15821,84 +15893,84 @@ var file_wire_log_proto_depIdxs = []int32{
 	29,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
 	30,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
 	40,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	60,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	61,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	62,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	65,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	66,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	67,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	69,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	70,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	71,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	76,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	77,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	78,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	82,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	83,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	84,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	85,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	61,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	62,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	63,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	66,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	67,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	68,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	70,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	71,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	72,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	77,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	78,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	79,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	83,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	84,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	85,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	86,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	21,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	26,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	86,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	87,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	88,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	89,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	98,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	101, // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	110, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	108, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	102, // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	106, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	107, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	72,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	79,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	104, // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	105, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	134, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	154, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	155, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	156, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	157, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	158, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	159, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	160, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	161, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	162, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	163, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	164, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	165, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	166, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	167, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	168, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	169, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	171, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	172, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	64,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	73,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	151, // 64: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	150, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	74,  // 66: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	75,  // 67: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
-	63,  // 68: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
-	174, // 69: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	87,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	88,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	89,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	90,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	99,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	102, // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	111, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	109, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	103, // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	107, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	108, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	73,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	80,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	105, // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	106, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	135, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	155, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	156, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	157, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	158, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	159, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	160, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	161, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	162, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	163, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	164, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	165, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	166, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	167, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	168, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	169, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	170, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	172, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	173, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	65,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	74,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	152, // 64: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	151, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	75,  // 66: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	76,  // 67: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	64,  // 68: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
+	175, // 69: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	38,  // 70: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	124, // 71: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	125, // 72: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	125, // 71: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	126, // 72: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	16,  // 73: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	126, // 74: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	92,  // 75: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	146, // 76: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	127, // 74: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	93,  // 75: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	147, // 76: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	18,  // 77: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	19,  // 78: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	174, // 79: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	175, // 79: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	17,  // 80: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	153, // 81: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	154, // 81: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
 	19,  // 82: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	23,  // 83: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 84: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
 	18,  // 85: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
 	18,  // 86: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	175, // 87: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	176, // 87: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
 	18,  // 88: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	18,  // 89: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
 	34,  // 90: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
@@ -15906,7 +15978,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	54,  // 92: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
 	31,  // 93: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
 	32,  // 94: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	174, // 95: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	175, // 95: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	18,  // 96: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
 	41,  // 97: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
 	42,  // 98: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
@@ -15923,8 +15995,8 @@ var file_wire_log_proto_depIdxs = []int32{
 	39,  // 109: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
 	54,  // 110: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
 	50,  // 111: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	174, // 112: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	174, // 113: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	175, // 112: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	175, // 113: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
 	47,  // 114: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
 	48,  // 115: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
 	1,   // 116: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
@@ -15946,150 +16018,151 @@ var file_wire_log_proto_depIdxs = []int32{
 	54,  // 132: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
 	38,  // 133: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
 	56,  // 134: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	18,  // 135: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 136: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 137: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	39,  // 138: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 139: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	18,  // 140: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 141: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 142: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	68,  // 143: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	18,  // 144: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	81,  // 145: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 146: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 147: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 148: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 149: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 150: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 151: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 152: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	81,  // 153: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 154: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	80,  // 155: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 156: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 157: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	80,  // 158: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 159: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	174, // 160: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	90,  // 161: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 162: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	174, // 163: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	91,  // 164: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	91,  // 165: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	95,  // 166: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	97,  // 167: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	92,  // 168: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	99,  // 169: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	99,  // 170: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	100, // 171: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 172: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	176, // 173: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	99,  // 174: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	103, // 175: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	18,  // 176: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	173, // 177: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 178: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	117, // 179: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	114, // 180: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	99,  // 181: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	99,  // 182: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	112, // 183: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	113, // 184: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	116, // 185: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 186: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 187: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 188: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 189: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	120, // 190: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 191: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 192: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	119, // 193: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 194: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	121, // 195: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	122, // 196: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	123, // 197: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	51,  // 198: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	48,  // 199: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 200: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	32,  // 201: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 202: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 203: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 204: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 205: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	68,  // 206: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 207: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 208: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	80,  // 209: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 210: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	174, // 211: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	127, // 212: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	81,  // 213: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 214: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	174, // 215: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	132, // 216: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	130, // 217: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	100, // 218: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	96,  // 219: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	94,  // 220: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	93,  // 221: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	133, // 222: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 223: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	137, // 224: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	135, // 225: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	136, // 226: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	136, // 227: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	138, // 228: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	135, // 229: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	144, // 230: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	118, // 231: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	140, // 232: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	117, // 233: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	103, // 234: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	99,  // 235: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	99,  // 236: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	100, // 237: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	129, // 238: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	139, // 239: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	164, // 240: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	143, // 241: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	145, // 242: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	146, // 243: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	174, // 244: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	46,  // 245: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	46,  // 246: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	129, // 247: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 248: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	130, // 249: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	130, // 250: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	136, // 251: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	136, // 252: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 253: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	139, // 254: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	141, // 255: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	136, // 256: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	136, // 257: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	136, // 258: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	152, // 259: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	147, // 260: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	148, // 261: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	130, // 262: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	129, // 263: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	149, // 264: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	136, // 265: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	136, // 266: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	136, // 267: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	46,  // 268: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	146, // 269: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	139, // 270: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	144, // 271: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	170, // 272: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	139, // 273: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	274, // [274:274] is the sub-list for method output_type
-	274, // [274:274] is the sub-list for method input_type
-	274, // [274:274] is the sub-list for extension type_name
-	274, // [274:274] is the sub-list for extension extendee
-	0,   // [0:274] is the sub-list for field type_name
+	54,  // 135: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	18,  // 136: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 137: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 138: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	39,  // 139: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 140: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	18,  // 141: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 142: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 143: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	69,  // 144: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	18,  // 145: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	82,  // 146: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 147: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 148: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 149: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 150: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 151: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 152: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 153: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	82,  // 154: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 155: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	81,  // 156: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 157: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 158: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	81,  // 159: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 160: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	175, // 161: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	91,  // 162: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 163: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	175, // 164: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	92,  // 165: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	92,  // 166: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	96,  // 167: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	98,  // 168: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	93,  // 169: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	100, // 170: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	100, // 171: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	101, // 172: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 173: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	177, // 174: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	100, // 175: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	104, // 176: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	18,  // 177: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	174, // 178: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 179: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	118, // 180: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	115, // 181: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	100, // 182: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	100, // 183: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	113, // 184: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	114, // 185: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	117, // 186: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 187: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 188: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 189: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 190: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	121, // 191: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 192: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 193: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	120, // 194: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 195: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	122, // 196: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	123, // 197: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	124, // 198: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	51,  // 199: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	48,  // 200: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 201: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	32,  // 202: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 203: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 204: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 205: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 206: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	69,  // 207: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 208: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 209: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	81,  // 210: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 211: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	175, // 212: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	128, // 213: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	82,  // 214: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 215: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	175, // 216: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	133, // 217: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	131, // 218: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	101, // 219: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	97,  // 220: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	95,  // 221: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	94,  // 222: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	134, // 223: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 224: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	138, // 225: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	136, // 226: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	137, // 227: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	137, // 228: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	139, // 229: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	136, // 230: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	145, // 231: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	119, // 232: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	141, // 233: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	118, // 234: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	104, // 235: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	100, // 236: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	100, // 237: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	101, // 238: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	130, // 239: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	140, // 240: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	165, // 241: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	144, // 242: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	146, // 243: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	147, // 244: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	175, // 245: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	46,  // 246: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	46,  // 247: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	130, // 248: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 249: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	131, // 250: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	131, // 251: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	137, // 252: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	137, // 253: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 254: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	140, // 255: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	142, // 256: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	137, // 257: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	137, // 258: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	137, // 259: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	153, // 260: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	148, // 261: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	149, // 262: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	131, // 263: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	130, // 264: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	150, // 265: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	137, // 266: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	137, // 267: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	137, // 268: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	46,  // 269: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	147, // 270: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	140, // 271: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	145, // 272: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	171, // 273: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	140, // 274: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	275, // [275:275] is the sub-list for method output_type
+	275, // [275:275] is the sub-list for method input_type
+	275, // [275:275] is the sub-list for extension type_name
+	275, // [275:275] is the sub-list for extension extendee
+	0,   // [0:275] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -16176,7 +16249,7 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[118].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[119].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -16191,7 +16264,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   161,
+			NumMessages:   162,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -148,7 +148,7 @@ func (a *activation) applyWrite(w *wire.Write, res *wire.Result) {
 	} else {
 		a.recentKeys.addKeys(w.GetChanges(), res.GetPosition())
 	}
-	if changes := w.GetCollections(); len(changes) > 0 {
+	if changes := w.ResolvedCollections(); len(changes) > 0 {
 		a.collections = state.CollectionsAfter(a.collections, changes)
 		a.recentItems.add(changes, res.GetPosition())
 	}

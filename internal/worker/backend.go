@@ -100,6 +100,8 @@ func (b Backend) newRequest(session string, c *wire.NodeCall) *request {
 	r.resent, r.cause, r.old = c.GetAgain(), c.GetFirstSeq(), c.GetEarlierOwners() >= 2
 	if c.GetCaller() != nil {
 		r.setExternalCaller(session, c)
+	} else if r.method == wire.TaskCallMethod {
+		r.unwrapTaskCall()
 	}
 	if us := c.GetTimeoutUs(); us > 0 && us < timeoutUSMax {
 		r.caller.expires = b.w.cfg.Clock.Now() + time.Duration(us)*time.Microsecond

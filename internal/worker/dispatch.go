@@ -64,6 +64,9 @@ func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte,
 		if _, err := w.checkMethod(r); err != nil {
 			return nil, err
 		}
+		if err := r.checkAttempt(tx); err != nil {
+			return nil, err
+		}
 	}
 	call := handler.Call{Origin: r.origin, Method: r.method, Payload: payload}
 	if e := r.event; e != nil {

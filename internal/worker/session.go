@@ -178,6 +178,7 @@ type request struct {
 	reply       *wire.Reply      // of the last run
 	label       uint64           // of the state after the last run
 	signals     []room.Addressed // of the last run
+	attemptRef  *wire.AttemptRef // the attempt that has made the call, if any
 	report      *wire.AttemptRef // the attempt whose output the last run has applied
 	traceparent string           // of the caller's span; see trace.go
 	att         *attachment      // of a client's request, once it is in a batch

@@ -73,6 +73,7 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 	next.Attempt = &wire.Attempt{Runner: b.act.owner, Token: wire.UniquePosition(w.router.OwnCell(), run.alarm.GetSet())}
 	if state.GetAttempts() > 1 {
 		write.Pushes = [][]byte{topic.EncodeOutput(name, topic.Output{Key: key, Attempt: int(state.GetAttempts()), Index: state.GetCheckpointOutputs(), Discard: true})}
+		write.Collections = keepDiscard(b.act.collections, wire.OutputList(name, key))
 	}
 	run.committed = func(res *wire.Result) {
 		countLoss(res)
@@ -93,4 +94,33 @@ func (r *request) applyTaskReport(tx *handler.Tx, payload []byte) error {
 	}
 	r.report = report.GetAttempt()
 	return tx.ApplyTaskReport(report)
+}
+
+// keepDiscard returns the change that appends a Write's only push to a task's output, if the task has any.
+func keepDiscard(collections []*wire.Collection, list string) []*wire.CollectionChange {
+	for _, l := range collections {
+		if number := l.GetLast() + 1; l.GetName() == list {
+			return []*wire.CollectionChange{{Name: list, List: true, Last: number, Items: []*wire.ItemChange{{Key: wire.ListKey(number), Push: 1}}}}
+		}
+	}
+	return nil
+}
+
+// unwrapTaskCall turns a request with wire.TaskCallMethod into the call that it carries.
+func (r *request) unwrapTaskCall() {
+	call := &wire.TaskCall{}
+	if proto.Unmarshal(r.payload, call) != nil || call.GetAttempt() == nil || wire.IsReservedMethod(call.GetMethod()) {
+		r.outcome = r.failWith(wire.Errorf(wire.Code_BAD_REQUEST, "a task can call only the application's methods")).Reply
+		return
+	}
+	r.method, r.payload, r.attemptRef = call.GetMethod(), call.GetPayload(), call.GetAttempt()
+}
+
+// checkAttempt fails if a request is the call of an attempt that is over. The log checks that too.
+func (r *request) checkAttempt(tx *handler.Tx) error {
+	if r.attemptRef != nil && !tx.View().IsCurrentAttempt(r.attemptRef) {
+		return wire.Errorf(wire.Code_TASK_SUPERSEDED, "%s", refusalMessage(wire.Code_TASK_SUPERSEDED))
+	}
+	r.report = r.attemptRef
+	return nil
 }

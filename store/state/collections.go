@@ -60,7 +60,7 @@ func (s *Session) hasValidCollections() bool {
 			return false
 		}
 	}
-	return len(s.collections) <= wire.CollectionsMax
+	return len(s.collections) <= wire.AllCollectionsMax
 }
 
 // Collection describes the collection with a name, or returns nil.
@@ -79,8 +79,15 @@ func (s *Session) Collections() (list []*wire.Collection) {
 	return list
 }
 
-// CollectionCount returns the number of the session's collections.
-func (s *Session) CollectionCount() int { return len(s.collections) }
+// CollectionCounts returns the number of the session's collections, and of those that are not the output of a task.
+func (s *Session) CollectionCounts() (all, own int) {
+	for _, l := range s.collections {
+		if !wire.IsOutputList(l.name) {
+			own++
+		}
+	}
+	return len(s.collections), own
+}
 
 // ItemBytes returns the charge of the items of all collections: the EntryBytes of each. It is part of Bytes.
 func (s *Session) ItemBytes() (n int) {

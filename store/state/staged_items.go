@@ -61,7 +61,7 @@ func IsValidPiece(p *wire.ItemPiece) bool {
 		number, rest := key.CutUint()
 		return slices.Contains(p.GetSpaces(), number) && table.Row{Key: rest, Value: value}.Check(true) == nil && rest[0] == ItemsID
 	}
-	return p.GetCopy() != 0 && len(p.GetSpaces()) <= wire.CollectionsMax &&
+	return p.GetCopy() != 0 && len(p.GetSpaces()) <= wire.AllCollectionsMax &&
 		!slices.ContainsFunc(p.GetRows(), func(r *wire.Row) bool { return !isItem(r.GetKey(), r.GetValue()) }) &&
 		!slices.ContainsFunc(p.GetRemoved(), func(key []byte) bool { return !isItem(key, nil) })
 }

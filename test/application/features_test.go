@@ -39,6 +39,8 @@ var features = []feature{
 	{"repeat an alarm", "Tx.SetRecurringAlarm", "setAlarm.everyMs"},
 	{"run slow work as a task", "server.Task Tx.TaskKey", "tasks tx.startTask tx.cancelTask tx.task"},
 	{"emit a task's output, and save its progress", "TaskCtx.Emit TaskCtx.Checkpoint TaskCtx.Resume", "task.emit task.checkpoint task.resume"},
+	{"read what a task has emitted", "TypedTask.Output", "tx.output task.output"},
+	{"call the session from its task", "TaskCtx.Call TaskCtx.Query", "task.call"},
 	{"act when an alarm or a task's result keeps failing", "Mux.OnAlarmFailure Tx.TaskResult", "onFailure"},
 	{"act when the session expires", "Mux.OnExpiry", "onExpiry"},
 	{"relay and handle [signals](rooms.md#signals)", "Mux.RelaySignal Mux.HandleSignal", "signals onSignal"},

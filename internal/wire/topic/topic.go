@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -46,6 +47,11 @@ type Output struct {
 
 // EncodeOutput returns the payload of a task's push. The topic of an app's task, TYPE:NAME, is NAME.
 func EncodeOutput(task string, o Output) []byte {
-	value, _ := json.Marshal(o) // fails only for an invalid Value
-	return Encode(task[strings.IndexByte(task, ':')+1:], value)
+	value := o.Value
+	o.Value = nil
+	text, _ := json.Marshal(o)
+	if value != nil { // Marshal would escape some characters, which can make a value six times as long
+		text = slices.Concat(text[:len(text)-1], []byte(`,"value":`), value, []byte("}"))
+	}
+	return Encode(task[strings.IndexByte(task, ':')+1:], text)
 }

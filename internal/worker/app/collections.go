@@ -95,14 +95,23 @@ func (e *edit) apply(tx *handler.Tx) (err error) {
 // selection is what a message "read" selects.
 type selection struct {
 	target
-	State   bool   `json:"state"` // the state, instead of a collection
-	Bytes   bool   `json:"bytes"` // the values are not JSON
-	Limit   uint32 `json:"limit"`
-	Reverse bool   `json:"reverse"`
-	Prefix  string `json:"prefix"`
+	State bool `json:"state"` // the state, instead of a collection
+	Bytes bool `json:"bytes"` // the values are not JSON
+	// Output, if set, names a task. It replaces List with the list of that task's outputs.
+	Output  *struct{ Name, Key string } `json:"output"`
+	Limit   uint32                      `json:"limit"`
+	Reverse bool                        `json:"reverse"`
+	Prefix  string                      `json:"prefix"`
 	// After and Before are numbers in a list. After is a key in a map.
 	After  json.RawMessage `json:"after"`
 	Before *uint64         `json:"before"`
+}
+
+func (s *selection) id() handler.CollectionID {
+	if s.Output != nil {
+		return handler.CollectionID{Name: wire.OutputList(s.Output.Name, s.Output.Key), IsList: true}
+	}
+	return s.target.id()
 }
 
 func (s *selection) read() (r *wire.Read, err error) {
@@ -177,6 +186,9 @@ func serveRead(from handler.Reader, m *message) ([]byte, error) {
 	var s selection
 	if err := decodeBounded(m.Select, 32, &s); err != nil {
 		return nil, err
+	}
+	if s.Output != nil {
+		s.List = "output"
 	}
 	r, err := s.read()
 	if err != nil {

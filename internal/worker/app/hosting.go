@@ -253,11 +253,7 @@ func (e *roomExchange) runCalls(ctx context.Context, token uint64) {
 			payload, _ := json.Marshal(roomCall{Token: token, Kind: m.Kind, Name: m.Name, Input: m.Value})
 			reply, err := e.hosting.pool.cfg.Call(ctx, e.hosting.room.Session, wire.RoomCallMethod, payload)
 			if ctx.Err() == nil {
-				data, _ := encode(struct {
-					notice
-					Reply json.RawMessage `json:"reply"`
-				}{notice{Type: "reply", ID: e.id, Error: failureOf(err)}, orNull(reply)})
-				e.conn.send(ctx, data)
+				e.conn.send(ctx, encodeReply(e.id, reply, err))
 			}
 		case <-ctx.Done():
 			return

@@ -238,3 +238,15 @@ func encode(v any) ([]byte, error) {
 	err := e.Encode(v)
 	return b.Bytes(), err
 }
+
+// encodeReply returns the message "reply", which answers a call of a task or a room.
+func encodeReply(id uint64, reply []byte, failure error) []byte {
+	if len(reply) > 0 && !(json.Valid(reply) && utf8.Valid(reply)) { // a method of the node has run
+		reply, failure = nil, wire.Errorf(wire.Code_BAD_PAYLOAD, "the call has taken effect, but its reply is not JSON")
+	}
+	data, _ := encode(struct {
+		notice
+		Reply json.RawMessage `json:"reply"`
+	}{notice{Type: "reply", ID: id, Error: failureOf(failure)}, orNull(reply)})
+	return data
+}

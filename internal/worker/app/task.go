@@ -82,6 +82,10 @@ func (p *Pool) relayTask(a *task.Attempt, req *request, x *exchange) ([]byte, er
 			}
 			x.conn.send(a, page)
 			continue
+		case m.Type == "call":
+			reply, err := a.Call(m.Name, m.Value)
+			x.conn.send(a, encodeReply(x.id, reply, err))
+			continue
 		case m.Type == "emit":
 			err = a.Emit(orNull(m.Value))
 		case m.Type == "checkpoint":

@@ -2,6 +2,7 @@ package handler
 
 import (
 	"bytes"
+	"slices"
 	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -67,11 +68,13 @@ func (tx *Tx) checkRoomFor(l *wire.Collection, value []byte) error {
 		return errTooManyChanges
 	case tx.itemBytes+len(value) > EffectBytesMax:
 		return errEffectsTooLarge
-	case l == nil && len(tx.over.drafts.describeAll(tx.over.base)) >= wire.CollectionsMax:
+	case l == nil && len(slices.DeleteFunc(tx.over.drafts.describeAll(tx.over.base), isOutput)) >= wire.CollectionsMax:
 		return errTooManyCollections
 	}
 	return nil
 }
+
+func isOutput(l *wire.Collection) bool { return wire.IsOutputList(l.GetName()) }
 
 // changeItem records a change that has been checked. tx.mu is held.
 func (tx *Tx) changeItem(id CollectionID, c *wire.ItemChange) {

@@ -56,7 +56,8 @@ func (tx *Tx) End() {
 // EffectBytesMax, it discards them and fails with VALUE_TOO_LARGE.
 func (tx *Tx) Keep() (*wire.Write, error) {
 	o := tx.over
-	w := &wire.Write{Pushes: tx.pushes, Recipients: tx.recipients, Timers: tx.timers, Sends: tx.sends, Close: tx.closes, Expel: tx.expelled, Collections: o.drafts.ownChanges()}
+	tx.dropEndedOutputs()
+	w := &wire.Write{Pushes: tx.pushes, Recipients: tx.recipients, Timers: tx.timers, Sends: tx.sends, Close: tx.closes, Expel: tx.expelled, Collections: withoutPushedValues(o.drafts.ownChanges())}
 	for key, b := range o.own {
 		w.Changes = append(w.Changes, &wire.Change{Key: key, Value: b.value, Delete: b.delete})
 	}

@@ -24,6 +24,7 @@ type Overlay struct {
 
 	timers  []*wire.TimerChange // of the finished handlers
 	member  *wire.MemberChange
+	removed *wire.TimerID // by the Write of the running handler
 	closing bool
 	drafts  drafts
 }
@@ -60,7 +61,7 @@ func (o *Overlay) Label() uint64 { return o.label }
 func (o *Overlay) RemoveTimer(t *wire.Timer) {
 	o.ChangeTimer(&wire.TimerChange{Id: t.GetId(), Cancel: true})
 	o.releaseBytes(t)
-	o.keptBytes = o.bytes
+	o.keptBytes, o.removed = o.bytes, t.GetId()
 }
 
 // releaseBytes lets a handler use the bytes of a timer. So a result fits if it fits instead of its stored copy.

@@ -117,10 +117,8 @@ func (v *View) Tasks() (ids []TaskID) {
 // ApplyTaskReport applies an attempt's output, checkpoint and result. It does not check the attempt: the log
 // refuses the Write unless the attempt is current.
 func (tx *Tx) ApplyTaskReport(report *wire.TaskReport) error {
-	for _, p := range report.GetPushes() {
-		if err := tx.Push(p); err != nil {
-			return err
-		}
+	if err := tx.addOutputs(report.GetAttempt().GetTask(), report.GetPushes()); err != nil {
+		return err
 	}
 	a := tx.Timer(report.GetAttempt().GetTask())
 	if a == nil {

@@ -1,6 +1,7 @@
 package task
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -14,8 +15,8 @@ import (
 )
 
 const (
-	// OutputBytesMax bounds one output.
-	OutputBytesMax = 64 << 10
+	// reportEvery is the least time between two reports of outputs that nothing waits for.
+	reportEvery = 50 * time.Millisecond
 	// outputsMax and outputsBytesMax bound the outputs that wait for a report; Emit then blocks.
 	// They are a fraction of a session's outbox, so that a client can keep up.
 	outputsMax      = wire.OutboxMax / 4
@@ -34,8 +35,8 @@ type Attempt struct {
 
 // Emit queues an output, which must be valid JSON. It blocks while the queue is full.
 func (a *Attempt) Emit(value []byte) error {
-	if len(value) > OutputBytesMax {
-		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "an output of a task has at most %d bytes, not %d", OutputBytesMax, len(value))
+	if len(value) > wire.ValueBytesMax {
+		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "an output of a task has at most %d bytes, not %d", wire.ValueBytesMax, len(value))
 	}
 	for a.Err() == nil {
 		if a.reporter.queueOutput(value) {
@@ -57,6 +58,22 @@ func (a *Attempt) SaveCheckpoint(value []byte) error {
 		return context.Cause(a)
 	}
 	return a.reporter.sendAfterOutputs(&wire.TaskReport{HasCheckpoint: true, Checkpoint: value})
+}
+
+// Call runs a method of the attempt's session once, after the earlier outputs. It fails like a node's call, and with
+// TASK_SUPERSEDED once the attempt has been replaced.
+func (a *Attempt) Call(method string, payload []byte) ([]byte, error) {
+	if len(payload) > wire.ValueBytesMax {
+		return nil, wire.Errorf(wire.Code_VALUE_TOO_LARGE, "the input of a call has at most %d bytes, not %d", wire.ValueBytesMax, len(payload))
+	}
+	call, err := proto.Marshal(&wire.TaskCall{Attempt: a.Ref, Method: method, Payload: payload})
+	if err != nil {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the name of a method must be UTF-8")
+	}
+	if err := cmp.Or(context.Cause(a), a.reporter.flushOutputs()); err != nil {
+		return nil, err
+	}
+	return a.reporter.cfg.Call(a, a.Session, wire.TaskCallMethod, call)
 }
 
 // Read implements handler.Reader. Each read is a query of the session's current owner. It fails with TASK_SUPERSEDED
@@ -105,7 +122,7 @@ func newReporter(ctx context.Context, cancel context.CancelCauseFunc, cfg *Confi
 func (r *reporter) queueOutput(value []byte) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.queue) >= outputsMax || r.bytes >= outputsBytesMax {
+	if len(r.queue) >= outputsMax || len(r.queue) > 0 && r.bytes+len(value) > outputsBytesMax {
 		return false
 	}
 	push := topic.EncodeOutput(r.info.Name, topic.Output{Key: r.info.Key, Attempt: int(r.info.Number), Index: r.next, Value: value})
@@ -117,13 +134,15 @@ func (r *reporter) queueOutput(value []byte) bool {
 	return true
 }
 
-// sendOutputs sends queued outputs until the attempt ends. Outputs that are queued during one report
-// share the next.
+// sendOutputs sends queued outputs until the attempt ends. Outputs that follow a report within
+// reportEvery share the next.
 func (r *reporter) sendOutputs() {
 	for {
 		select {
 		case <-r.wake:
+			next := r.cfg.Clock.Now() + reportEvery
 			_ = r.flushOutputs() // a failure cancels the attempt
+			_ = env.Sleep(r.ctx, r.cfg.Clock, next-r.cfg.Clock.Now())
 		case <-r.ctx.Done():
 			return
 		}
@@ -180,7 +199,7 @@ func (r *reporter) send(report *wire.TaskReport) error {
 		switch wire.CodeOf(err) {
 		case wire.Code_OK, wire.Code_STATE_TOO_LARGE:
 			return err
-		case wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED, wire.Code_OVERLOADED:
+		case wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED, wire.Code_COLLECTIONS_FULL, wire.Code_OVERLOADED:
 			err = env.Sleep(r.ctx, r.cfg.Clock, roomRetry)
 		}
 	}

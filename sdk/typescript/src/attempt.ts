@@ -1,6 +1,6 @@
 import { toState } from './cache.js'
 import type { Cancellation } from './cancellation.js'
-import { addCollections, type Channel } from './collections.js'
+import { addCollections, type Channel, outputOf } from './collections.js'
 import type { TaskContext } from './context.js'
 import type { SessionType } from './define.js'
 import type { Fetch } from './edits.js'
@@ -10,14 +10,18 @@ import type { TaskMessage } from './protocol.js'
 import { unknownHandler } from './run.js'
 import { Draft } from './state.js'
 
-/** Delivers an output or a checkpoint, as JSON text, and resolves when it is acknowledged. */
-export type Reporter = (type: 'emit' | 'checkpoint', value: string) => Promise<void>
+/** An attempt's way to its node. Values are JSON texts. */
+export interface TaskLink {
+  /** Resolves when the node has acknowledged an output or a checkpoint. */
+  report(type: 'emit' | 'checkpoint', value: string): Promise<void>
+  call(name: string, input: string): Promise<unknown>
+  fetch: Fetch
+}
 
-const maxOutputBytes = 64 << 10
-const maxCheckpointBytes = 1 << 20
+const maxValueBytes = 1008 << 10
 
 /** Runs one attempt of a task, and returns its result as JSON text, after all of its reports have ended. */
-export async function runAttempt(type: SessionType | undefined, message: TaskMessage, cancellation: Cancellation, deliver: Reporter, fetch: Fetch): Promise<string | undefined> {
+export async function runAttempt(type: SessionType | undefined, message: TaskMessage, cancellation: Cancellation, link: TaskLink): Promise<string | undefined> {
   const task = type?.tasks.get(message.name)
   if (!type || !task) throw unknownHandler(message)
 
@@ -36,15 +40,26 @@ export async function runAttempt(type: SessionType | undefined, message: TaskMes
     return sent
   }
 
-  function report(kind: 'emit' | 'checkpoint', value: unknown, maxBytes: number): Promise<void> {
-    const text = encode(value, `the value of ${kind}`) ?? 'null'
-    if (Buffer.byteLength(text) > maxBytes) throw new AppError('value_too_large', `the value of ${kind} exceeds ${maxBytes} bytes`)
-    return inTurn(kind, () => deliver(kind, text))
+  function encodeValue(value: unknown, subject: string): string {
+    const text = encode(value, subject) ?? 'null'
+    if (Buffer.byteLength(text) > maxValueBytes) throw new AppError('value_too_large', `${subject} exceeds ${maxValueBytes} bytes`)
+    return text
+  }
+
+  function report(kind: 'emit' | 'checkpoint', value: unknown): Promise<void> {
+    const text = encodeValue(value, `the value of ${kind}`)
+    return inTurn(kind, () => link.report(kind, text))
+  }
+
+  function call(name: string, input: unknown): Promise<any> {
+    if (!type!.calls.has(name) && !type!.queries.has(name)) throw new TypeError(`no call "${name}": add its handler to calls`)
+    const text = encodeValue(input, 'the input')
+    return inTurn('call', () => link.call(name, text))
   }
 
   const channel: Channel = {
-    edit() { throw new TypeError('a task cannot change the session: return a result, and apply it in done') },
-    read: (selection, convert) => inTurn('a read', () => fetch(selection, []).then(convert)),
+    edit() { throw new TypeError('a task cannot change the session: use call, or return a result and apply it in done') },
+    read: (selection, convert) => inTurn('a read', () => link.fetch(selection, []).then(convert)),
   }
 
   const context: TaskContext = {
@@ -56,8 +71,10 @@ export async function runAttempt(type: SessionType | undefined, message: TaskMes
     traceparent: message.traceparent,
     signal: cancellation.signal,
     resume: message.checkpoint,
-    emit: value => report('emit', value, maxOutputBytes),
-    checkpoint: value => report('checkpoint', value, maxCheckpointBytes),
+    emit: value => report('emit', value),
+    call,
+    output: (name, options) => outputOf(channel, name, options),
+    checkpoint: value => report('checkpoint', value),
     state: () => channel.read({ state: true }, page => ({ ...type.shape.createObject(new Draft(toState(page.state ?? {}))) })),
   }
   addCollections(context, type.collections, channel)

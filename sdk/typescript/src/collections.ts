@@ -1,5 +1,5 @@
 import { encode } from './json.js'
-import type { Page, PageItem, Selection } from './protocol.js'
+import { checkName, type Page, type PageItem, type Selection } from './protocol.js'
 
 /** The declaration of a collection: the result of `list` or `map`. */
 export class Collection<Kind extends 'list' | 'map' = 'list' | 'map', T = any> {
@@ -100,11 +100,17 @@ export function addCollections(context: object, collections: ReadonlyMap<string,
   }
 }
 
+/** Returns the list in which a session keeps the pushes of a task. */
+export function outputOf(channel: Channel, name: string, options?: { key?: string }): ListReader<any> {
+  checkName('task', name)
+  return new ItemList(new Items({ output: { name, key: String(options?.key ?? '') } }, false, channel), 0)
+}
+
 const maxPageItems = 1000
 
 /** The messages that lists and maps have in common. */
 class Items {
-  constructor(private readonly target: Pick<Selection, 'list' | 'map'>, private readonly holdsBytes: boolean, private readonly channel: Channel) {}
+  constructor(private readonly target: Pick<Selection, 'list' | 'map' | 'output'>, private readonly holdsBytes: boolean, private readonly channel: Channel) {}
 
   edit(op: string, fields?: object): void { this.channel.edit(JSON.stringify({ op, ...this.target, ...fields })) }
 
@@ -125,7 +131,7 @@ class Items {
   read(fields: Selection, limit = maxPageItems): Promise<{ items: any[]; more: boolean }> {
     if (!(checkInteger('limit', limit) > 0)) throw new RangeError('limit must be positive')
     return this.#select({ ...fields, limit: Math.min(limit, maxPageItems) }, ({ items = [], more = false }) => ({
-      items: items.map(item => this.target.list ? { number: item.number, value: this.#decode(item) } : { key: item.key, value: this.#decode(item) }),
+      items: items.map(item => this.target.map ? { key: item.key, value: this.#decode(item) } : { number: item.number, value: this.#decode(item) }),
       more,
     }))
   }

@@ -1,7 +1,7 @@
 // What handlers and tasks get: `view`, `tx` and a task's context.
 
-import type { AnyType, Arguments, Calls } from './client/types.js'
-import type { Readers, Writers } from './collections.js'
+import type { AnyType, Arguments, Calls, TaskOutput } from './client/types.js'
+import type { ListReader, Readers, Writers } from './collections.js'
 
 /** Lets other systems recognize a repeated or outdated run. */
 export interface Fence {
@@ -66,6 +66,8 @@ export interface ViewMembers<S, D extends Declared = Undeclared> {
   readonly signal: AbortSignal
   /** Returns the progress of a task, or undefined if it is not running. */
   task<Checkpoint = unknown>(name: NameIn<D['tasks']>, options?: Keyed): TaskProgress<Checkpoint> | undefined
+  /** Returns the values of a task's pushes so far. They are kept until the handler that ends the task has returned. */
+  output(name: NameIn<D['tasks']>, options?: Keyed): ListReader<TaskOutput>
 }
 
 /** Tells apart the alarms or tasks of one handler. */
@@ -180,8 +182,18 @@ export interface TaskMembers<Checkpoint, S> {
   readonly signal: AbortSignal
   /** The last checkpoint of the earlier attempts, if any. */
   readonly resume: Checkpoint | undefined
-  /** Pushes a value of up to 64 KiB to the session's clients. The topic is the task's name. */
+  /**
+   * Pushes a value of up to 1008 KiB to the session's clients, with the task's name as the topic. The session keeps it until the task
+   * has ended. It resolves before the commit, so that values which follow each other within 50 ms share one.
+   */
   emit(value: unknown): Promise<void>
+  /** Returns the values of a task's pushes that are committed, also those of earlier attempts. */
+  output(name: string, options?: Keyed): ListReader<TaskOutput>
+  /**
+   * Runs a handler of the session, also an internal one, after the earlier outputs. It takes effect once. It rejects with the
+   * handler's AppError, or with `task_superseded` if the task was cancelled or a later attempt has begun.
+   */
+  call(name: string, input?: unknown): Promise<any>
   /** Saves progress for later attempts, and resolves when it is committed. */
   checkpoint(value: Checkpoint): Promise<void>
   /** Resolves to a copy of the session's present state. */

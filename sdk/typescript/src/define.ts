@@ -217,7 +217,7 @@ export class SessionType<T extends Types = Types> {
 
 // The members of Tx and TaskContext.
 const reservedNames = new Set(('state session identity member sender traceparent signal task fence push to send setAlarm cancelAlarm ' +
-  'memory peekMemory sendSignal members startTask cancelTask expel close key attempt idempotencyKey resume emit checkpoint').split(' '))
+  'memory peekMemory sendSignal members startTask cancelTask expel close key attempt idempotencyKey resume emit checkpoint output call').split(' '))
 
 function indexCollections(collections: Record<string, Collection> = {}): Map<string, Collection> {
   for (const [name, collection] of Object.entries(collections)) {

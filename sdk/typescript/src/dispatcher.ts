@@ -1,4 +1,4 @@
-import { type Reporter, runAttempt } from './attempt.js'
+import { runAttempt, type TaskLink } from './attempt.js'
 import { applyChanges, type State, type StateCache, toState } from './cache.js'
 import { Cancellation } from './cancellation.js'
 import type { SessionType } from './define.js'
@@ -32,7 +32,7 @@ const noState = toState({})
 export class Dispatcher {
   readonly rooms: Rooms
   readonly #active = new Map<number, Cancellation>()
-  // A run or a task waits for at most one ack or page.
+  // A run or a task waits for at most one ack, page or reply.
   readonly #pending = new Map<number, (error?: Error, page?: Page) => void>()
 
   /** `onIdle` is called whenever the last active run or task ends. */
@@ -75,6 +75,11 @@ export class Dispatcher {
     this.#settle(id, failure && new AppError(failure.code, failure.message))
   }
 
+  deliverReply(id: number, reply: unknown, failure: Failure | undefined): void {
+    this.rooms.reply(id, reply, failure)
+    this.#settle(id, failure && new AppError(failure.code, failure.message), reply as Page)
+  }
+
   deliverPage(id: number, page: Page): void { this.#settle(id, undefined, page) }
 
   cancel(id: number, why: string): void {
@@ -94,8 +99,12 @@ export class Dispatcher {
   async #attempt(message: TaskMessage, cancellation: Cancellation): Promise<void> {
     const { id } = message
     if (message.isolate && !await this.#announceStart(id, cancellation)) return
-    const report: Reporter = async (type, value) => void await this.#ask(id, `{"type":"${type}","id":${id},"value":${value}}`)
-    await runAttempt(this.#typeOf(message), message, cancellation, report, this.#fetchFor(id, cancellation)).then(
+    const link: TaskLink = {
+      report: async (type, value) => void await this.#ask(id, `{"type":"${type}","id":${id},"value":${value}}`),
+      call: (name, input) => this.#ask(id, `{"type":"call","id":${id},"name":"${name}","value":${input}}`),
+      fetch: this.#fetchFor(id, cancellation),
+    }
+    await runAttempt(this.#typeOf(message), message, cancellation, link).then(
       reply => this.#succeed(message, `{"type":"result","id":${id},"reply":${reply ?? null}}`),
       thrown => this.#fail(message, thrown))
   }

@@ -42,6 +42,7 @@ export interface NodesMessage { type: 'nodes'; self: string; nodes?: { name: str
 export interface Selection {
   list?: string
   map?: string
+  output?: { name: string; key: string }
   state?: true
   bytes?: true
   number?: number

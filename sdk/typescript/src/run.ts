@@ -69,7 +69,7 @@ function growthOf(base: State, { changes, effects }: Success): number {
 function runOnState(type: SessionType, run: RunMessage, base: State, cancellation: Cancellation, fetch: Fetch, finish: (outcome: Outcome) => void, loan?: Loan): void {
   const draft = new Draft(base)
   const effects: Effects = {}
-  const edits = type.collections.size > 0 ? new Edits(fetch) : undefined
+  const edits = type.collections.size + type.tasks.size > 0 ? new Edits(fetch) : undefined
   const fail = (thrown: unknown) => {
     draft.end()
     edits?.end()

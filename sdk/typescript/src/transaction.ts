@@ -1,5 +1,5 @@
 import type { Cancellation } from './cancellation.js'
-import { addCollections } from './collections.js'
+import { addCollections, type Channel, type ListReader, outputOf } from './collections.js'
 import type { AlarmOptions, Caller, Fence, Keyed, Member, Pusher, Recipient, SendOptions, Signaller, TaskProgress, TxMembers } from './context.js'
 import type { SessionType } from './define.js'
 import type { Edits } from './edits.js'
@@ -22,6 +22,7 @@ export class Transaction implements TxMembers<object> {
   readonly #draft: Draft
   readonly #effects: Effects
   readonly #cancellation: Cancellation
+  readonly #channel: Channel | undefined
   readonly #loan: Loan | undefined
   #state: object | undefined
   #members: readonly Member[] | undefined
@@ -40,7 +41,8 @@ export class Transaction implements TxMembers<object> {
       this.#checkWritable()
       edits.add(text)
     }
-    addCollections(this, type.collections, { edit, read: (selection, convert) => edits.read(selection, convert) }, run.lists)
+    this.#channel = { edit, read: (selection, convert) => edits.read(selection, convert) }
+    addCollections(this, type.collections, this.#channel, run.lists)
   }
 
   get state(): object { return this.#state ??= this.#type.shape.createObject(this.#draft) }
@@ -103,6 +105,11 @@ export class Transaction implements TxMembers<object> {
   task<Checkpoint>(name: string, options?: Keyed): TaskProgress<Checkpoint> | undefined {
     const entry = this.#findTask(name, keyOf(options))
     return entry && { attempts: entry.attempts ?? 0, outputs: Number(entry.outputs ?? 0), checkpoint: entry.checkpoint as Checkpoint }
+  }
+
+  output(name: string, options?: Keyed): ListReader<any> {
+    if (!this.#type.tasks.has(name)) throw new TypeError(`no task "${name}": add it to tasks`)
+    return outputOf(this.#channel!, name, options)
   }
 
   startTask(name: string, input?: unknown, options?: Keyed): void {

@@ -97,8 +97,8 @@ func (s *Session) Apply(w *wire.Write) {
 	for _, c := range w.GetChanges() {
 		s.keys.change(c.GetKey(), c)
 	}
-	s.collections = state.CollectionsAfter(s.collections, w.GetCollections())
-	for _, c := range w.GetCollections() {
+	s.collections = state.CollectionsAfter(s.collections, w.ResolvedCollections())
+	for _, c := range w.ResolvedCollections() {
 		if c.GetClear() || s.items[c.GetName()] == nil {
 			s.items[c.GetName()] = values{}
 		}

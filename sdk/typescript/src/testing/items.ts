@@ -5,6 +5,9 @@ import type { Page, PageItem, Selection } from '../protocol.js'
 const maxItems = 1000
 const maxPageBytes = 512 << 10
 
+/** Returns the name of the list with a task's output. */
+export const outputList = (name: string, key = ''): string => `output:${name}/${key}`
+
 interface Stored { items: Map<number | string, PageItem>; last: number }
 
 /** The collections of a session in memory. It applies edits and serves reads as a node does. */
@@ -36,7 +39,7 @@ export class TestItems {
     return items[0]?.key === undefined ? items : items.sort((a, b) => compareKeys(a.key!, b.key!))
   }
 
-  read({ list, map, number, key, prefix = '', after, before = Infinity, reverse, limit }: Selection): Page {
+  read({ output, list = output && outputList(output.name, output.key), map, number, key, prefix = '', after, before = Infinity, reverse, limit }: Selection): Page {
     const name = (list ?? map)!, stored = this.#collections.get(name)
     if (number !== undefined || key !== undefined) {
       const item = stored?.items.get((number ?? key)!)

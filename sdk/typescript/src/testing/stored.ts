@@ -11,7 +11,7 @@ import type { Failure, RunMessage } from '../protocol.js'
 import { type Outcome, runHandler, type Success } from '../run.js'
 import { Draft } from '../state.js'
 import type { Effects } from '../transaction.js'
-import { TestItems } from './items.js'
+import { outputList, TestItems } from './items.js'
 
 export interface TestAlarm { name: string; key?: string; dueMs: number; everyMs?: number; input?: unknown }
 
@@ -101,6 +101,11 @@ export class StoredSession {
       this.#setAlarm(alarm, everyMs ? { ...alarm, dueMs: dueMs + everyMs } : undefined))
   }
 
+  keepOutput(list: string, value: object): void {
+    this.items = new TestItems(this.items)
+    this.items.apply([JSON.stringify({ op: 'append', list, value })])
+  }
+
   close(): void {
     this.closed = true
     this.alarms = []
@@ -130,6 +135,9 @@ export class StoredSession {
     const { changes, effects } = outcome
     items.apply(effects.edits ?? [])
     const tasksAfter = changeTasks(this.tasks, effects.tasks ?? [])
+    const ended = (effects.tasks ?? []).map(text => JSON.parse(text)).filter(change => change.cancel)
+    if (request.kind === 'task_result' || request.task) ended.push(request)
+    items.apply(ended.map(({ name, key }) => JSON.stringify({ op: 'clear', list: outputList(name, key) })))
 
     beforeCommit?.()
     this.items = items

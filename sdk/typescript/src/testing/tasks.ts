@@ -1,8 +1,10 @@
 import { runAttempt } from '../attempt.js'
 import { Cancellation } from '../cancellation.js'
-import { toFailure } from '../errors.js'
+import { BatonError } from '../client.js'
+import { AppError, toFailure } from '../errors.js'
 import { decode } from '../json.js'
 import type { Failure, RunMessage } from '../protocol.js'
+import { outputList } from './items.js'
 import type { StoredSession, TaskRecord } from './stored.js'
 
 type Push = (topic: string, value: object) => void
@@ -39,18 +41,30 @@ export function loseAttempts(session: StoredSession): void {
 
 async function attemptTask(session: StoredSession, task: TaskRecord, cancellation: Cancellation, push: Push): Promise<unknown> {
   const { name, key } = task, attempt = ++task.attempts
-  const output = (fields: object) => push(name, { ...key && { key }, attempt, index: task.emitted, ...fields })
+  const output = (fields: object) => {
+    const value = { ...key && { key }, attempt, index: task.emitted, ...fields }
+    if ('value' in value || session.items.all(outputList(name, key)).length > 0) session.keepOutput(outputList(name, key), value)
+    push(name, value)
+  }
   if (attempt > 1) {
     task.emitted = task.outputs
     output({ discard: true })
   }
   const { input, checkpoint } = structuredClone({ input: task.input, checkpoint: task.checkpoint })
   const message = { type: 'task', id: 0, session: session.id, name, key, input, checkpoint, attempt, request: task.request, identity: session.opener } as const
-  return decode(await runAttempt(session.type, message, cancellation, async (kind, text) => {
-    if (kind === 'checkpoint') return void Object.assign(task, { checkpoint: decode(text), outputs: task.emitted })
-    output({ value: decode(text) })
-    task.emitted++
-  }, async selection => selection.state ? { state: session.state } : session.items.read(selection)))
+  return decode(await runAttempt(session.type, message, cancellation, {
+    async report(kind, text) {
+      await session.idle
+      cancellation.signal.throwIfAborted()
+      if (kind === 'checkpoint') return void Object.assign(task, { checkpoint: decode(text), outputs: task.emitted })
+      output({ value: decode(text) })
+      task.emitted++
+    },
+    call: (name, input) => session.run({ kind: session.type.calls.has(name) ? 'call' : 'query', name, input: decode(input) }, () => {
+      if (cancellation.cancelled) throw new BatonError('task_superseded', 'the task was cancelled, or a later attempt has begun')
+    }).catch(thrown => { throw new AppError(thrown.appCode ?? thrown.code, thrown.message) }),
+    fetch: async selection => selection.state ? { state: session.state } : session.items.read(selection),
+  }))
 }
 
 async function applyResult(session: StoredSession, task: TaskRecord, ended: NonNullable<RunMessage['task']>): Promise<void> {
