@@ -62,10 +62,10 @@ func goAPI() map[string]bool {
 	} {
 		api["server."+name] = true
 	}
-	for receiver, required := range map[any]bool{new(server.Mux): true, new(server.Tx): true, new(server.TaskCtx): false, new(server.Room): false} {
+	for receiver, required := range map[any]bool{new(server.Mux): true, new(server.Tx): true, new(server.TaskCtx): false, new(server.Room): false, new(server.TypedTask[int]): false} {
 		typ := reflect.TypeOf(receiver)
 		for i := range typ.NumMethod() {
-			api[typ.Elem().Name()+"."+typ.Method(i).Name] = required
+			api[strings.TrimSuffix(typ.Elem().Name(), "[int]")+"."+typ.Method(i).Name] = required
 		}
 	}
 	return api

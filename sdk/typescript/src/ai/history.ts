@@ -73,19 +73,21 @@ export async function readAllContent(history: History, number: number): Promise<
 
 /** Returns the chunks from the index `from` on that the task has emitted. It reads only the end of the output. */
 export async function readTail(output: ListReader<TaskOutput>, from: number): Promise<UIMessageChunk[]> {
-  let tail: UIMessageChunk[] = []
+  let tail: UIMessageChunk[] = [], tailAt: number | undefined
   for (let before: number | undefined, more = true; more;) {
     const page = await output.read({ before, reverse: true, limit: before === undefined ? 8 : 256 })
     for (const { number, value: { value } } of page.items) {
       const progress: Progress | undefined = value
       before = number
       if (!progress) continue // a later attempt has begun, and has saved the chunks before it
+      if (progress.at + progress.chunks.length !== tailAt) tail = [] // the chunks in between were not saved
+      tailAt = progress.at
       tail = [...progress.chunks.slice(Math.max(0, from - progress.at)), ...tail]
       if (progress.at <= from) return tail
     }
     more = page.more
   }
-  return tail
+  return []
 }
 
 /** Returns the latest messages of a chat, oldest first, with as much of the last answer as is saved. `from` is a `view` or a `tx`. */
