@@ -56,6 +56,8 @@ var (
 	stop  = baton.Method[struct{}, struct{}]("bank.stop")
 	audit = baton.Method[struct{}, account]("bank.audit")
 	give  = baton.Method[coin, struct{}]("bank.give")
+	// progress is called by a task.
+	progress = baton.Method[step, struct{}]("bank.progress")
 
 	// jobs announces each new task, in order with the tasks' output.
 	jobs   = baton.Topic[int]("bank.jobs")
@@ -70,16 +72,7 @@ const (
 
 // Register adds the application to mux. Alarms of other names go to others.
 func Register(mux *server.Mux, others func(tx *server.Tx, name string, payload []byte) error) {
-	work := server.Task(mux, workTask, runJob, func(tx *server.Tx, job int, err error) error {
-		return update(tx, func(a *account) error {
-			if err == nil && job != a.Job {
-				a.fault("the result of task %d was applied to task %d", job, a.Job)
-			}
-			a.Coins, a.Held = a.Coins+1, a.Held-1
-			a.Counts.Results++
-			return nil
-		})
-	}, server.TaskBackoff(100*time.Millisecond), server.TaskTimeout(time.Hour)) // no test waits for the timeout
+	work := registerWork(mux)
 	server.Handle(mux, start, func(tx *server.Tx, p Plan) (struct{}, error) {
 		if _, started, _ := state.Lookup(tx); started {
 			return struct{}{}, nil
@@ -124,6 +117,39 @@ func Register(mux *server.Mux, others func(tx *server.Tx, name string, payload [
 			return nil
 		})
 	})
+}
+
+func registerWork(mux *server.Mux) (work server.TypedTask[int]) {
+	server.HandleInternal(mux, progress, func(tx *server.Tx, reached step) (struct{}, error) {
+		return struct{}{}, update(tx, func(a *account) error { return a.checkOutput(tx, work, reached) })
+	})
+	work = server.Task(mux, workTask, runJob, func(tx *server.Tx, reached step, err error) error {
+		return update(tx, func(a *account) error {
+			a.Coins, a.Held = a.Coins+1, a.Held-1
+			if a.Counts.Results++; err != nil {
+				return nil
+			}
+			return a.checkOutput(tx, work, reached)
+		})
+	}, server.TaskBackoff(100*time.Millisecond), server.TaskTimeout(time.Hour)) // no test waits for the timeout
+	return work
+}
+
+// checkOutput notes a fault unless the running task is that of reached, and the session keeps its steps before that one.
+func (a *account) checkOutput(tx *server.Tx, work server.TypedTask[int], reached step) error {
+	outputs, _, err := work.Output(tx, 0)
+	steps := 0
+	for _, o := range outputs {
+		if steps = int(o.Index); !o.Discard {
+			if steps++; string(o.Value) != fmt.Sprintf(`{"Job":%d,"Step":%d}`, a.Job, o.Index) {
+				a.fault("output %d of task %d is %s", o.Index, a.Job, o.Value)
+			}
+		}
+	}
+	if err == nil && (reached != step{a.Job, steps}) {
+		a.fault("task %d reported %d steps, but task %d runs, and has %d outputs", reached.Job, reached.Step, a.Job, steps)
+	}
+	return err
 }
 
 // update runs change on the session's account. It fails in a session that has no account yet.
@@ -219,17 +245,17 @@ const (
 type step struct{ Job, Step int }
 
 // runJob emits its steps, with a checkpoint after every second step. The first attempt of every other
-// job fails after its third step. in is the job's number times stepsMax, plus its steps.
-func runJob(t *server.TaskCtx, in int) (job int, err error) {
+// job fails after its third step; the others then call their session. in is the job's number times stepsMax, plus its steps.
+func runJob(t *server.TaskCtx, in int) (reached step, err error) {
 	job, next := in/stepsMax, 0
 	if _, err := t.Resume(&next); err != nil {
-		return 0, err
+		return step{}, err
 	}
 	for ; next < in%stepsMax && err == nil; next++ {
 		select {
 		case <-time.After(stepTime):
 		case <-t.Done():
-			return 0, t.Err()
+			return step{}, t.Err()
 		}
 		switch err = t.Emit(step{job, next}); {
 		case err != nil:
@@ -237,7 +263,9 @@ func runJob(t *server.TaskCtx, in int) (job int, err error) {
 			err = t.Checkpoint(next + 1)
 		case next == 2 && job%2 == 0 && t.Attempt() == 1:
 			err = errors.New("failed on purpose")
+		case next%8 == 2:
+			_, err = progress.Call(t, t, step{job, next + 1})
 		}
 	}
-	return job, err
+	return step{job, next}, err
 }

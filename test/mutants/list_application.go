@@ -52,6 +52,14 @@ var application = []Mutant{
 		Edits: []Edit{{"internal/worker/task.go", "if state.GetAttempts() > 1 {", "if false {"}},
 	},
 	{
+		Name: "output-outlives-task", Fault: "a task begins with the output of the one that it replaces", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "kill",
+		Edits: []Edit{{"internal/worker/handler/output.go", "if c.GetCancel() {", "if false {"}},
+	},
+	{
+		Name: "cancelled-task-calls", Fault: "the call of a cancelled task takes effect", Package: "test/application", Tests: "TestTaskCallsItsSessionUntilItIsCancelled",
+		Edits: []Edit{{"internal/worker/task.go", "call.GetPayload(), call.GetAttempt()", "call.GetPayload(), nil"}},
+	},
+	{
 		Name: "output-overruns-client", Fault: "a task emits faster than its client acknowledges", Package: "test/application", Tests: "TestFastTaskLosesNoOutput",
 		Edits: []Edit{{"internal/worker/task_pacing.go", "behind = true", "behind = false"}},
 	},

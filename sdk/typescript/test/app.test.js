@@ -145,6 +145,19 @@ test('reports of a task wait for their acks, also if the task does not', async t
   assert.deepEqual(await peer.receive(), { type: 'result', id: 100, reply: null })
 })
 
+test('a call of a task follows its outputs, and rejects with the error of the reply', async t => {
+  const work = task(async t => { t.emit(1); return [await t.call('note', 'a'), await t.call('note', 'b').catch(e => e.code)] })
+  const { peer } = await connectApp(t, defineSession({ calls: { note: () => {} }, tasks: { work } }))
+  peer.send({ type: 'task', id: 100, session: 's:1', name: 'work', attempt: 1 })
+  assert.equal((await peer.receive()).type, 'emit')
+  peer.send({ type: 'ack', id: 100 })
+  for (const [value, answer] of [['a', { reply: 1 }], ['b', { error: { code: 'task_superseded', message: '' } }]]) {
+    assert.deepEqual(await peer.receive(), { type: 'call', id: 100, name: 'note', value })
+    peer.send({ type: 'reply', id: 100, ...answer })
+  }
+  assert.deepEqual((await peer.receive()).reply, [1, 'task_superseded'])
+})
+
 test('a leaving app finishes its tasks', async t => {
   const finish = gate()
   const { peer, app } = await connectApp(t, defineSession({ calls: { other: () => 1 }, tasks: { slow: () => finish } }), { graceMs: 60_000 })
