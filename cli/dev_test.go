@@ -7,8 +7,11 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
+	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -96,12 +99,55 @@ func TestDevWithCells(t *testing.T) {
 	if cells, err := a.Cells(t.Context()); err != nil || cells.Cell(said.Nodes[5].Cell).Slots != 2048 {
 		t.Errorf("%+v, %v", cells, err)
 	}
+	checkListAcrossCells(t, said)
 	signals <- os.Interrupt
 	if got := <-code; got != exitOK {
 		t.Errorf("exit code %d after Ctrl-C", got)
 	}
 	if _, err := newDevCluster(dir, 1, 0); err == nil {
 		t.Error("the directory of two cells was accepted for one")
+	}
+}
+
+// checkListAcrossCells opens sessions in all cells, and lists those of one user in pages, each at another node.
+func checkListAcrossCells(t *testing.T, dev devJSON) {
+	var requests int
+	send := func(method, path, header, value, body string, reply any) {
+		requests++
+		req, _ := http.NewRequestWithContext(t.Context(), method, dev.URLs[requests%len(dev.URLs)]+path, strings.NewReader(body))
+		req.Header.Set(header, value)
+		resp, err := http.DefaultClient.Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		if err := json.NewDecoder(resp.Body).Decode(reply); err != nil || resp.StatusCode >= 300 {
+			t.Fatalf("%s %s: %s, %v", method, path, resp.Status, err)
+		}
+	}
+	var got, want []string
+	for i := range 40 {
+		id, user := fmt.Sprintf("doc:%02d", i), []string{"ada", "bob"}[i%2]
+		send(http.MethodPut, "/v1/sessions/"+id, "Authorization", "Bearer "+dev.Token, `{"identity":"`+user+`"}`, new(any))
+		if user == "ada" {
+			want = append(want, id)
+		}
+	}
+	for after := ""; len(got) == 0 || after != ""; {
+		var page struct {
+			Sessions []struct{ ID string }
+			Next     string
+		}
+		if send(http.MethodGet, "/v1/sessions?limit=3&after="+after, "Baton-Credentials", "ada", "", &page); len(page.Sessions) == 0 {
+			break
+		}
+		for _, s := range page.Sessions {
+			got = append(got, s.ID)
+		}
+		after = page.Next
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("Ada's sessions are %v, want %v", got, want)
 	}
 }
 

@@ -117,6 +117,26 @@ func expulsion(p *path) {
 	p.checkCallRefused("a revoked user", p.logIn("bob", id), "revoked")
 }
 
+func loginAndCrash(p *path) {
+	c, id := p.cluster, p.prepare(p.name("ada"), baton.OpenOptions{ID: p.id("doc"), Shared: true})
+	logIn := func(user string) session {
+		return p.driver.dial(p.T, c, login{addr: p.entry().User, spare: c.peer.User, credentials: p.name(user)}).session(id, nil)
+	}
+	ada, eve := logIn("ada"), logIn("eve")
+	p.share(ada, "eve", "call")
+	f, n := p.follow(logIn("ada"), eve)
+	p.share(ada, "eve", "")
+	p.together(func() error {
+		p.atEnd(c.startNodes)
+		c.kill(c.owner)
+		return nil
+	})
+	p.add(ada, n+2, input{})
+	p.checkCallRefused("an expelled user after a crash", eve, "permission_denied")
+	p.add(ada, n+3, input{})
+	f.expectUpTo(n + 3)
+}
+
 func stranger(p *path) {
 	id := p.prepare(p.name("ada"), baton.OpenOptions{ID: p.id("doc"), Shared: true})
 	p.checkCallRefused("a client without credentials", p.dial("").session(id, nil), "not_authorised")

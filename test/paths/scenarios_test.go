@@ -42,6 +42,7 @@ var scenarios = []scenario{
 	{"many replies", "P3 P9", "An anonymous page gets 2 MB of replies and goes on calling, and so does another page.", false, manyReplies},
 	{"signals", "P7 P8", "Signals name their true sender, and reach only their receivers. A viewer's signal and an undeclared one are refused. Presence is restored after a move, and ends with its tab or a revocation.", false, signals},
 	{"crash", "P2 P3 P4 P5", "The owner is killed during calls. Each call counts once, each push arrives in order, and `baton report` has the failover.", false, crash},
+	{"login and crash", "P3 P7", "The owner is killed just after an expulsion. The expelled user stays out, and another user's calls and pushes go on.", true, loginAndCrash},
 	{"retry", "P3 P4", "The owner freezes during a call, and thaws after the client has repeated the call at the next owner. The call counts once.", true, retry},
 	{"restore", "P5 P8", "The cell is restored from a backup. A listener gets a gap or an error before any further push, and a new client finds the backup's state.", true, restore},
 }
