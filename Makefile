@@ -47,6 +47,13 @@ demo: build ## three real nodes, live sessions, kills, restarts, and a verdict
 example-game: build sdk ## a multiplayer game in TypeScript on three nodes; needs Node.js
 	cd examples/game && npm install --no-fund --no-audit --loglevel=error && ../../bin/baton dev -- node --import tsx main.ts
 
+.PHONY: example-chat chat-page
+example-chat: build chat-page ## a chat with the AI SDK's useChat on three nodes, with or without a model; needs Node.js
+	cd examples/chat && ../../bin/baton dev -- node --import tsx main.ts
+
+chat-page: sdk
+	examples/chat/install.sh
+
 # The limit is for tests that hang. Vet has a target of its own.
 GOTEST = $(GO) test -vet=off -timeout 20m
 
@@ -200,6 +207,11 @@ test-game: build sdk ## four players of examples/game in Chromium, through a dep
 	test/web/setup.sh chromium
 	cd examples/game && npm install --no-fund --no-audit --loglevel=error
 	node test/web/game.mjs
+
+.PHONY: test-chat
+test-chat: build chat-page ## 200 turns of examples/chat in two tabs of Chromium, through reloads, a deploy and kills; installs what it needs
+	test/web/setup.sh chromium
+	cd examples/chat && node --import tsx ../../test/web/chat.mjs
 
 .PHONY: test-proxies
 test-proxies: build ## pages get 10,000 pushes behind nginx, HAProxy, Caddy and Traefik, while nodes and proxies restart and die; installs what it needs

@@ -8,10 +8,9 @@ npm run --silent minify | cmp -s - ../../internal/gateway/web/jsclient/baton.mjs
   { echo 'the client that nodes serve is not the one of sdk/typescript: run make jsclient' >&2; exit 1; }
 npm test
 node --test --test-reporter=spec test/e2e.js
-cd ../../examples/agent-ts
-install
+cd ../../examples/chat
+./install.sh
 npm test
-node --import tsx --test --test-reporter=spec long.test.ts
 cd ../game
 install
 npm test

@@ -1,7 +1,6 @@
 // The messages of a chat form a chain in a list. An edit begins a new branch, and leaves the former one in place.
 import type { UIMessage, UIMessageChunk } from 'ai'
-import { list, type ListReader, map, type TaskOutput, type Tx } from '../index.js'
-import type { Readers } from '../collections.js'
+import { list, type ListReader, map, type Readers, type TaskOutput, type Tx } from '../index.js'
 import { type Entry, type Progress, toMessage } from './chunks.js'
 
 export const collections = {

@@ -1,0 +1,43 @@
+import { createOpenAICompatible } from '@ai-sdk/openai-compatible'
+import { isStepCount, streamText, tool } from 'ai'
+import { defineChat } from 'baton-sdk/ai'
+import { z } from 'zod'
+import { standIn } from './stand-in.ts'
+
+const { OPENAI_API_KEY: apiKey, OPENAI_BASE_URL: baseURL, OPENAI_MODEL: modelName = 'gpt-4o-mini' } = process.env
+const model = createOpenAICompatible({
+  name: 'model',
+  apiKey,
+  baseURL: baseURL || 'https://api.openai.com/v1',
+  fetch: apiKey || baseURL ? undefined : async (_, request) => standIn(JSON.parse(request!.body as string)),
+})(modelName)
+
+const tools = {
+  readLog: tool({
+    description: 'Returns the last lines of the log of the web server',
+    inputSchema: z.object({ lines: z.number().int().min(1).max(5000) }),
+    execute({ lines }, { toolCallId }) {
+      console.log(`readLog runs for ${toolCallId}`)
+      return Array.from({ length: lines }, () => `GET /orders/${crypto.randomUUID()}/items/${crypto.randomUUID()} 503 3ms`)
+    },
+  }),
+  restart: tool({
+    description: 'Restarts the web server',
+    inputSchema: z.object({}),
+    async execute(_, { toolCallId }) {
+      // A tool that a crash interrupts runs again with the same id. Give it to the other system as an idempotency key.
+      console.log(`restart runs for ${toolCallId}`)
+      await new Promise(resolve => setTimeout(resolve, 2000))
+      return 'restarted'
+    },
+  }),
+}
+
+export const chat = defineChat(turn => streamText({
+  ...turn,
+  model,
+  instructions: 'You help to operate a web server.',
+  tools,
+  toolApproval: { restart: 'user-approval' },
+  stopWhen: isStepCount(10),
+}), { history: 20 })

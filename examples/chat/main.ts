@@ -1,0 +1,4 @@
+import { serve } from 'baton-sdk'
+import { chat } from './chat.ts'
+
+await serve({ chat })
