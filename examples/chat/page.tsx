@@ -1,8 +1,8 @@
-import { useChat } from '@ai-sdk/react'
+import { useChat, type UseChatHelpers } from '@ai-sdk/react'
 import { getToolName, isToolUIPart, type UIMessage } from 'ai'
 import { useBatonChat } from 'baton-sdk/ai/react'
 import { connect } from 'baton-sdk/client'
-import { useEffect, useState } from 'react'
+import { memo, useEffect, useState } from 'react'
 import { createRoot } from 'react-dom/client'
 
 const params = new URLSearchParams(location.search), user = params.get('user') ?? 'ada'
@@ -10,17 +10,15 @@ const linkTo = (id: string) => `?${new URLSearchParams({ user, id })}`
 
 const client = connect({ credentials: user }) // in production, the token of your login
 
-function Chat({ id }: { id: string }) {
-  const chat = useBatonChat(client, id)
-  const { messages, status, error, sendMessage, regenerate, stop, addToolApprovalResponse } = useChat({ chat, throttle: 30 })
-  const isBusy = status === 'submitted' || status === 'streaming'
+type Actions = Pick<UseChatHelpers<UIMessage>, 'sendMessage' | 'addToolApprovalResponse'>
 
-  function edit({ id: messageId, parts }: UIMessage) {
-    const text = prompt('Change your message', parts.find(part => part.type === 'text')?.text)
-    if (text) void sendMessage({ text, messageId })
+const Message = memo(({ message: { id, role, parts }, sendMessage, addToolApprovalResponse }: { message: UIMessage } & Actions) => {
+  function edit() {
+    const text = role === 'user' && prompt('Change your message', parts.find(part => part.type === 'text')?.text)
+    if (text) void sendMessage({ text, messageId: id })
   }
 
-  function show(part: UIMessage['parts'][number], key: number) {
+  return <article className={role} onDoubleClick={edit}>{parts.map((part, key) => {
     if (part.type === 'text') return <p key={key}>{part.text}</p>
     if (!isToolUIPart(part)) return null
     const respond = (approved: boolean) => addToolApprovalResponse({ id: part.approval!.id, approved })
@@ -28,11 +26,17 @@ function Chat({ id }: { id: string }) {
       {getToolName(part)}: {part.state === 'output-available' ? `${JSON.stringify(part.output).length} characters` : part.state}
       {part.state === 'approval-requested' && <> <button name="approve" onClick={() => respond(true)}>Approve</button> <button onClick={() => respond(false)}>Deny</button></>}
     </aside>
-  }
+  })}</article>
+})
+
+function Chat({ id }: { id: string }) {
+  const chat = useBatonChat(client, id)
+  const { messages, status, error, sendMessage, regenerate, stop, addToolApprovalResponse } = useChat({ chat, throttle: 30 })
+  const isBusy = status === 'submitted' || status === 'streaming'
 
   return <main data-status={status}>
     {chat.hasOlder && <button name="older" onClick={chat.loadOlder}>Show older messages</button>}
-    {messages.map(message => <article key={message.id} className={message.role} onDoubleClick={() => message.role === 'user' && edit(message)}>{message.parts.map(show)}</article>)}
+    {messages.map(message => <Message key={message.id} {...{ message, sendMessage, addToolApprovalResponse }} />)}
     {error && <p role="alert">{error.message}</p>}
     <form action={form => void sendMessage({ text: String(form.get('text')) })}>
       <input name="text" placeholder="Read 20 lines of the log" autoComplete="off" required autoFocus />

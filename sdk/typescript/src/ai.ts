@@ -8,7 +8,6 @@ import { acceptResponses, type ToolResponse } from './ai/resume.js'
 import { AppError, call, defineSession, type LoginHooks, shape, task } from './index.js'
 
 export type { Answer, ChatRequest, Turn } from './ai/answer.js'
-export { readMessages } from './ai/history.js'
 
 export interface ChatOptions extends LoginHooks<typeof state, typeof collections> {
   /** How many of the latest messages the model gets: 1 to 1,000. The default is 50. */

@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath, pathToFileURL } from 'node:url'
+import { checkChats } from './e2e-ai.js'
 import { checkLogins } from './e2e-logins.js'
 import { checkMembers } from './e2e-members.js'
 import { checkLibrary } from './library.js'
@@ -79,6 +80,11 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
   const client = connect({ nodes, token: 'dev' })
   const baton = (...args) => run(dir, bin, ...args, '--addr', cluster.nodes[0].mgmt_addr, '--pki', cluster.pki)
   const curl = (path, ...args) => run(dir, 'curl', '-sS', '--noproxy', '*', '-H', 'Authorization: Bearer dev', ...args, nodes[0] + path)
+
+  async function logBytes() {
+    baton('limits') // returns when the node has all committed entries
+    return Number(/^baton_log_bytes_total (\S+)/m.exec(await (await fetch(`http://${metrics}/metrics`)).text())[1])
+  }
 
   const appToken = baton('token', 'create', 'e2e', '--role', 'app')
   function startApp() {
@@ -160,10 +166,6 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     assert.equal(baton('session', 'items', 'library:1', 'notes', '--limit', '1'), '1\t"again"')
     assert.deepEqual(JSON.parse(baton('session', 'items', 'library:1', 'files', '--prefix', 'a/😀', '--json')), { key: 'a/😀', value: '', value_base64: '/wA=' })
 
-    async function logBytes() {
-      baton('limits') // returns when the node has all committed entries
-      return Number(/^baton_log_bytes_total (\S+)/m.exec(await (await fetch(`http://${metrics}/metrics`)).text())[1])
-    }
     const before = await logBytes(), appends = 100
     for (let i = 0; i < appends; i++) await session.call('add', ['x'.repeat(98)])
     const each = (await logBytes() - before) / appends
@@ -254,6 +256,7 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
 
   await t.test('members, messages and hooks', t => checkMembers(t, nodes, baton))
   await t.test('logins and React', t => checkLogins(t, cluster, baton))
+  await t.test('chats', t => checkChats(t, nodes, baton, logBytes))
 
   await t.test('failed work goes to onFailure', async t => {
     const { session, pushes } = await follow(t, 'hooked:1'), error = { code: 'handler_error', message: 'a bug' }

@@ -1,7 +1,7 @@
 // The messages of a chat form a chain in a list. An edit begins a new branch, and leaves the former one in place.
-import type { UIMessage, UIMessageChunk } from 'ai'
+import type { UIMessageChunk } from 'ai'
 import { list, type ListReader, map, type Readers, type TaskOutput, type Tx } from '../index.js'
-import { type Entry, type Progress, toMessage } from './chunks.js'
+import type { Entry, Progress } from './chunks.js'
 
 export const collections = {
   messages: list<Omit<Entry, 'number'>>(),
@@ -87,10 +87,4 @@ export async function readTail(output: ListReader<TaskOutput>, from: number): Pr
     more = page.more
   }
   return []
-}
-
-/** Returns the latest messages of a chat, oldest first, with as much of the last answer as is saved. `from` is a `view` or a `tx`. */
-export async function readMessages(from: History & { readonly state: { readonly last: number } }, limit = 20): Promise<UIMessage[]> {
-  const entries = await readEntries(from, from.state.last, limit)
-  return Promise.all(entries.map(async entry => toMessage(entry, await readAllContent(from, entry.number))))
 }
