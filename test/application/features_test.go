@@ -14,43 +14,44 @@ import (
 const featuresPage = "../../docs/handlers.md"
 
 // feature is a row of featuresPage. Each language has names of its API, separated by spaces, or none.
-type feature struct{ what, golang, typescript string }
+type feature struct{ what, golang, typescript, python string }
 
 var features = []feature{
-	{"handle a call", "Mux.Handle server.Handle", "calls"},
-	{"handle a call that only back ends and sessions may make", "Mux.HandleInternal server.HandleInternal", "call.internal"},
-	{"handle a query", "Mux.HandleRead server.HandleRead", "queries"},
-	{"read and change the state", "Tx.Get Tx.Scan Tx.Put Tx.Delete Tx.Incr Tx.CompareAndSet server.Key", "state tx.state"},
-	{"keep [lists and maps](collections.md)", "server.List server.Map", "collections"},
-	{"know the session and the user", "Tx.Session Tx.Identity", "tx.session tx.identity"},
-	{"give other systems a key or a fencing token", "Tx.Fence", "tx.fence"},
-	{"notice a cancellation, and continue a [trace](tracing.md)", "Tx.Context", "tx.signal tx.traceparent"},
-	{"close the session", "Tx.Close", "tx.close"},
-	{"push to all clients", "Tx.Push", "topics tx.push"},
-	{"[push to one member or tab](members.md#private-pushes)", "Tx.To", "tx.to"},
-	{"know the [members](members.md), and who calls", "Tx.Members Tx.Member", "tx.members tx.member"},
-	{"act when a member joins or leaves", "Mux.OnJoin Mux.OnLeave", "onJoin onLeave"},
-	{"admit a [login](logins.md), and let it open a session", "Mux.HandleLogins", "authorize authorizeOpen"},
-	{"put a user out", "Tx.Expel", "tx.expel"},
-	{"send a message to another session", "Tx.Send Tx.Sender", "tx.send tx.sender"},
-	{"open the receiver of a message", "Tx.Opening", "send.open"},
-	{"take back a message that had no effect", "Mux.OnUndeliverable", "onFailure"},
-	{"set alarms with any name, also at a time of day", "Mux.OnAlarm Tx.SetAlarm Tx.CancelAlarm", "alarms inputs tx.setAlarm setAlarm.key setAlarm.at tx.cancelAlarm"},
-	{"repeat an alarm", "Tx.SetRecurringAlarm", "setAlarm.everyMs"},
-	{"run slow work as a task", "server.Task Tx.TaskKey", "tasks tx.startTask tx.cancelTask tx.task"},
-	{"emit a task's output, and save its progress", "TaskCtx.Emit TaskCtx.Checkpoint TaskCtx.Resume", "task.emit task.checkpoint task.resume"},
-	{"read what a task has emitted", "TypedTask.Output", "tx.output task.output"},
-	{"call the session from its task", "TaskCtx.Call TaskCtx.Query", "task.call"},
-	{"act when an alarm or a task's result keeps failing", "Mux.OnAlarmFailure Tx.TaskResult", "onFailure"},
-	{"act when the session expires", "Mux.OnExpiry", "onExpiry"},
-	{"relay and handle [signals](rooms.md#signals)", "Mux.RelaySignal Mux.HandleSignal", "signals onSignal"},
-	{"send signals", "Tx.SendSignal Tx.SendSignalTo Room.SendSignal Room.SendSignalTo", "tx.sendSignal live.sendSignal live.to"},
-	{"give [presence](rooms.md#presence) a type; it works without one", "", "presence"},
-	{"keep memory beside the state", "Mux.OnFreeze Mux.OnResume Mux.OnEnd", "memory saveMemory tx.memory tx.peekMemory"},
-	{"run a [tick](rooms.md#ticks) that writes no log", "", "tick live.call"},
-	{"serve byte streams", "Mux.HandleStream", ""},
-	{"wrap all handlers in middleware", "Mux.Use", ""},
-	{"upgrade the state by versions", "Mux.SetStateVersion", ""},
+	{"handle a call", "Mux.Handle server.Handle", "calls", "@call"},
+	{"handle a call that only back ends and sessions may make", "Mux.HandleInternal server.HandleInternal", "call.internal", "call.internal"},
+	{"handle a query", "Mux.HandleRead server.HandleRead", "queries", "@query"},
+	{"read and change the state", "Tx.Get Tx.Scan Tx.Put Tx.Delete Tx.Incr Tx.CompareAndSet server.Key", "state tx.state", "SessionType.state tx.state"},
+	{"keep [lists and maps](collections.md)", "server.List server.Map", "collections", "baton.List baton.Map"},
+	{"know the session and the user", "Tx.Session Tx.Identity", "tx.session tx.identity", "tx.session tx.identity"},
+	{"give other systems a key or a fencing token", "Tx.Fence", "tx.fence", "tx.fence"},
+	{"notice a cancellation, and continue a [trace](tracing.md)", "Tx.Context", "tx.signal tx.traceparent", "tx.traceparent"},
+	{"close the session", "Tx.Close", "tx.close", "tx.close"},
+	{"push to all clients", "Tx.Push", "topics tx.push", "tx.push"},
+	{"[push to one member or tab](members.md#private-pushes)", "Tx.To", "tx.to", "tx.push_to"},
+	{"know the [members](members.md), and who calls", "Tx.Members Tx.Member", "tx.members tx.member", "tx.members tx.member"},
+	{"act when a member joins or leaves", "Mux.OnJoin Mux.OnLeave", "onJoin onLeave", "@on_join @on_leave"},
+	{"admit a [login](logins.md), and let it open a session", "Mux.HandleLogins", "authorize authorizeOpen", "@authorize @authorize_open"},
+	{"put a user out", "Tx.Expel", "tx.expel", "tx.expel"},
+	{"send a message to another session", "Tx.Send Tx.Sender", "tx.send tx.sender", "tx.send tx.sender"},
+	{"open the receiver of a message", "Tx.Opening", "send.open", "send.open"},
+	{"take back a message that had no effect", "Mux.OnUndeliverable", "onFailure", "@on_failure"},
+	{"set alarms with any name, also at a time of day", "Mux.OnAlarm Tx.SetAlarm Tx.CancelAlarm", "alarms inputs tx.setAlarm setAlarm.key setAlarm.at tx.cancelAlarm", "@alarm tx.set_alarm tx.key set_alarm.at tx.cancel_alarm"},
+	{"repeat an alarm", "Tx.SetRecurringAlarm", "setAlarm.everyMs", "set_alarm.every"},
+	{"run slow work as a task", "server.Task Tx.TaskKey", "tasks tx.startTask tx.cancelTask tx.task", "@task @done tx.start_task tx.cancel_task tx.task"},
+	{"emit a task's output, and save its progress", "TaskCtx.Emit TaskCtx.Checkpoint TaskCtx.Resume", "task.emit task.checkpoint task.resume", "t.emit t.checkpoint t.resume"},
+	{"read what a task has emitted", "TypedTask.Output", "tx.output task.output", "tx.output t.output"},
+	{"call the session from its task", "TaskCtx.Call TaskCtx.Query", "task.call", "t.call"},
+	{"act when an alarm or a task's result keeps failing", "Mux.OnAlarmFailure Tx.TaskResult", "onFailure", "@on_failure"},
+	{"act when the session expires", "Mux.OnExpiry", "onExpiry", "@on_expiry"},
+	{"relay [signals](rooms.md#signals)", "Mux.RelaySignal", "signals", "SessionType.relay"},
+	{"handle signals", "Mux.HandleSignal", "onSignal", ""},
+	{"send signals", "Tx.SendSignal Tx.SendSignalTo Room.SendSignal Room.SendSignalTo", "tx.sendSignal live.sendSignal live.to", ""},
+	{"give [presence](rooms.md#presence) a type; it works without one", "", "presence", ""},
+	{"keep memory beside the state", "Mux.OnFreeze Mux.OnResume Mux.OnEnd", "memory saveMemory tx.memory tx.peekMemory", ""},
+	{"run a [tick](rooms.md#ticks) that writes no log", "", "tick live.call", ""},
+	{"serve byte streams", "Mux.HandleStream", "", ""},
+	{"wrap all handlers in middleware", "Mux.Use", "", ""},
+	{"upgrade the state by versions", "Mux.SetStateVersion", "", ""},
 }
 
 // goAPI returns the names that a cell may have. The value is true if some cell must have the name.
@@ -71,7 +72,8 @@ func goAPI() map[string]bool {
 	return api
 }
 
-// TestFeatures checks the column for Go, and the page. sdk/typescript/test/features.test.js checks the page's column for TypeScript.
+// TestFeatures checks the column for Go, and the page. sdk/typescript/test/features.test.js and
+// sdk/python/tests/test_docs.py check the page's other columns.
 func TestFeatures(t *testing.T) {
 	api := goAPI()
 	for _, f := range features {
@@ -101,15 +103,16 @@ func TestFeatures(t *testing.T) {
 func renderFeatures() []byte {
 	b := bytes.NewBufferString(`# What handlers can do
 
-You write handlers [in Go](applications.md), where they run in the nodes, or [in TypeScript](apps.md), where they run in an app. A dash means that the language lacks the feature.
+You write handlers [in Go](applications.md), where they run in the nodes, or [in TypeScript](apps.md) or [Python](python.md), where they run in an app. A dash means that the language lacks the feature.
 
-| a handler can | Go | TypeScript |
-|---|---|---|
+| a handler can | Go | TypeScript | Python |
+|---|---|---|---|
 `)
 	for _, f := range features {
-		fmt.Fprintf(b, "| %s | %s | %s |\n", f.what, renderNames(f.golang), renderNames(f.typescript))
+		fmt.Fprintf(b, "| %s | %s | %s | %s |\n", f.what, renderNames(f.golang), renderNames(f.typescript), renderNames(f.python))
 	}
-	b.WriteString("\nIn the column for TypeScript, a single word is a field of `defineSession`, and `send.open` is the option `open` of `send`.\n\n" +
+	b.WriteString("\nIn the column for TypeScript, a single word is a field of `defineSession`, and `send.open` is the option `open` of `send`. " +
+		"In the column for Python, `@call` is a decorator of a `SessionType`. A handler in Python is cancelled like any `asyncio` task.\n\n" +
 		"`TestFeatures` in `test/application` writes this page. Tests fail if a name does not exist, or if a new method or field is missing here.\n")
 	return b.Bytes()
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -24,7 +25,7 @@ const (
 var sourceExtensions = []string{".js", ".mjs", ".cjs", ".ts", ".mts", ".cts", ".json", ".py", ".env"}
 
 // WatchSources reports changes of the source files below root until ctx ends. It ignores hidden
-// directories, node_modules, and the directories in skip, which are absolute paths.
+// directories, installed packages, and the directories in skip, which are absolute paths.
 func WatchSources(ctx context.Context, root string, skip ...string) (<-chan string, error) {
 	w, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -67,10 +68,19 @@ func addTree(w *fsnotify.Watcher, root string, skip []string) {
 		}
 		abs, _ := filepath.Abs(path)
 		hidden := d.Name() != "." && strings.HasPrefix(d.Name(), ".")
-		if hidden || d.Name() == "node_modules" || slices.Contains(skip, abs) || watched == watchedDirsMax || w.Add(path) != nil {
+		if hidden || holdsPackages(path) || slices.Contains(skip, abs) || watched == watchedDirsMax || w.Add(path) != nil {
 			return fs.SkipDir
 		}
 		watched++
 		return nil
 	})
+}
+
+// holdsPackages reports whether a directory is node_modules or an environment of Python. Either could use up all watches.
+func holdsPackages(dir string) bool {
+	has := func(name string) bool {
+		_, err := os.Stat(filepath.Join(dir, name))
+		return err == nil
+	}
+	return filepath.Base(dir) == "node_modules" || has("pyvenv.cfg") || has("conda-meta")
 }

@@ -5,6 +5,7 @@ import inspect
 import json
 import os
 import subprocess
+import sys
 import threading
 import uuid
 from contextlib import ExitStack, contextmanager
@@ -17,6 +18,14 @@ import baton
 
 ROOT = Path(__file__).parents[3]
 BATON = ROOT / "bin" / "baton"
+
+
+def pytest_pyfunc_call(pyfuncitem):
+    """Runs each async test in an event loop of its own."""
+    if not inspect.iscoroutinefunction(test := pyfuncitem.obj):
+        return None
+    asyncio.run(test(**{name: pyfuncitem.funcargs[name] for name in inspect.signature(test).parameters}))
+    return True
 
 
 @contextmanager
@@ -55,16 +64,21 @@ class DevCluster:
             self.run("status", "--wait-healthy", "60s")
 
     @contextmanager
-    def running(self, command, **options):
+    def running(self, command, env=(), **options):
         """Runs a program that uses the cluster."""
         token = self.run("token", "create", uuid.uuid4().hex, "--role", "app")
-        with running(command, env={**self.env, "BATON_APP_TOKEN": token}, **options) as process:
+        with running(command, env={**self.env, "BATON_APP_TOKEN": token, **dict(env)}, **options) as process:
             yield process
+
+    def owner(self, session):
+        """Returns the URL of a session's owner."""
+        name = httpx.get(f"{self._page}/cluster").raise_for_status().json()["sessions"][session]
+        return next(url for url in self.urls if self._names[url] == name)
 
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory):
-    command = [BATON, "dev", "--json", "--", "node", Path(__file__).with_name("app.mjs")]
+    command = [BATON, "dev", "--json", "--", sys.executable, Path(__file__).with_name("app.py")]
     with running(command, cwd=tmp_path_factory.mktemp("dev"), stdout=subprocess.PIPE, text=True) as dev:
         yield DevCluster(json.loads(dev.stdout.readline()))
 
@@ -125,7 +139,7 @@ def session_id():
 
 @pytest.fixture
 def session(connect, session_id):
-    """An open session of the type in app.mjs."""
+    """An open session of the type in app.py."""
     session = connect().session(session_id)
     session.open()
     return session

@@ -1,4 +1,4 @@
-"""Runs examples/fastapi under uvicorn, with examples/agent-ts as its app."""
+"""Runs examples/fastapi under uvicorn."""
 
 import json
 import socket
@@ -6,43 +6,33 @@ import sys
 from pathlib import Path
 
 import httpx
-import pytest
 
-EXAMPLES = Path(__file__).parents[3] / "examples"
+EXAMPLE = Path(__file__).parents[3] / "examples" / "fastapi"
 
 
-@pytest.fixture
-def backend(cluster):
+def test_order_is_paid_although_the_server_stops(cluster):
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
-        cluster.running(["env", "OPENAI_API_KEY=", "OPENAI_BASE_URL=", "node", "--import", "tsx", "main.ts"], cwd=EXAMPLES / "agent-ts"),
-        cluster.running([sys.executable, "-m", "uvicorn", "main:app", "--fd", str(listener.fileno())],
-                        cwd=EXAMPLES / "fastapi", pass_fds=[listener.fileno()]),
-        httpx.Client(base_url=f"http://127.0.0.1:{listener.getsockname()[1]}", headers={"X-User": "ada"}, timeout=60) as client,
+        cluster.running([sys.executable, "-m", "uvicorn", "main:app", "--fd", str(listener.fileno())], cwd=EXAMPLE, pass_fds=[listener.fileno()]) as server,
+        httpx.Client(base_url=f"http://127.0.0.1:{listener.getsockname()[1]}", headers={"X-User": "ada"}, timeout=60) as backend,
     ):
-        yield client
+        order = "/orders/" + backend.post("/orders").raise_for_status().json()["id"]
 
+        def add(key):
+            return backend.post(f"{order}/items", json={"sku": "tea", "cents": 350}, headers={"Idempotency-Key": key})
 
-def test_chat(backend, cluster):
-    chat = "/chats/" + backend.post("/chats").raise_for_status().json()["id"]
+        assert [add("first").json(), add("first").json(), add("second").json()] == [1, 1, 2]
+        assert backend.get(order, headers={"X-User": "eve"}).status_code == 404
+        page = backend.get(order).raise_for_status().json()
+        backend.post(f"{order}/payment").raise_for_status()
+        assert (add("third").status_code, add("third").json()["code"]) == (409, "not_open")
 
-    def send(key):
-        return backend.post(f"{chat}/messages", json={"text": "Write an email"}, headers={"Idempotency-Key": key})
-
-    page = backend.get(chat).raise_for_status().json()
-    assert [send("first").status_code, send("first").status_code] == [204, 204]
-    refused = send("second")
-    assert (refused.status_code, refused.json()["code"]) == (409, "not_now")
-
-    answer = ""
-    with httpx.stream("GET", page["pushes_url"], timeout=60) as stream:  # without credentials, like an EventSource
-        for line in stream.iter_lines():
-            push = json.loads(line.removeprefix("data:")) if line.startswith("data:") else {}
-            if push.get("topic") == "answer":
-                answer += push["value"]["value"]
-            if push == {"topic": "changed", "value": "approval"}:
-                break
-    assert answer == "May I send this?"
-    assert [message["role"] for message in backend.get(chat).json()["chat"]["messages"]] == ["user", "assistant"]
-    assert backend.get(chat, headers={"X-User": "eve"}).status_code == 404
-    cluster.run("session", "close", "chat:ada:" + chat.removeprefix("/chats/"))  # it would lack its app
+        with httpx.stream("GET", page["pushes_url"], timeout=60) as stream:  # without credentials, like an EventSource
+            events = (json.loads(line.removeprefix("data:")) for line in stream.iter_lines() if line.startswith("data:"))
+            pushes = (event for event in events if "topic" in event)
+            assert next(pushes)["value"] == {"attempt": 1, "index": 0, "value": "charging 700 cents"}
+            server.terminate()
+            server.wait()
+            with cluster.running([sys.executable, "-c", "import baton, main; baton.serve(main.order).run()"], cwd=EXAMPLE):
+                assert next(pushes) == {"topic": "status", "value": "paid"}  # and no second attempt
+                cluster.run("session", "close", "order:ada:" + order.removeprefix("/orders/"))  # it would lack its app

@@ -1,6 +1,11 @@
 """Checked by mypy, not run. mypy reports an ignore comment that hides no error."""
 
+from dataclasses import dataclass
+
+from fastapi import FastAPI
+
 import baton
+from baton.testing import TestSession
 
 
 def blocking(session: baton.Session) -> int:
@@ -12,3 +17,53 @@ def blocking(session: baton.Session) -> int:
 async def awaitable(session: baton.AsyncSession) -> str:
     session.close()  # type: ignore[unused-coroutine]
     return await session.open(ttl=60)
+
+
+@dataclass
+class Cart:
+    total: int = 0
+
+
+cart, plain = baton.SessionType("cart", state=Cart), baton.SessionType("plain")
+prices = baton.Map("prices", int)
+
+
+@cart.call(internal=True)
+async def add(tx: baton.Tx[Cart], cents: int) -> int:
+    tx.state.totl = 1  # type: ignore[attr-defined]
+    tx.start_task(charge, "350")  # type: ignore[arg-type]
+    tx.start_task(charge)  # type: ignore[arg-type]
+    tx.start_task(charge, cents, key="a")
+    tx.send("cart:2", add, "350")  # type: ignore[arg-type]
+    prices.set(tx, "tea", "350")  # type: ignore[arg-type]
+    return await prices.get(tx, "tea") or 0
+
+
+@cart.query
+async def read(view: baton.View[Cart]) -> None:
+    prices.delete(view, "tea")  # type: ignore[arg-type]
+
+
+@cart.query  # type: ignore[arg-type]
+async def write(tx: baton.Tx[Cart]) -> None: ...
+
+
+@plain.call  # type: ignore[arg-type]
+async def of_another_type(tx: baton.Tx[Cart]) -> None: ...
+
+
+@cart.task(attempts=3)
+async def charge(t: baton.Task[Cart], cents: int) -> str:
+    return await t.call(add, cents)  # type: ignore[arg-type]
+
+
+@cart.done(charge)  # type: ignore[arg-type]
+async def charged(tx: baton.Tx[Cart], outcome: baton.Outcome[int]) -> None: ...
+
+
+async def in_a_test() -> int:
+    session = TestSession(cart)
+    return await session.call(add, 1) + session.state.total + session.items(prices)["tea"]
+
+
+app = FastAPI(lifespan=baton.serve(cart, plain))

@@ -1,10 +1,13 @@
-"""A client of Baton's HTTP API.
+"""Handlers for Baton's sessions (see SessionType and serve), and a client of its HTTP API.
 
     with baton.Client() as client:  # reads BATON_NODES and BATON_TOKEN
         count = client.session("cart:7").call("add", {"sku": "tea"}, open=True)
 """
 
+from ._app import App, serve
 from ._client import AsyncClient, AsyncSession, Client, Session
+from ._collections import List, Map
+from ._context import Applicant, Fence, Login, NewSession, Output, Page, Reader, Task, TaskProgress, Tx, View
 from ._errors import (
     AccessError,
     ApplicationError,
@@ -16,27 +19,55 @@ from ._errors import (
     SessionExistsError,
     UnknownSessionError,
 )
+from ._handlers import Error, Failure, Outcome
 from ._operations import MISSING, ListenToken, Revoked, Snapshot
+from ._protocol import AppError, Caller, Member, PermanentError
 from ._pushes import Gap, Push
+from ._session_type import NoState, Permission, SessionType
 
 __all__ = [
-    "MISSING",
     "AccessError",
+    "App",
+    "AppError",
+    "Applicant",
     "ApplicationError",
     "AsyncClient",
     "AsyncSession",
     "BatonError",
+    "Caller",
     "Client",
+    "Error",
+    "Failure",
+    "Fence",
     "Gap",
     "HandlerError",
     "InvalidRequestError",
     "KeyReusedError",
+    "List",
     "ListenToken",
+    "Login",
+    "MISSING",
+    "Map",
+    "Member",
+    "NewSession",
+    "NoState",
+    "Outcome",
+    "Output",
+    "Page",
+    "PermanentError",
+    "Permission",
     "Push",
+    "Reader",
     "RetryableError",
     "Revoked",
     "Session",
     "SessionExistsError",
+    "SessionType",
     "Snapshot",
+    "Task",
+    "TaskProgress",
+    "Tx",
     "UnknownSessionError",
+    "View",
+    "serve",
 ]

@@ -41,7 +41,7 @@ class Cluster:
 
     def __init__(self, nodes: str | Sequence[str] | None, token: str | None, timeout: float, attempt_timeout: float,
                  credentials: str | None = None) -> None:
-        self._nodes = _parse_nodes(os.environ.get("BATON_NODES", "") if nodes is None else nodes)
+        self._nodes = parse_nodes(os.environ.get("BATON_NODES", "") if nodes is None else nodes)
         self._access = _access_headers(token, credentials)
         self._timeout = _check_timeout("timeout", timeout)
         self.attempt_timeout = _check_timeout("attempt_timeout", attempt_timeout)
@@ -103,14 +103,14 @@ def _access_headers(token: str | None, credentials: str | None) -> dict[str, str
     return {"Authorization": f"Bearer {token}"}
 
 
-def _parse_nodes(nodes: str | Sequence[str]) -> list[str]:
+def parse_nodes(nodes: str | Sequence[str]) -> list[str]:
     urls = [url.strip().rstrip("/") for url in (nodes.split(",") if isinstance(nodes, str) else nodes) if url.strip()]
-    if not urls or not all(map(_is_node_url, urls)):
+    if not urls or not all(map(is_node_url, urls)):
         raise ValueError("set nodes or BATON_NODES to URLs such as http://127.0.0.1:7400")
     return list(dict.fromkeys(urls))
 
 
-def _is_node_url(text: str) -> bool:
+def is_node_url(text: str) -> bool:
     try:
         url = httpx.URL(text)
     except httpx.InvalidURL:

@@ -12,6 +12,7 @@ import httpx
 
 from ._cluster import Cluster, Operation
 from ._errors import BatonError, SessionExistsError, UnknownSessionError
+from ._json import to_plain
 
 #: As the old value of `cas`: the key must not exist. None is JSON's null.
 MISSING: Final = object()
@@ -102,7 +103,7 @@ class SessionOperations:
              timeout: float | None = None) -> Operation[Any]:
         """Runs a handler and returns its reply. The call takes effect once, however often it is retried.
 
-        `input` is any value that json.dumps accepts; None sends no input. A reply that is not JSON
+        `input` is JSON, and may contain models and dataclasses; None sends no input. A reply that is not JSON
         is returned as bytes. `idempotency_key` has 1 to 255 printable ASCII characters and is random
         by default; calls with the same key take effect once within ten minutes. `open` first opens
         the session if it does not exist.
@@ -206,7 +207,7 @@ def _escape(name: str) -> str:
 
 def _encode(value: Any) -> bytes:
     # Characters are not escaped, as in JavaScript, because cas compares texts.
-    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+    return json.dumps(value, ensure_ascii=False, allow_nan=False, default=to_plain, separators=(",", ":")).encode()
 
 
 def _encode_input(value: Any) -> bytes:

@@ -1,0 +1,97 @@
+"""The life of an app: alone, or in the lifespan of a web framework."""
+
+import asyncio
+import logging
+import os
+import re
+import signal
+import ssl
+import uuid
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+from ._cluster import log, parse_nodes
+from ._dispatcher import Runtime
+from ._json import encode_plain
+from ._pool import Pool
+from ._session_type import SessionType
+
+
+class App:
+    """The result of `serve`. It connects to every node, and reconnects until it stops. Failures go to the logger "baton"."""
+
+    def __init__(self, *types: SessionType[Any], nodes: str | Sequence[str] | None = None, token: str | None = None,
+                 name: str | None = None, version: str = "", grace: float = 90, cache_bytes: int = 128 << 20,
+                 verify: ssl.SSLContext | None = None) -> None:
+        """Prepares an app for some session types. Call its `run`, pass it to FastAPI as `lifespan`, or use it in `async with`.
+
+        nodes: the URLs of some nodes, as a list or separated by commas. The default is BATON_NODES. If one of them is
+            an https URL, the app connects to no http URL but those in this list.
+        token: an API token with the role `app`. The default is BATON_APP_TOKEN.
+        name, version: shown to operators. The default name is that of the working directory.
+        grace: the seconds for which a leaving app lets its runs and tasks finish.
+        cache_bytes: bounds the cache of states.
+        verify: the TLS settings, as for a private certificate authority.
+        """
+        if not types or not all(isinstance(t, SessionType) for t in types) or len({t.name for t in types}) < len(types):
+            raise TypeError("pass one or more session types with different names, as in serve(cart, chat)")
+        self._types, self._nodes, self._token, self._verify = types, nodes, token, verify
+        self._name, self._version, self._grace, self._cache_bytes = name, version, grace, cache_bytes
+        self._pool: Pool | None = None
+
+    def run(self) -> None:
+        """Serves until SIGTERM or SIGINT, and then leaves. A second SIGINT ends the process at once."""
+        logging.basicConfig(format="%(name)s: %(message)s")
+        if log.level == logging.NOTSET:
+            log.setLevel(logging.INFO)
+        asyncio.run(self._serve_until_signal())
+
+    @asynccontextmanager
+    async def __call__(self, _framework: object) -> AsyncIterator[None]:
+        """Is the lifespan of a FastAPI or Starlette application."""
+        async with self:
+            yield
+
+    async def __aenter__(self) -> "App":
+        """Begins to connect, and does not wait for the nodes. Raises ValueError if a setting is invalid."""
+        if self._pool:
+            raise RuntimeError("the app is running already")
+        if self._nodes is None and not os.environ.get("BATON_NODES"):
+            raise ValueError("no nodes: set BATON_NODES, or run the app with `baton dev -- python app.py`")
+        seeds = parse_nodes(os.environ["BATON_NODES"] if self._nodes is None else self._nodes)
+        token = (os.environ.get("BATON_APP_TOKEN", "") if self._token is None else self._token).strip()
+        if not re.fullmatch("[!-~]+", token):
+            raise ValueError("set token or BATON_APP_TOKEN to a token from `baton token create NAME --role app`")
+        hello = {
+            "type": "hello", "name": self._name or Path.cwd().name, "version": self._version,
+            "process": str(uuid.uuid4()),  # chosen here, because a server may fork its workers after the import
+            "types": {t.name: t._definition.describe() for t in self._types},
+        }
+        self._pool = Pool(Runtime(self._types, self._cache_bytes), seeds, token, encode_plain(hello), self._verify)
+        return self
+
+    async def __aexit__(self, *exc_info: object) -> None:
+        """Accepts no more runs, lets the current runs and tasks finish within the grace period, and disconnects."""
+        pool, self._pool = self._pool, None
+        if pool:
+            log.info("leaving")
+            await pool.close(self._grace)
+
+    async def connected(self) -> None:
+        """Returns when the first node has accepted the running app."""
+        if not self._pool:
+            raise RuntimeError("the app is not running")
+        await self._pool.accepted.wait()
+
+    async def _serve_until_signal(self) -> None:
+        loop, stopped = asyncio.get_running_loop(), asyncio.Event()
+        for number in signal.SIGTERM, signal.SIGINT:  # a second SIGTERM may come from a parent, so it changes nothing
+            loop.add_signal_handler(number, stopped.set)
+        async with self:
+            await stopped.wait()
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
+
+
+serve = App

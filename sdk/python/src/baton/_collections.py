@@ -1,0 +1,135 @@
+"""Lists and maps. Their items stay on the nodes; see docs/collections.md."""
+
+import base64
+import operator
+from typing import Any, Generic, TypeVar, overload
+
+from ._context import Page, Reader, Tx
+from ._json import Codec, encode_plain
+from ._protocol import Message, check_name
+
+K = TypeVar("K")
+T = TypeVar("T")
+
+_PAGE_ITEMS_MAX = 1000
+
+
+class Collection(Generic[K, T]):
+    """What lists and maps have in common. Writes take effect with their transaction, whose later reads see them."""
+
+    _kind: str
+    _place: str  # the field that names an item
+
+    def __init__(self, name: str, item: Any) -> None:
+        check_name("collection", name)
+        if len(name) > 60:
+            raise ValueError(f"the name of the collection {name!r} exceeds 60 characters")
+        self.name = name
+        self._codec: Codec[T] | None = None if item is bytes else Codec(item, name)
+
+    async def get(self, source: Reader, key: K) -> T | None:
+        """Returns the item with a number or key, or None."""
+        return next(iter((await self._select(source, {self._place: self._check(key)})).items.values()), None)
+
+    async def size(self, source: Reader) -> int:
+        """Returns the number of items."""
+        return int((await source._read({self._kind: self.name})).get("count", 0))
+
+    def set(self, tx: Tx[Any], key: K, value: T) -> None:
+        """Sets an item of up to 1008 KiB. If a list does not have the number, the request fails with `bad_key`."""
+        self._edit(tx, "set", {self._place: self._check(key)}, self._encode(value))
+
+    def clear(self, tx: Tx[Any]) -> None:
+        """Removes all items, however many there are. A list's next number is 1."""
+        self._edit(tx, "clear", {})
+        tx._last_numbers().pop(self.name, None)
+
+    def _check(self, key: K) -> K:
+        raise NotImplementedError
+
+    def _edit(self, tx: Tx[Any], op: str, fields: Message, value: bytes = b"") -> None:
+        if not isinstance(tx, Tx):
+            raise TypeError("only a transaction can change a collection: declare the handler as a call, or let the task make a call")
+        tx._edit(b"%b%b}" % (encode_plain({"op": op, self._kind: self.name, **fields})[:-1], value))
+
+    def _encode(self, value: Any) -> bytes:
+        return b',"value":' + self._codec.encode(value) if self._codec else b',"bytes":"%b"' % base64.b64encode(value)
+
+    def _decode(self, item: Message) -> Any:
+        return self._codec.decode(item.get("value")) if self._codec else base64.b64decode(item.get("bytes", ""))
+
+    async def _select(self, source: Reader, fields: Message) -> Page[K, T]:
+        page = await source._read({self._kind: self.name, **fields, **({} if self._codec else {"bytes": True})})
+        return Page({item[self._place]: self._decode(item) for item in page.get("items", ())}, page.get("more", False))
+
+    async def _read_page(self, source: Reader, limit: int, **fields: object) -> Page[K, T]:
+        if operator.index(limit) <= 0:
+            raise ValueError("limit must be positive")
+        return await self._select(source, {"limit": min(limit, _PAGE_ITEMS_MAX), **{name: v for name, v in fields.items() if v is not None}})
+
+
+class List(Collection[int, T]):
+    """A list in each session that uses it. Its items are numbered from 1; it grows at its end, and shrinks at its start.
+
+    `item` is any type that Pydantic can validate, or `bytes`.
+    """
+
+    _kind, _place = "list", "number"
+
+    @overload
+    def __init__(self, name: str, item: type[T]) -> None: ...
+    @overload
+    def __init__(self, name: str, item: Any) -> None: ...
+    def __init__(self, name: str, item: Any) -> None:
+        super().__init__(name, item)
+
+    def append(self, tx: Tx[Any], value: T) -> int:
+        """Adds an item to the end, and returns its number."""
+        self._edit(tx, "append", {}, self._encode(value))
+        numbers = tx._last_numbers()
+        numbers[self.name] = numbers.get(self.name, 0) + 1
+        return numbers[self.name]
+
+    def trim(self, tx: Tx[Any], number: int) -> None:
+        """Removes the items with numbers up to `number`: at most 1,000 of them, and it stops once they have 4 MiB."""
+        self._edit(tx, "trim", {"number": self._check(number)})
+
+    async def last(self, source: Reader) -> int:
+        """Returns the number of the last item that was appended, or 0."""
+        return int((await source._read({"list": self.name})).get("last", 0))
+
+    async def read(self, source: Reader, *, after: int | None = None, before: int | None = None, limit: int = _PAGE_ITEMS_MAX,
+                   reverse: bool = False) -> Page[int, T]:
+        """Returns up to `limit` items, and at most 1,000 or 512 KiB. With `reverse` it begins with the highest number."""
+        return await self._read_page(source, limit, after=after and self._check(after), before=before and self._check(before), reverse=reverse or None)
+
+    def _check(self, key: int) -> int:
+        return min(max(operator.index(key), 0), 1 << 53)  # a negative number lies before all items
+
+
+class Map(Collection[str, T]):
+    """A map in each session that uses it. Its items are ordered by their keys, which have 1 to 1024 bytes of UTF-8.
+
+    `item` is any type that Pydantic can validate, or `bytes`.
+    """
+
+    _kind, _place = "map", "key"
+
+    @overload
+    def __init__(self, name: str, item: type[T]) -> None: ...
+    @overload
+    def __init__(self, name: str, item: Any) -> None: ...
+    def __init__(self, name: str, item: Any) -> None:
+        super().__init__(name, item)
+
+    def delete(self, tx: Tx[Any], key: str) -> None:
+        self._edit(tx, "delete", {"key": self._check(key)})
+
+    async def read(self, source: Reader, *, prefix: str = "", after: str = "", limit: int = _PAGE_ITEMS_MAX) -> Page[str, T]:
+        """Returns up to `limit` items, and at most 1,000 or 512 KiB, whose keys begin with `prefix` and follow `after`."""
+        return await self._read_page(source, limit, prefix=self._check(prefix) if prefix else None, after=self._check(after) if after else None)
+
+    def _check(self, key: str) -> str:
+        if not isinstance(key, str) or not 1 <= len(key.encode()) <= 1024:
+            raise ValueError("a key is a string of 1 to 1024 bytes of UTF-8")
+        return key

@@ -1,0 +1,443 @@
+"""What handlers get: View, Tx, Task and Login."""
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Generic, Literal, TypeVar, overload
+
+from ._exchange import Exchange
+from ._handlers import Async, Definition, Function, handler_of
+from ._json import encode, encode_plain
+from ._protocol import AppError, Caller, Member, Message, check_name, identity_of, member_of
+from ._state import Changes, State, apply_changes, to_state
+
+S = TypeVar("S", covariant=True)
+I = TypeVar("I")
+R = TypeVar("R")
+K = TypeVar("K")
+T = TypeVar("T")
+
+# The node takes 3 MiB of values from a handler, which is 4 MiB in base64.
+_EDIT_BYTES_MAX = 6 << 20
+_VALUE_BYTES_MAX = 1008 << 10
+
+
+@dataclass(frozen=True)
+class Fence:
+    """Lets other systems recognize a repeated or outdated run."""
+
+    #: A fencing token of the session: it rises with each change of owner.
+    epoch: int
+    #: The same in all runs for one call, one occurrence of an alarm, one task's result, or one failure.
+    idempotency_key: str
+
+
+@dataclass(frozen=True)
+class TaskProgress:
+    #: The number of attempts that have begun.
+    attempts: int
+    #: The number of values that were emitted up to the checkpoint.
+    outputs: int
+    #: The last checkpoint, as dicts, lists and scalars. Only queries get it.
+    checkpoint: Any
+
+
+@dataclass(frozen=True)
+class NewSession:
+    """The session that a message opens."""
+
+    #: It expires after so many seconds without use: 90 days at most, or "never". The default is an hour.
+    ttl: int | Literal["never"] | None = None
+    #: The user to whom it belongs.
+    identity: str | None = None
+    #: Lets in other users than `identity`.
+    shared: bool | None = None
+
+
+@dataclass(frozen=True)
+class Page(Generic[K, T]):
+    """Some items of a collection."""
+
+    #: The values by number or key, in the order in which they were read.
+    items: dict[K, T]
+    #: Further items are selected. Continue from the last of `items`.
+    more: bool
+
+
+@dataclass(frozen=True)
+class Output:
+    """A value that a task has emitted. If `discard` is set, it has none, and voids the values from `index` on."""
+
+    attempt: int
+    index: int
+    value: Any
+    discard: bool
+
+
+class Reader:
+    """A context from which lists and maps can be read: a View, a Tx, a Task or a Login."""
+
+    __slots__ = ("_definition", "_message", "_exchange")
+
+    def __init__(self, definition: Definition, message: Message, exchange: Exchange) -> None:
+        self._definition, self._message, self._exchange = definition, message, exchange
+
+    @property
+    def session(self) -> str:
+        """The session's id, such as "cart:7"."""
+        return str(self._message["session"])
+
+    @property
+    def traceparent(self) -> str | None:
+        """The handler's span as a W3C traceparent, if the node traces."""
+        return self._message.get("traceparent")
+
+    async def output(self, task: Function | str, *, key: str = "", after: int = 0) -> Page[int, Output]:
+        """Returns a page of a task's committed outputs, which are numbered from 1. They are kept until its `done` handler has returned."""
+        page = await self._read({"output": {"name": _name_of(task), "key": key}, "after": max(after, 0), "limit": 1000})
+        values = {item["number"]: item["value"] for item in page.get("items", ())}
+        items = {n: Output(v["attempt"], v["index"], v.get("value"), v.get("discard", False)) for n, v in values.items()}
+        return Page(items, page.get("more", False))
+
+    async def _read(self, selection: Message) -> Message:
+        return await self._exchange.ask(b"read", b'"select":' + encode_plain(selection))
+
+
+class View(Reader, Generic[S]):
+    """The session as a query sees it."""
+
+    __slots__ = ("_base", "_state")
+
+    def __init__(self, definition: Definition, message: Message, exchange: Exchange, base: State) -> None:
+        self._definition, self._message, self._exchange, self._base = definition, message, exchange, base
+        self._state: S | None = None
+
+    @property
+    def state(self) -> S:
+        """This run's own copy of the state. A query's changes to it are dropped."""
+        if self._state is None:
+            self._state = self._definition.shape.load(self._base)
+        return self._state
+
+    @property
+    def identity(self) -> str:
+        """The caller's identity, or the empty string."""
+        return str(self._message.get("identity", ""))
+
+    @property
+    def member(self) -> Caller | None:
+        """Who has made the call or query. It is None for a back end, a message, an alarm, a task and a hook."""
+        id = self._message.get("member")
+        return Caller(id, identity_of(id), self._message.get("tab", "")) if id and self._message["kind"] in ("call", "query") else None
+
+    @property
+    def members(self) -> list[Member]:
+        """The session's members, sorted by id."""
+        return [member_of(id) for id in self._message.get("members", ())]
+
+    def task(self, task: Function | str, *, key: str = "") -> TaskProgress | None:
+        """Returns the progress of a task, or None if it is not running."""
+        name = _name_of(task)
+        for entry in self._message.get("tasks", ()):
+            if entry["name"] == name and entry.get("key", "") == key:
+                return TaskProgress(entry.get("attempts", 0), entry.get("outputs", 0), entry.get("checkpoint"))
+        return None
+
+
+class Tx(View[S]):
+    """A transaction. Its effects are committed together when the handler returns, and dropped if it raises.
+
+    Values are encoded at once, so later changes to them have no effect.
+    """
+
+    __slots__ = ("_loaded", "_effects", "_edit_bytes", "_closes")
+
+    def __init__(self, definition: Definition, message: Message, exchange: Exchange, base: State) -> None:
+        self._definition, self._message, self._exchange, self._base = definition, message, exchange, base
+        self._state = None
+        self._effects: dict[bytes, list[bytes]] = {}  # by the field of the result
+        self._edit_bytes = 0
+        self._closes = False
+
+    @property
+    def state(self) -> S:
+        """The state. Change its fields in place, or assign them. After `del`, a field has its default in later runs."""
+        if self._state is None:
+            shape = self._definition.shape
+            self._state = shape.load(self._base)
+            self._loaded = shape.dump(self._state)
+        self._exchange.check_open()
+        return self._state
+
+    @property
+    def fence(self) -> Fence:
+        return Fence(int(self._message.get("epoch", 0)), self._message.get("request", ""))
+
+    @property
+    def sender(self) -> str | None:
+        """The session that has sent the message that this handler runs."""
+        return self._message.get("sender")
+
+    @property
+    def key(self) -> str:
+        """The key of the alarm or task for which this handler runs, or the empty string."""
+        return str(self._message.get("key", ""))
+
+    def push(self, topic: str, value: object = None) -> None:
+        """Sends a value to the session's clients, durably and in order. A topic has 1 to 64 letters, digits and any of `_.-`."""
+        self._add(b"pushes", b'{"topic":%b,"value":%b}' % (check_name("topic", topic), encode(value)))
+
+    def push_to(self, recipient: Member | str, topic: str, value: object = None) -> None:
+        """Is push for one member with all its tabs, or for the id of a member or tab. Nobody else can read the push."""
+        id = recipient.id if isinstance(recipient, Member) else recipient
+        if not isinstance(id, str) or not id:  # a mistake must not reach all members
+            raise ValueError(f"invalid recipient {recipient!r}: pass a member, or the id of a member or tab")
+        self._add(b"pushes", b'{"topic":%b,"value":%b,"to":%b}' % (check_name("topic", topic), encode(value), encode(id)))
+
+    @overload
+    def send(self, to: str, call: Callable[[Any], Async[object]], *, open: bool | NewSession = False) -> None: ...
+    @overload
+    def send(self, to: str, call: Callable[[Any, I], Async[object]], input: I, *, open: bool | NewSession = False) -> None: ...
+    @overload
+    def send(self, to: str, call: str, input: object = None, *, open: bool | NewSession = False) -> None: ...
+    def send(self, to: str, call: Function | str, input: object = None, *, open: bool | NewSession = False) -> None:
+        """Sends a message, which runs a call of the session `to`. With `open` it opens that session if it does not exist.
+
+        A message takes effect once and in order, after this transaction, or else returns to `on_failure`. Its reply is dropped.
+        """
+        if not to:
+            raise ValueError("send needs the receiver's id, such as lobby:main")
+        new = NewSession() if open is True else open
+        options = _present(ttl_s=new.ttl, identity=new.identity, shared=new.shared) if new else None
+        self._add(b"messages", _with_input(_present(to=to, name=_name_of(call), open=options), _encode_input(call, input)))
+
+    @overload
+    def set_alarm(self, alarm: Callable[[Any], Async[object]], *, after: float | None = None, at: datetime | None = None,
+                  every: float | None = None, key: str = "") -> None: ...
+    @overload
+    def set_alarm(self, alarm: Callable[[Any, I], Async[object]], input: I, *, after: float | None = None, at: datetime | None = None,
+                  every: float | None = None, key: str = "") -> None: ...
+    def set_alarm(self, alarm: Function, input: object = None, *, after: float | None = None, at: datetime | None = None,
+                  every: float | None = None, key: str = "") -> None:
+        """Runs an alarm `after` some seconds or `at` a time, and then `every` so many seconds.
+
+        It replaces the alarm with the same handler and key. A key has up to 256 bytes.
+        """
+        handler = self._definition.find("alarm", alarm)
+        if (after is None) == (at is None):
+            raise ValueError("an alarm needs either after or at")
+        if every is not None and not every > 0:
+            raise ValueError(f"every must be positive, not {every}")
+        fields = _present(name=handler.name, key=key or None, after_ms=_milliseconds(after),
+                          at_ms=_milliseconds(at.timestamp() if at else None), every_ms=_milliseconds(every))
+        text = handler.encode_input(input)
+        self._add(b"alarms", _with_input(fields, None if input is None else text))
+
+    def cancel_alarm(self, alarm: Function | str, *, key: str = "") -> None:
+        self._add(b"alarms", encode_plain(_present(name=_name_of(alarm), key=key or None, cancel=True)))
+
+    @overload
+    def start_task(self, task: Callable[[Any], Async[object]], *, key: str = "") -> None: ...
+    @overload
+    def start_task(self, task: Callable[[Any, I], Async[object]], input: I, *, key: str = "") -> None: ...
+    def start_task(self, task: Function, input: object = None, *, key: str = "") -> None:
+        """Starts a task. If it is running with this key, the request fails with `task_running`."""
+        handler = self._definition.find("task", task)
+        entry, text = {"name": handler.name, "key": key}, handler.encode_input(input)
+        self._add(b"tasks", _with_input(entry, None if input is None else text))
+        self._message.setdefault("tasks", []).append(entry)
+
+    def cancel_task(self, task: Function | str, *, key: str = "") -> bool:
+        """Cancels a task, and returns whether it was running. Its `done` handler does not run."""
+        name, tasks = _name_of(task), self._message.get("tasks", ())
+        self._add(b"tasks", encode_plain({"name": name, "key": key, "cancel": True}))
+        self._message["tasks"] = others = [entry for entry in tasks if (entry["name"], entry.get("key", "")) != (name, key)]
+        return len(others) < len(tasks)
+
+    def expel(self, user: Member | str) -> None:
+        """Puts a user out who has come by a login. The user's next request asks `authorize` again. Tickets stay valid."""
+        identity = user.identity if isinstance(user, Member) else user
+        if not isinstance(identity, str) or not identity:
+            raise ValueError("only a user can be expelled: pass an identity, or a member that has one")
+        self._add(b"expel", encode(identity))
+
+    def close(self) -> None:
+        """Deletes the session."""
+        self._exchange.check_open()
+        self._closes = True
+
+    def _add(self, field: bytes, text: bytes) -> None:
+        self._exchange.check_open()
+        self._effects.setdefault(field, []).append(text)
+
+    def _edit(self, text: bytes) -> None:
+        self._edit_bytes += len(text)
+        if self._edit_bytes > _EDIT_BYTES_MAX:
+            raise ValueError("a handler writes at most 3 MiB")
+        self._add(b"edits", text)
+
+    def _last_numbers(self) -> dict[str, int]:
+        """Returns the number of the last item of each list, which this run's edits update."""
+        numbers: dict[str, int] = self._message.setdefault("lists", {})
+        return numbers
+
+    async def _read(self, selection: Message) -> Message:
+        fields = b'"select":' + encode_plain(selection)
+        self._exchange.check_open()
+        if edits := self._effects.pop(b"edits", None):
+            fields += b',"edits":[%b]' % b",".join(edits)
+        return await self._exchange.ask(b"read", fields)
+
+    def _finish(self) -> tuple[bytes, State | None]:
+        """Returns the effects as members of the message result, and the new state if it has changed."""
+        fields, state = b"", None
+        if self._state is not None and (changes := self._definition.shape.compare(self._base, self._loaded, self._state)):
+            fields, state = _encode_changes(changes), apply_changes(self._base, changes)
+            self._definition.shape.load(state)  # a state that its class rejects would fail all later runs
+        for field, texts in self._effects.items():
+            fields += b',"%b":[%b]' % (field, b",".join(texts))
+        return fields + b',"close":true' if self._closes else fields, state
+
+
+class Task(Reader, Generic[S]):
+    """One attempt of a task. It runs beside the session, which may change between any two of its reads.
+
+    The attempt gets asyncio.CancelledError when the task is cancelled or times out, or the connection to its node ends.
+    """
+
+    __slots__ = ()
+
+    @property
+    def key(self) -> str:
+        return str(self._message.get("key", ""))
+
+    @property
+    def identity(self) -> str:
+        """The identity with which the session was opened, or the empty string."""
+        return str(self._message.get("identity", ""))
+
+    @property
+    def attempt(self) -> int:
+        """Counts from 1."""
+        return int(self._message["attempt"])
+
+    @property
+    def idempotency_key(self) -> str:
+        """The same for all attempts. Pass it to services that deduplicate."""
+        return str(self._message.get("request", ""))
+
+    @property
+    def resume(self) -> Any:
+        """The last checkpoint of the earlier attempts, as dicts, lists and scalars, or None."""
+        return self._message.get("checkpoint")
+
+    async def state(self) -> S:
+        """Returns a copy of the session's present state."""
+        page = await self._read({"state": True})
+        state: S = self._definition.shape.load(to_state(page.get("state", {})))
+        return state
+
+    async def emit(self, value: object) -> None:
+        """Pushes a value of up to 1008 KiB to the session's clients. The topic is the task's name."""
+        await self._exchange.ask(b"emit", b'"value":' + _bounded(encode(value), "an output"))
+
+    async def checkpoint(self, value: object) -> None:
+        """Saves progress of up to 1008 KiB for later attempts, and returns when it is committed."""
+        await self._exchange.ask(b"checkpoint", b'"value":' + _bounded(encode(value), "a checkpoint"))
+
+    @overload
+    async def call(self, call: Callable[[Any], Async[R]]) -> R: ...
+    @overload
+    async def call(self, call: Callable[[Any, I], Async[R]], input: I) -> R: ...
+    @overload
+    async def call(self, call: str, input: object = None) -> Any: ...
+    async def call(self, call: Function | str, input: object = None) -> Any:
+        """Runs a call or a query of the task's own session, also an internal one, and returns its reply.
+
+        The input has up to 1008 KiB. A failure raises an AppError. A later attempt makes its calls again.
+        """
+        text = _bounded(_encode_input(call, input), "the input of a call")
+        response = await self._exchange.ask(b"call", b'"name":"%b","value":%b' % (_name_of(call).encode(), text))
+        return response.get("reply") if isinstance(call, str) else handler_of(call).reply.decode(response.get("reply"))
+
+
+class StateNeeded(BaseException):
+    """Ends a run of `authorize`, which then runs again with the state."""
+
+
+@dataclass(frozen=True)
+class Applicant:
+    """A logged-in user who wants to open a session."""
+
+    #: The session's id, such as "doc:7".
+    session: str
+    #: The user's identity, which the node has verified. It is never empty.
+    user: str
+
+
+class Login(Reader, Generic[S]):
+    """A logged-in user who wants to use an existing session."""
+
+    __slots__ = ("_lacks_state",)
+
+    def __init__(self, definition: Definition, message: Message, exchange: Exchange) -> None:
+        super().__init__(definition, message, exchange)
+        self._lacks_state = False
+
+    @property
+    def user(self) -> str:
+        """The user's identity, which the node has verified. It is never empty."""
+        return str(self._message["identity"])
+
+    @property
+    def opener(self) -> str:
+        """The identity with which the session was opened, or the empty string."""
+        return str(self._message.get("opener", ""))
+
+    @property
+    def state(self) -> S:
+        """A copy of the state, with all acknowledged calls."""
+        if "state" not in self._message:
+            self._lacks_state = True
+            raise StateNeeded
+        state: S = self._definition.shape.load(to_state(self._message["state"]))
+        return state
+
+
+def _name_of(handler: Function | str) -> str:
+    if not isinstance(handler, str):
+        return handler_of(handler).name
+    check_name("handler", handler)
+    return handler
+
+
+def _encode_input(call: Function | str, input: object) -> bytes:
+    return encode(input) if isinstance(call, str) else handler_of(call).encode_input(input)
+
+
+def _present(**fields: object) -> Message:
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+def _with_input(fields: Message, input: bytes | None) -> bytes:
+    text = encode_plain(fields)
+    return text if input is None else b'%b,"input":%b}' % (text[:-1], input)
+
+
+def _milliseconds(seconds: float | None) -> int | None:
+    return None if seconds is None else max(0, math.ceil(round(seconds * 1000, 3)))
+
+
+def _bounded(text: bytes, subject: str) -> bytes:
+    if len(text) > _VALUE_BYTES_MAX:
+        raise AppError("value_too_large", f"{subject} has at most {_VALUE_BYTES_MAX} bytes, not {len(text)}")
+    return text
+
+
+def _encode_changes(changes: Changes) -> bytes:
+    put = [b"%b:%b" % (encode(key), text) for key, text in changes.items() if text is not None]
+    fields = b',"put":{%b}' % b",".join(put) if put else b""
+    if len(put) < len(changes):
+        fields += b',"delete":' + encode_plain([key for key, text in changes.items() if text is None])
+    return fields

@@ -1,0 +1,64 @@
+"""The requests of one run, or of one attempt of a task, to its node."""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+
+from ._protocol import AppError, Message
+
+
+class Exchange:
+    """Sends requests one at a time and in order, also if their senders have stopped waiting."""
+
+    def __init__(self, id: int, send: Callable[[bytes], None]) -> None:
+        self.id = id
+        #: The handler has returned.
+        self.ended = False
+        #: The node no longer waits for the result.
+        self.cancelled = False
+        self._send = send
+        self._waiting: deque[tuple[bytes, asyncio.Future[Message]]] | None = None  # the first has been sent
+
+    @property
+    def busy(self) -> bool:
+        return bool(self._waiting)
+
+    def check_open(self) -> None:
+        if self.ended:
+            raise RuntimeError("the session was used after its handler had returned: await the work, or move it to a task")
+
+    async def ask(self, type: bytes, fields: bytes) -> Message:
+        """Sends a message with some further JSON members, and returns the response. Raises its error as an AppError."""
+        if self.cancelled:
+            raise asyncio.CancelledError
+        self.check_open()
+        response = await self._enqueue(b'{"type":"%b","id":%d,%b}' % (type, self.id, fields))
+        if error := response.get("error"):
+            raise AppError(error["code"], error["message"])
+        return response
+
+    async def drain(self) -> None:
+        """Returns when each request has its response."""
+        if self._waiting:
+            await self._enqueue(b"")
+
+    def deliver(self, response: Message) -> None:
+        """Takes the response to the request that was sent last."""
+        while self._waiting:
+            if not (future := self._waiting.popleft()[1]).done():
+                future.set_result(response)
+            if self._waiting and (request := self._waiting[0][0]):
+                return self._send(request)
+
+    def cancel(self) -> None:
+        self.cancelled = True
+        while self._waiting:
+            self._waiting.popleft()[1].cancel()
+
+    def _enqueue(self, request: bytes) -> asyncio.Future[Message]:
+        future: asyncio.Future[Message] = asyncio.get_running_loop().create_future()
+        self._waiting = self._waiting or deque()
+        self._waiting.append((request, future))
+        if len(self._waiting) == 1:
+            self._send(request)
+        return future

@@ -1,0 +1,143 @@
+"""The handlers of a session type, with the types of their inputs and replies."""
+
+import inspect
+import typing
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any, Generic, Literal, TypeVar
+
+from ._json import Codec
+from ._protocol import AppError, Message, check_name
+from ._state import Shape
+
+R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
+
+#: What an `async def` returns.
+Async = Coroutine[Any, Any, R]
+Function = Callable[..., Async[Any]]
+
+
+@dataclass(frozen=True)
+class Error:
+    """Why a task, a handler or a message has failed."""
+
+    code: str
+    message: str
+
+
+@dataclass(frozen=True)
+class Outcome(Generic[R_co]):
+    """The result of a task, or the error of its last attempt."""
+
+    key: str
+    #: None if the task has failed.
+    result: R_co | None
+    error: Error | None
+
+
+@dataclass(frozen=True)
+class Failure:
+    """An alarm or a task's result whose handler has failed and is not retried, or a message that has had no effect."""
+
+    kind: Literal["alarm", "task", "message"]
+    #: The name of the alarm, the task, or the receiver's call.
+    name: str
+    key: str
+    #: As dicts, lists and scalars.
+    input: Any
+    error: Error
+    #: For a task: what its `done` handler was given. The result is as dicts, lists and scalars.
+    outcome: Outcome[Any] | None = None
+    #: For a message: its receiver.
+    to: str | None = None
+
+
+def check_async(function: Function) -> None:
+    if not inspect.iscoroutinefunction(function):
+        raise TypeError(f"declare {getattr(function, '__name__', function)} with `async def`")
+
+
+class Handler:
+    """A call, a query, an alarm or a task. Its annotations are read on first use, so they may name later classes."""
+
+    def __init__(self, function: Function, name: str | None, options: Message) -> None:
+        check_async(function)
+        self.function, self.name = function, name or function.__name__
+        self.quoted_name = check_name("handler", self.name)
+        #: Its entry in the message hello.
+        self.options = options
+        #: The `done` handler of a task.
+        self.done: Function | None = None
+        parameters = list(inspect.signature(function).parameters.values())
+        if not 1 <= len(parameters) <= 2:
+            raise TypeError(f"{self.name} must take its context and at most one input: put several values into a model")
+        self._parameter = parameters[1] if len(parameters) == 2 else None
+        setattr(function, "_baton_handler", self)
+
+    @cached_property
+    def input(self) -> Codec[Any]:
+        return Codec(self._annotation(self._parameter.name) if self._parameter else Any, "input")
+
+    @cached_property
+    def reply(self) -> Codec[Any]:
+        return Codec(self._annotation("return"), "result")
+
+    def start(self, context: object, input: Any) -> Async[Any]:
+        """Validates an input, and returns the coroutine. Raises an AppError for invalid input."""
+        if self._parameter is None or (input is None and self._parameter.default is not inspect.Parameter.empty):
+            return self.function(context)
+        try:
+            value = self.input.decode(input)
+        except ValueError as error:
+            raise AppError("bad_payload", str(error), permanent=True) from None
+        return self.function(context, value)
+
+    def encode_input(self, value: object) -> bytes:
+        """Raises ValueError unless the handler accepts the value."""
+        if value is None and (self._parameter is None or self._parameter.default is not inspect.Parameter.empty):
+            return b"null"
+        return self.input.encode(value)
+
+    def _annotation(self, name: str) -> Any:
+        return typing.get_type_hints(self.function, include_extras=True).get(name, Any)
+
+
+def handler_of(function: Function) -> Handler:
+    """Returns the handler that a function was declared as."""
+    handler: Handler | None = getattr(function, "_baton_handler", None)
+    if handler is None:
+        raise TypeError(f"{getattr(function, '__name__', function)} is no handler: decorate it with a method of its SessionType")
+    return handler
+
+
+@dataclass
+class Definition:
+    """All that a session type has declared."""
+
+    shape: Shape[Any]
+    #: By the kind of run, and by name.
+    handlers: dict[str, dict[str, Handler]] = field(default_factory=lambda: {"call": {}, "query": {}, "alarm": {}, "task": {}})
+    #: By the kind of run.
+    hooks: dict[str, Function] = field(default_factory=dict)
+    #: The names of the relayed signals.
+    relayed: list[str] = field(default_factory=list)
+
+    def find(self, kind: str, handler: Function | str) -> Handler:
+        name = handler if isinstance(handler, str) else handler_of(handler).name
+        try:
+            return self.handlers[kind][name]
+        except KeyError:
+            raise LookupError(f"the session type has no {kind} {name!r}") from None
+
+    def describe(self) -> Message:
+        """Returns the type's entry in the message hello. Raises an exception for an annotation that Pydantic cannot use."""
+        if "authorize_open" in self.hooks and "authorize" not in self.hooks:
+            raise TypeError("authorize_open needs authorize, which admits the user to the new session")
+        entry: Message = {}
+        for kind, plural in [("call", "calls"), ("query", "queries"), ("alarm", "alarms"), ("task", "tasks")]:
+            entry[plural] = {name: h.options for name, h in self.handlers[kind].items() if h.input and h.reply}
+        if self.relayed:
+            entry["signals"] = {name: {"relay": True} for name in self.relayed}
+        return entry | {kind if kind.startswith("authorize") else f"on_{kind}": True for kind in self.hooks}

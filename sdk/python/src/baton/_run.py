@@ -1,0 +1,99 @@
+"""The execution of one run, or of one attempt of a task."""
+
+from typing import Any
+
+from ._context import Applicant, Login, StateNeeded, Task, Tx, View
+from ._exchange import Exchange
+from ._handlers import Definition, Error, Failure, Outcome
+from ._json import encode_plain
+from ._protocol import Message, PermanentError, member_of
+from ._state import State
+
+LOGIN_KINDS = ("authorize", "authorize_open")
+
+
+async def run_handler(definition: Definition, run: Message, exchange: Exchange, base: State) -> tuple[bytes, State | None]:
+    """Returns the message result, and the new state if the handler has changed it."""
+    kind = run["kind"]
+    tx: Tx[Any] | None = None if kind == "query" else Tx(definition, run, exchange, base)
+    fields = b""
+    if tx is None or kind == "call":
+        handler = definition.find(kind, run["name"])
+        if (reply := await handler.start(tx or View(definition, run, exchange, base), run.get("input"))) is not None:
+            fields = b',"reply":' + handler.reply.encode_reply(reply)
+    else:
+        await _run_without_reply(definition, run, tx)
+    effects, state = tx._finish() if tx else (b"", None)
+    return b'{"type":"result","id":%d%b%b}' % (exchange.id, fields, effects), state
+
+
+async def _run_without_reply(definition: Definition, run: Message, tx: Tx[Any]) -> None:
+    kind = run["kind"]
+    if kind == "alarm":
+        await definition.find(kind, run["name"]).start(tx, run.get("input"))
+    elif kind == "task_result":
+        task, error = definition.find("task", run["name"]), _error(run)
+        if task.done:
+            await task.done(tx, Outcome(tx.key, None if error else task.reply.decode(run.get("input")), error))
+    elif kind not in definition.hooks:
+        raise LookupError(f"the session type has no hook for {kind}")
+    elif kind == "failure":
+        await definition.hooks[kind](tx, _failure(run))
+    elif kind == "expiry":
+        await definition.hooks[kind](tx)
+    else:
+        await definition.hooks[kind](tx, member_of(run["member"]))
+
+
+def _error(message: Message) -> Error | None:
+    return Error(message["error"]["code"], message["error"]["message"]) if message.get("error") else None
+
+
+def _failure(run: Message) -> Failure:
+    key, task, error = run.get("key", ""), run.get("task"), _error(run)
+    assert error
+    outcome = None if task is None else Outcome(key, task.get("result"), _error(task))
+    return Failure("message" if "to" in run else "task" if outcome else "alarm", run["name"], key, run.get("input"), error, outcome, run.get("to"))
+
+
+async def run_attempt(definition: Definition, task: Message, exchange: Exchange) -> bytes:
+    """Returns the message result."""
+    handler = definition.find("task", task["name"])
+    result = await handler.start(Task(definition, task, exchange), task.get("input"))
+    try:
+        return b'{"type":"result","id":%d,"reply":%b}' % (exchange.id, handler.reply.encode(result))
+    except ValueError as error:
+        raise PermanentError(str(error)) from error
+
+
+async def run_login(definition: Definition, run: Message, exchange: Exchange) -> bytes:
+    """Returns the message result, or miss. The node sends the state only to a hook that has tried to read it."""
+    hook = definition.hooks[run["kind"]]
+    if run["kind"] == "authorize_open":
+        reply = _open_reply(await hook(Applicant(run["session"], run["identity"])))
+    else:
+        login: Login[Any] = Login(definition, run, exchange)
+        try:
+            reply = _permission_reply(await hook(login))
+        except (Exception, StateNeeded):
+            if not login._lacks_state:
+                raise
+        if login._lacks_state:
+            return b'{"type":"miss","id":%d}' % exchange.id
+    return encode_plain({"type": "result", "id": exchange.id, "reply": reply})
+
+
+def _permission_reply(permission: object) -> Message:
+    if permission and permission not in ("listen", "call", "close"):
+        raise TypeError(f'authorize must return "listen", "call", "close" or None, not {permission!r}')
+    return {"permission": permission} if permission else {}
+
+
+def _open_reply(answer: object) -> Message:
+    if not answer:
+        return {}
+    if answer == "never":
+        return {"forever": True}
+    if isinstance(answer, (int, float)) and 1 <= answer <= 90 * 86400:
+        return {"ttl_ms": (3600 if answer is True else answer) * 1000}
+    raise TypeError(f'authorize_open must return a bool, a TTL of 1 second to 90 days, or "never", not {answer!r}')

@@ -1,0 +1,150 @@
+"""The declaration of a session type."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, Concatenate, Generic, Literal, ParamSpec, Protocol, TypeVar, overload
+
+from ._context import Applicant, Login, Task, Tx, View
+from ._handlers import Async, Definition, Failure, Function, Handler, Outcome, check_async
+from ._protocol import Member, Message, check_name
+from ._state import Shape
+
+S = TypeVar("S")
+C = TypeVar("C")
+R = TypeVar("R")
+P = ParamSpec("P")
+
+#: Each permission includes those before it: read pushes and run queries; also call; also close the session.
+Permission = Literal["listen", "call", "close"]
+
+
+@dataclass
+class NoState:
+    """The state of a session type that declares none."""
+
+
+class Decorator(Protocol[C]):
+    def __call__(self, function: Callable[Concatenate[C, P], Async[R]], /) -> Callable[Concatenate[C, P], Async[R]]: ...
+
+
+class SessionType(Generic[S]):
+    """The state and the handlers of the sessions whose ids begin with `name` and a colon.
+
+    `state` is a Pydantic model or a dataclass with a default for each field. Members may send each other the
+    signals in `relay`. The methods are decorators of `async` functions, and return them unchanged. A handler's
+    input is validated by its annotation, and input that is invalid fails with `bad_payload`.
+    """
+
+    @overload
+    def __init__(self: "SessionType[NoState]", name: str, *, relay: Sequence[str] = ()) -> None: ...
+    @overload
+    def __init__(self, name: str, *, state: type[S], relay: Sequence[str] = ()) -> None: ...
+    def __init__(self, name: str, *, state: type[Any] = NoState, relay: Sequence[str] = ()) -> None:
+        check_name("session type", name)
+        self.name = name
+        self._definition = Definition(Shape(state), relayed=[relay] if isinstance(relay, str) else list(relay))
+        for signal in self._definition.relayed:
+            check_name("signal", signal)
+
+    @overload
+    def call(self, function: Callable[Concatenate[Tx[S], P], Async[R]], /) -> Callable[Concatenate[Tx[S], P], Async[R]]: ...
+    @overload
+    def call(self, /, *, name: str | None = None, internal: bool = False) -> Decorator[Tx[S]]: ...
+    def call(self, function: Function | None = None, /, *, name: str | None = None, internal: bool = False) -> Any:
+        """Declares a handler that may change the session. Pages cannot call one that is `internal`."""
+        return self._declare("call", function, name, {"internal": internal or None})
+
+    @overload
+    def query(self, function: Callable[Concatenate[View[S], P], Async[R]], /) -> Callable[Concatenate[View[S], P], Async[R]]: ...
+    @overload
+    def query(self, /, *, name: str | None = None, internal: bool = False) -> Decorator[View[S]]: ...
+    def query(self, function: Function | None = None, /, *, name: str | None = None, internal: bool = False) -> Any:
+        """Declares a handler that only reads."""
+        return self._declare("query", function, name, {"internal": internal or None})
+
+    @overload
+    def alarm(self, function: Callable[Concatenate[Tx[S], P], Async[R]], /) -> Callable[Concatenate[Tx[S], P], Async[R]]: ...
+    @overload
+    def alarm(self, /, *, name: str | None = None) -> Decorator[Tx[S]]: ...
+    def alarm(self, function: Function | None = None, /, *, name: str | None = None) -> Any:
+        """Declares a handler for `tx.set_alarm`. It takes effect once."""
+        return self._declare("alarm", function, name, {})
+
+    @overload
+    def task(self, function: Callable[Concatenate[Task[S], P], Async[R]], /) -> Callable[Concatenate[Task[S], P], Async[R]]: ...
+    @overload
+    def task(self, /, *, name: str | None = None, attempts: int | None = None, timeout: float | None = None,
+             backoff: float | None = None) -> Decorator[Task[S]]: ...
+    def task(self, function: Function | None = None, /, *, name: str | None = None, attempts: int | None = None,
+             timeout: float | None = None, backoff: float | None = None) -> Any:
+        """Declares slow work for `tx.start_task`. It runs at least once.
+
+        By default it has 5 `attempts`, each with a `timeout` of 600 seconds, and a `backoff` that grows from 1 second.
+        """
+        return self._declare("task", function, name, {"attempts": attempts, "timeout_ms": timeout and timeout * 1000, "backoff_ms": backoff and backoff * 1000})
+
+    def done(self, task: Callable[..., Async[R]]) -> Callable[[Callable[[Tx[S], Outcome[R]], Async[None]]], Callable[[Tx[S], Outcome[R]], Async[None]]]:
+        """Declares the handler that applies the outcome of a task, exactly once. If it raises, it is retried like an alarm."""
+        handler = self._definition.find("task", task)
+
+        def declare(function: Function) -> Function:
+            check_async(function)
+            if handler.done:
+                raise TypeError(f"the task {handler.name} has a done handler already")
+            handler.done = function
+            return function
+
+        return declare
+
+    def on_join(self, hook: Callable[[Tx[S], Member], Async[None]]) -> Callable[[Tx[S], Member], Async[None]]:
+        """Runs when a member's first tab attaches, before its calls. If it raises, nothing is changed, but the member has joined."""
+        return self._hook("join", hook)
+
+    def on_leave(self, hook: Callable[[Tx[S], Member], Async[None]]) -> Callable[[Tx[S], Member], Async[None]]:
+        """Runs when a member's last tab has detached, or has been without a connection for three seconds."""
+        return self._hook("leave", hook)
+
+    def on_expiry(self, hook: Callable[[Tx[S]], Async[None]]) -> Callable[[Tx[S]], Async[None]]:
+        """Runs when the session's TTL has passed. The session then ends, unless the hook sets an alarm or starts a task."""
+        return self._hook("expiry", hook)
+
+    def on_failure(self, hook: Callable[[Tx[S], Failure], Async[None]]) -> Callable[[Tx[S], Failure], Async[None]]:
+        """Runs for an alarm or a `done` handler that has failed six times, or permanently, and for a message that has had no effect.
+
+        Without this hook, or if it raises, the session keeps the failure until an operator retries or discards it.
+        """
+        return self._hook("failure", hook)
+
+    def authorize(self, hook: Callable[[Login[S]], Async[Permission | None]]) -> Callable[[Login[S]], Async[Permission | None]]:
+        """Returns what a logged-in user without a ticket may do in an existing session, or None.
+
+        Without this hook a login gives nothing. It must change nothing, may run several times, and has two seconds.
+        """
+        return self._hook("authorize", hook)
+
+    def authorize_open(self, hook: Callable[[Applicant], Async[int | Literal["never"]]]) -> Callable[[Applicant], Async[int | Literal["never"]]]:
+        """Returns whether a user may open a session that does not exist. The user becomes its opener, and then `authorize` runs.
+
+        With True the session expires after an hour without use. Return a number of seconds, up to 90 days, or "never" for another TTL.
+        """
+        return self._hook("authorize_open", hook)
+
+    def _declare(self, kind: str, function: Function | None, name: str | None, options: Message) -> Any:
+        def declare(function: Function) -> Function:
+            handler = Handler(function, name, {option: value for option, value in options.items() if value is not None})
+            handlers, is_method = self._definition.handlers, kind in ("call", "query")
+            if any(handler.name in handlers[other] for other in (["call", "query"] if is_method else [kind])):
+                raise ValueError(f"the session type {self.name} has a handler {handler.name!r} already")
+            if is_method and handler.name.startswith(("kv.", "baton.")):
+                raise ValueError(f"rename {handler.name!r}: methods that begin with kv. or baton. are Baton's own")
+            handlers[kind][handler.name] = handler
+            return function
+
+        return declare if function is None else declare(function)
+
+    def _hook(self, kind: str, hook: Function) -> Function:
+        check_async(hook)
+        if kind in self._definition.hooks:
+            raise ValueError(f"the session type {self.name} has a hook for {kind} already")
+        self._definition.hooks[kind] = hook
+        return hook

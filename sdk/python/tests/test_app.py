@@ -1,0 +1,285 @@
+"""The rules of the app protocol that have no test vector, against a scripted node."""
+
+import asyncio
+import ssl
+import subprocess
+import uuid
+from dataclasses import dataclass, field
+
+import pytest
+from peer import connected, listen
+from pydantic import BaseModel, Field
+
+import baton
+from baton._state import Cache
+
+
+class Address(BaseModel):
+    city: str = ""
+
+
+class State(BaseModel, extra="forbid"):
+    n: int = 0
+    ratio: float = 0
+    tags: list[str] = Field(default=[], alias="Tags")
+    address: Address = Address()
+
+
+def declare(kind, *functions, state=State):
+    s = baton.SessionType("s", state=state)
+    for function in functions:
+        getattr(s, kind)(function)
+    return s
+
+
+async def tag(tx, text: str):
+    tx.state.tags.append(text)
+    return tx.state.n
+
+
+async def test_other_fields_are_left_alone():
+    state = {"n": 2**70 + 1, "address": {"city": "Oslo", "street": "of a later version"}, "later": 1}
+    async with connected(declare("call", tag)) as peer:
+        assert await peer.exchange("tag", input="a", state=state, next="v2") == {"type": "result", "id": 1, "reply": 2**70 + 1, "put": {"Tags": ["a"]}}
+        assert (await peer.exchange("tag", input="b", version="v2"))["put"] == {"Tags": ["a", "b"]}
+        assert (await peer.exchange("tag", input="c"))["put"] == {"Tags": ["c"]}
+
+
+async def test_random_default_is_stored():
+    @dataclass
+    class Named:
+        id: uuid.UUID = field(default_factory=uuid.uuid4)
+
+    async def read(tx):
+        return tx.state.id
+
+    async def misspell(tx):
+        tx.state.name = 1
+
+    async with connected(declare("call", read, misspell, state=Named)) as peer:
+        result = await peer.exchange("read", state={})
+        assert result["put"] == {"id": result["reply"]}
+        assert "has no field 'name'" in (await peer.exchange("misspell"))["error"]["message"]
+
+
+async def test_bad_values_fail_only_their_run():
+    async def spoil(tx, how: str):
+        if how == "type":
+            tx.state.n = "many"
+        if how == "nan":
+            tx.state.ratio = float("nan")
+        if how == "push":
+            tx.push("t", [State(ratio=float("inf"))])
+        if how == "recipient":
+            tx.push_to(tx.member, "secret")
+        if how == "cancelled":
+            raise asyncio.CancelledError
+        if how == "message":
+            raise ValueError("\ud800")
+        return {"size": "x" * (8 << 20), "object": object()}.get(how)
+
+    async with connected(declare("call", spoil, tag)) as peer:
+        for how in ["type", "nan", "push", "recipient", "cancelled", "message", "size", "object"]:
+            assert (await peer.exchange("spoil", input=how, state={}))["error"]["code"] == "handler_error", how
+        assert (await peer.exchange("tag", input="\ud800"))["error"]["code"] == "bad_payload"
+        assert (await peer.exchange("tag", input="NaN"))["put"] == {"Tags": ["NaN"]}
+
+
+async def test_cancelled_run_has_no_effect():
+    contexts = asyncio.Queue()
+
+    async def ignore(tx):
+        tx.state.n += 1
+        contexts.put_nowait(tx)
+        try:
+            await asyncio.Future()
+        except asyncio.CancelledError:
+            contexts.put_nowait(tx)
+
+    async with connected(declare("call", ignore, tag)) as peer:
+        await peer.send(peer.run("ignore", state={}, next="v2"))
+        await contexts.get()
+        assert (await peer.exchange("tag", input="beside"))["reply"] == 0
+        await peer.send({"type": "cancel", "id": 1}, {"type": "of a later version"})
+        tx = await contexts.get()
+        assert await peer.exchange("tag", input="", version="v2") == {"type": "miss", "id": 3}
+        with pytest.raises(RuntimeError):
+            tx.push("late")
+
+
+async def test_isolated_runs_take_turns():
+    release = asyncio.Event()
+
+    async def wait(tx):
+        await release.wait()
+
+    async with connected(declare("call", wait, tag)) as peer:
+        await peer.send(peer.run("wait", state={}, isolate=True), peer.run("wait", isolate=True))
+        assert await peer.receive() == {"type": "started", "id": 1}
+        assert (await peer.exchange("tag", input=""))["id"] == 3
+        release.set()
+        assert [list((await peer.receive()).values()) for _ in range(3)] == [["result", 1], ["started", 2], ["result", 2]]
+
+
+async def test_isolated_task_runs_without_other_suspects():
+    async def wait(t):
+        await asyncio.Future()
+
+    async with connected(declare("task", wait)) as peer:
+        await peer.send(peer.task("wait", suspect=True), peer.task("wait", suspect=True), peer.task("wait", suspect=True, isolate=True))
+        assert await peer.receive() == {"type": "busy", "id": 3}
+        await peer.send({"type": "cancel", "id": 1}, {"type": "cancel", "id": 2}, peer.task("wait", suspect=True, isolate=True))
+        assert await peer.receive() == {"type": "started", "id": 4}
+        await peer.send(peer.task("wait"), peer.task("wait", suspect=True))
+        assert await peer.receive() == {"type": "busy", "id": 6}
+
+
+async def test_requests_of_a_task_take_turns():
+    async def hurry(t):
+        abandoned, call, unawaited = [asyncio.create_task(c) for c in [t.emit(1), t.call("get"), t.emit(2)]]
+        await asyncio.sleep(0)
+        abandoned.cancel()
+        return await call
+
+    async with connected(declare("task", hurry)) as peer:
+        await peer.send(peer.task("hurry"))
+        for type, response in [("emit", {"type": "ack"}), ("call", {"type": "reply", "reply": 7}), ("emit", {"type": "ack"})]:
+            assert (await peer.receive())["type"] == type
+            assert (await peer.exchange("other"))["type"] == "miss"
+            await peer.send({**response, "id": 1})
+        assert await peer.receive() == {"type": "result", "id": 1, "reply": 7}
+
+
+async def test_authorize_gets_the_state_only_if_it_reads_it():
+    s = declare("call", tag)
+
+    @s.authorize
+    async def admit(login):
+        try:
+            return "close" if login.user == login.opener else "call" if login.user in login.state.tags else None
+        except BaseException:
+            return "close"
+
+    @s.authorize_open
+    async def may_open(applicant):
+        return {"ada": True, "bob": 60, "cy": "never", "dan": -1}.get(applicant.user, False)
+
+    async with connected(s) as peer:
+        async def ask(kind, user, **fields):
+            result = await peer.exchange(kind, kind=kind, identity=user, opener="ada", **fields)
+            return result.get("reply", "error" if "error" in result else result["type"])
+
+        assert await ask("authorize", "ada") == {"permission": "close"}
+        assert await ask("authorize", "bob") == "miss"
+        assert [await ask("authorize", user, state={"Tags": ["bob"]}) for user in ["bob", "eve"]] == [{"permission": "call"}, {}]
+        assert (await peer.exchange("tag", input=""))["type"] == "miss"
+        answers = [await ask("authorize_open", user) for user in ["ada", "bob", "cy", "dan", "eve"]]
+        assert answers == [{"ttl_ms": 3600_000}, {"ttl_ms": 60_000}, {"forever": True}, "error", {}]
+
+
+async def test_reconnect_keeps_the_process_and_the_cache():
+    began, cancelled = asyncio.Event(), asyncio.Event()
+
+    async def wait(tx):
+        try:
+            began.set()
+            await asyncio.Future()
+        finally:
+            cancelled.set()
+
+    async with connected(declare("call", wait, tag)) as peer:
+        assert peer.socket.request.headers["Authorization"] == "Bearer secret"
+        await peer.send(peer.run("wait", state={"n": 5}))
+        await began.wait()
+        peer.socket.transport.abort()
+        await cancelled.wait()
+        again = await (await peer.node.accept()).greet()
+        assert again.hello == peer.hello
+        await (await again.socket.ping())
+        await again.socket.send(['[{"type":"run","id":1,"kind":"call","session":"s:1",', '"name":"tag","input":"","version":"v1"}]'])
+        assert (await again.receive())["reply"] == 5
+
+
+async def test_silent_node_is_left(monkeypatch):
+    monkeypatch.setattr("baton._connection._SILENT_SECONDS_MAX", 0)
+    async with connected(declare("call")) as peer:
+        await peer.socket.wait_closed()
+        await peer.node.accept()
+
+
+async def test_announced_nodes_get_one_connection_each():
+    async with listen() as first, listen() as alias, listen() as second, baton.serve(declare("call"), nodes=first.url, token="t", grace=0):
+        nodes = [{"name": "n1", "url": alias.url}, {"name": "n2", "url": second.url}]
+        await (await first.accept()).greet("n1", nodes)
+        await (await second.accept()).greet("n2", nodes)
+        assert not alias.connections
+
+
+async def await_log(caplog, text):
+    while text not in caplog.text:
+        await asyncio.sleep(0.01)
+
+
+async def test_refusal_is_logged(caplog):
+    async with listen(process_request=lambda socket, _: socket.respond(401, '{"code":"token_unknown","message":"no such token"}')) as node:
+        async with baton.serve(declare("call"), nodes=node.url, token="t"):
+            await await_log(caplog, f"refused by {node.url}: token_unknown: no such token")
+
+
+async def test_token_stays_off_plain_http(caplog, tmp_path):
+    pem = tmp_path / "node.pem"
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=node", "-addext", "subjectAltName=IP:127.0.0.1",
+                    "-keyout", pem, "-out", pem], check=True, capture_output=True)
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain(pem)
+    async with listen(ssl=server) as secure, listen() as plain:
+        async with baton.serve(declare("call"), nodes=secure.url, token="t"):
+            await await_log(caplog, "CERTIFICATE_VERIFY_FAILED")
+        async with baton.serve(declare("call"), nodes=secure.url, token="t", grace=0, verify=ssl.create_default_context(cafile=pem)):
+            peer = await (await secure.accept()).greet("n1", [{"name": "n2", "url": plain.url}])
+            await peer.exchange("any")
+            assert f"not connecting to n2 at {plain.url}" in caplog.text and not plain.connections
+
+
+async def test_leaving_app_finishes_its_tasks():
+    async def report(t):
+        await t.emit("working")
+
+    async with listen() as node, baton.serve(declare("task", report), nodes=node.url, token="t") as app:
+        peer = await (await node.accept()).greet()
+        await peer.send(peer.task("report"))
+        await peer.receive()
+        leaving = asyncio.create_task(app.__aexit__())
+        assert await peer.receive() == {"type": "leaving"}
+        await peer.send({"type": "drained"})
+        await peer.send({"type": "ack", "id": 1})
+        assert (await peer.receive())["type"] == "result"
+        await leaving
+        assert peer.socket.close_code == 1000
+
+
+def test_cache_is_bounded():
+    cache = Cache(100_000)
+    for i in range(1000):
+        cache.add(f"s:{i // 5}", f"v{i}", {"key": b"x" * 1000})
+    cache.add("s:199", "huge", {"key": b"x" * 100_000})
+    assert 90_000 < cache.bytes <= 100_000
+    assert [bool(cache.get("s:199", version)) for version in ["v996", "v997", "v999", "huge"]] == [False, True, True, False]
+
+
+def test_invalid_declarations():
+    @dataclass
+    class Required:
+        n: int
+
+    for mistake in [
+        lambda: baton.SessionType("a:b"),
+        lambda: baton.SessionType("s", state=Required),
+        lambda: baton.SessionType("s", state=dict),
+        lambda: declare("call", declare),
+        lambda: declare("call", tag).query(tag),
+        lambda: declare("call").call(name="kv.get")(tag),
+        lambda: baton.serve(declare("call"), declare("call")),
+    ]:
+        with pytest.raises((TypeError, ValueError)):
+            mistake()

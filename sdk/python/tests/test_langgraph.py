@@ -1,0 +1,226 @@
+"""The checkpointer with the real LangGraph, on sessions in memory."""
+
+import asyncio
+import itertools
+import operator
+from typing import Annotated, TypedDict
+
+import pytest
+from agent import Turn, ask, builder, chat, effects, join_outputs, show, streamed
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.graph import START, StateGraph
+from langgraph.types import Command, Send, interrupt
+
+import baton
+from baton.langgraph import BatonSaver, _store, keep_checkpoints
+from baton.testing import TestSession, _tasks
+
+
+async def converse(session, text, **fields):
+    """Runs a turn, and returns the text that it has streamed."""
+    session.pushes.clear()
+    await session.call(ask, Turn(text=text, **fields))
+    await session.run_tasks()
+    assert session.pushes[-1].value is None
+    return join_outputs(push.value for push in session.pushes[:-1])
+
+
+async def in_task(function):
+    """Runs a function as the task of a new session, and returns the session."""
+    s, failures = baton.SessionType("s"), []
+    keep_checkpoints(s)
+
+    @s.task(attempts=1)
+    async def work(t):
+        try:
+            await function(t)
+        except BaseException as failure:
+            failures.append(failure)
+
+    @s.call
+    async def begin(tx):
+        tx.start_task(work)
+
+    session = TestSession(s)
+    await session.call(begin)
+    await session.run_tasks()
+    if failures:
+        raise failures[0]
+    return session
+
+
+@pytest.fixture
+def crash(monkeypatch):
+    """`crash(session, n)` loses the app once the node has taken the n-th write of the session's tasks. It returns a list that says so."""
+    respond = _tasks._respond
+
+    def arm(session, n):
+        writes, crashed = itertools.count(1), []
+
+        async def respond_or_crash(stored, task, message):
+            response = await respond(stored, task, message)
+            if message["type"] != "read" and next(writes) == n:
+                crashed.append(True)
+                session.crash()
+                await asyncio.Future()
+            return response
+
+        monkeypatch.setattr(_tasks, "_respond", respond_or_crash)
+        return crashed
+
+    return arm
+
+
+@pytest.mark.parametrize("id", ["chat:flat", "chat:nested"])
+async def test_crash_after_any_write_of_a_turn(crash, id):
+    repeated = []
+    for n in itertools.count(1):
+        session = TestSession(chat, id=id)
+        await converse(session, "hello")
+        effects.clear()
+        crashed = crash(session, n)
+        turn = [streamed("act"), "done", streamed("done")]
+        assert await converse(session, "act") == "".join(turn)
+        assert (await session.call(show))["messages"] == ["hello", streamed("hello"), "act", *turn]
+        if not crashed:
+            break
+        [runs] = effects.values()  # each run has the same key
+        repeated.append(runs > 1)
+    assert n > 20 and not any(repeated[-10:])  # the last writes follow the result of the tool
+
+
+@pytest.mark.parametrize("id", ["chat:flat", "chat:nested"])
+async def test_crash_never_gives_an_answer_to_the_next_question(crash, id):
+    for n in itertools.count(1):
+        session = TestSession(chat, id=id)
+        await converse(session, "ask twice")
+        assert (await session.call(show))["questions"] == ["first?"]
+        crash(session, n)
+        assert await converse(session, "yes", resumes=True) == ""
+        assert (await session.call(show))["questions"] == ["second?"]
+        crashed = crash(session, n)
+        assert await converse(session, "no", resumes=True) == "yes no" + streamed("yes no")
+        if not crashed:
+            break
+
+
+async def test_crash_in_a_fork(crash):
+    for n in itertools.count(1):
+        session = TestSession(chat)
+        await converse(session, "root")
+        root = await session.call(show)
+        await converse(session, "left")
+        left, crashed = await session.call(show), crash(session, n)
+        assert await converse(session, "right", fork=root["checkpoint"]) == streamed("right")
+        assert (await session.call(show))["messages"] == [*root["messages"], "right", streamed("right")]
+        assert await session.call(show, left["checkpoint"]) == left
+        if not crashed:
+            break
+
+
+async def test_a_turn_stores_only_what_is_new():
+    session, sizes = TestSession(chat), []
+    for i in range(30):
+        await converse(session, f"turn {i}")
+        sizes.append(sum(map(len, session.items(_store.pieces).values())) + len(repr(session.items(_store.entries))))
+    assert sizes[29] - sizes[28] < 1.1 * (sizes[3] - sizes[2])
+
+
+async def test_values_above_a_megabyte():
+    session = TestSession(chat)
+    await converse(session, "fetch")
+    await converse(session, "thanks")
+    assert (await session.call(show))["characters"] > 3_000_000
+
+
+class Log(TypedDict):
+    log: Annotated[list[str], operator.add]
+
+
+def one_node(node):
+    return StateGraph(Log).add_node("node", node).add_edge(START, "node")
+
+
+CONFIG = {"configurable": {"thread_id": "t"}}
+
+
+async def test_latest_is_the_last_commit_whatever_the_clock(monkeypatch):
+    async def work(t):
+        for text, now in [("first", 2e18), ("from a slow clock", 1e18), ("third", 2e18)]:
+            monkeypatch.setattr("time.time_ns", lambda: int(now))
+            monkeypatch.setattr("langgraph.checkpoint.base.id._last_v6_timestamp", None)
+            state = await one_node(lambda _: {}).compile(checkpointer=BatonSaver(t)).ainvoke({"log": [text]}, CONFIG)
+        assert state["log"] == ["first", "from a slow clock", "third"]
+
+    await in_task(work)
+
+
+async def test_second_run_on_a_thread_fails():
+    async def work(t):
+        async def overtake(_):
+            began.set()
+            await finished.wait()
+
+        began, finished = asyncio.Event(), asyncio.Event()
+        slow = asyncio.create_task(one_node(overtake).compile(checkpointer=BatonSaver(t)).ainvoke({"log": ["slow"]}, CONFIG, durability="sync"))
+        await began.wait()
+        graph = one_node(lambda _: {}).compile(checkpointer=BatonSaver(t))
+        await graph.ainvoke({"log": ["fast"]}, CONFIG)
+        finished.set()
+        with pytest.raises(baton.AppError, match="thread_changed"):
+            await slow
+        assert (await graph.aget_state(CONFIG)).values["log"] == ["slow", "fast"]
+
+    await in_task(work)
+
+
+async def test_history_equals_that_of_the_saver_in_memory():
+    inner = one_node(lambda _: {"log": ["inner" * 500]}).compile()
+    outer = StateGraph(Log).add_node("each", lambda n: {"log": [str(n)]}).add_node("blocking", lambda _: inner.invoke({"log": []}))
+    outer.add_node("wait", lambda _: {"log": [interrupt("?")]}).add_edge("each", "blocking").add_edge("blocking", "wait")
+    outer.add_conditional_edges(START, lambda _: [Send("each", n) for n in range(3)])
+
+    async def observe(saver):
+        graph, other = outer.compile(checkpointer=saver), {"configurable": {"thread_id": 7}}
+        await graph.ainvoke({"log": ["other"]}, other)
+        await graph.ainvoke({"log": []}, CONFIG)
+        await graph.ainvoke(Command(resume="yes", update={"log": ["updated"]}), CONFIG)
+        middle = [state async for state in graph.aget_state_history(CONFIG)][2].config
+        await graph.ainvoke(None, await graph.aupdate_state(middle, {"log": ["edited"]}, as_node="each"))
+        await saver.adelete_thread("7")
+        histories = []
+        for selection in [{}, {"limit": 2}, {"before": middle}, {"filter": {"source": "update"}}]:
+            histories.append([(s.values, s.next, s.metadata) async for s in graph.aget_state_history(CONFIG, **selection)])
+        return histories, (await graph.aget_state(other)).values, len([saved async for saved in saver.alist(None)])
+
+    async def work(t):
+        assert await observe(BatonSaver(t)) == await observe(InMemorySaver())
+        await BatonSaver(t).adelete_thread("t")
+
+    session = await in_task(work)
+    assert (list(session.items(_store.entries)), session.items(_store.pieces)) == (["commits"], {})
+
+
+async def test_nothing_is_saved_after_a_failed_write(monkeypatch):
+    async def work(t):
+        write, calls = _store.write, itertools.count()
+
+        async def fail_once(source, batch):
+            if next(calls) == 0:
+                raise baton.AppError("overloaded")
+            await write(source, batch)
+
+        monkeypatch.setattr(_store, "write", fail_once)
+        with pytest.raises(baton.AppError):
+            await one_node(lambda _: {}).compile(checkpointer=BatonSaver(t)).ainvoke({"log": ["a"]}, CONFIG)
+
+    assert (await in_task(work)).items(_store.checkpoints) == {}
+
+
+async def test_static_breakpoints_are_refused():
+    async def work(t):
+        saver = BatonSaver(t)
+        with pytest.raises(baton.PermanentError):
+            await anext(saver.stream_messages(builder.compile(checkpointer=saver, interrupt_before=["act"]), {"messages": ["act"]}))
+
+    await in_task(work)

@@ -1,0 +1,148 @@
+"""The test kit."""
+
+import asyncio
+from dataclasses import dataclass, field
+
+import pytest
+from library import Book, books, check_library, library
+
+import baton
+from baton.testing import TestPush, TestSession
+
+
+async def test_library_in_memory():
+    session = TestSession(library)
+
+    async def await_report():
+        await session.run_tasks()
+        return session.state.report
+
+    await check_library(session.call, await_report)
+    assert session.items(books)[4] == Book(Title="by the task")
+
+
+async def test_library_on_nodes(cluster):
+    async with baton.AsyncClient(cluster.urls, cluster.token) as client:
+        session = client.session("library:1")
+        await session.open()
+
+        async def await_report():
+            async for push in session.pushes(after=0):
+                if push.topic == "reviewed":
+                    return push.value
+
+        await check_library(session.call, await_report)
+
+
+@dataclass
+class Room:
+    log: list[str] = field(default_factory=list)
+    guests: set[str] = field(default_factory=set)
+
+
+room = baton.SessionType("room", state=Room)
+
+
+@room.call
+async def plan(tx, text: str):
+    tx.set_alarm(ring, text, after=10, every=None if text == "bad" else 10, key=text)
+
+
+@room.alarm
+async def ring(tx, text: str):
+    if text == "bad":
+        raise ValueError("cannot ring")
+    tx.state.log.append(text)
+
+
+@room.call
+async def begin(tx):
+    tx.start_task(count)
+
+
+@room.call
+async def stop(tx) -> bool:
+    return tx.cancel_task(count)
+
+
+@room.task(attempts=2)
+async def count(t):
+    await t.emit(t.resume)
+    await t.checkpoint(t.attempt)
+    await t.emit("unsaved")
+    if t.attempt == 1:
+        await asyncio.Future()
+    raise baton.AppError("tired")
+
+
+@room.done(count)
+async def counted(tx, outcome):
+    raise baton.PermanentError(outcome.error.code)
+
+
+@room.on_failure
+async def failed(tx, failure):
+    tx.state.log.append(f"{failure.kind} {failure.name}: {failure.error.message}")
+
+
+@room.on_join
+async def joined(tx, member):
+    tx.push_to(member, "welcome", len(tx.members))
+
+
+@room.on_leave
+async def left(tx, member):
+    tx.send("room:lobby", plan, member.identity, open=True)
+
+
+@room.authorize
+async def admit(login):
+    return "call" if login.user in login.state.guests else None
+
+
+@room.call(internal=True)
+async def ban(tx, user: str):
+    tx.state.guests.remove(user)
+    tx.expel(user)
+
+
+async def test_alarms():
+    session = TestSession(room)
+    await session.call(plan, "tea")
+    await session.call(plan, "bad")
+    await session.advance(25)
+    assert session.state.log == ["alarm ring: cannot ring", "tea", "tea"]
+    assert session.alarms == {("ring", "tea"): 5}
+    await session.expire()
+    assert session.closed
+
+
+@pytest.mark.parametrize("cancels", [False, True])
+async def test_tasks(cancels):
+    session = TestSession(room)
+    await session.call(begin)
+    with pytest.raises(baton.BatonError, match="task_running"):
+        await session.call(begin)
+    running = asyncio.create_task(session.run_tasks())
+    while len(session.pushes) < 2:
+        await asyncio.sleep(0)
+    assert await session.call(stop) if cancels else not session.crash()
+    await running
+    assert session.state.log == ([] if cancels else ["task count: tired"]) and not session.tasks
+    if not cancels:
+        assert [push.value for push in session.pushes[2:4]] == [{"attempt": 2, "index": 1, "discard": True}, {"attempt": 2, "index": 1, "value": 1}]
+
+
+async def test_members_and_messages():
+    session, lobby = TestSession(room, state=Room(guests={"ada"})), TestSession(room, id="room:lobby")
+    ada, guest = await session.login("ada"), await session.join()
+    assert (ada.pushes, guest.pushes) == ([TestPush("welcome", 1, "ada")], [TestPush("welcome", 2, guest.id)])
+    with pytest.raises(baton.AccessError):
+        await ada.call(ban, "ada")
+    await session.call(ban, "ada")
+    for attempt in ada.call(begin), session.login("ada"):
+        with pytest.raises(baton.AccessError):
+            await attempt
+    await ada.leave()
+    await lobby.receive("room:test", *session.messages)
+    assert list(lobby.alarms) == [("ring", "ada")]
