@@ -232,7 +232,7 @@ test-sdk: build ## the TypeScript SDK and its examples, also from its package ag
 	else echo 'SKIPPED: the tests of the TypeScript SDK, which need Node.js 20 or later'; fi
 
 .PHONY: test-python
-test-python: build ## the Python client, installed with pip, and examples/fastapi against three nodes; installs what it needs
+test-python: build ## the Python package, installed with pip: client, handlers, LangGraph and examples/fastapi against three nodes; installs what it needs
 	sdk/python/tests/setup.sh
 	bin/python-env/bin/mypy --strict --cache-dir bin/mypy-cache sdk/python/src/baton sdk/python/tests/typing_checks.py examples/fastapi/main.py
 	bin/python-env/bin/pytest -q sdk/python
@@ -243,7 +243,8 @@ test-redis: build ## Express, Django, PHP, scs, ioredis and go-redis against thr
 	cd test/redis && PATH=$$PWD/.redis/bin:$$PATH $(GO) test -count=1 -v -timeout 15m .
 
 .PHONY: test-paths
-test-paths: sdk ## each promise with each client and kind of handler, through the owner, another node and another cell; needs Node.js
+test-paths: sdk ## each promise with each client and kind of handler, through the owner, another node and another cell; needs Node.js, and installs Python
+	sdk/python/tests/setup.sh
 	BATON_PATHS=1 $(GO) test -count=1 -timeout 20m ./test/paths
 
 .PHONY: test-damage
@@ -327,6 +328,11 @@ bench-web: build ## Baton beside Socket.IO and centrifuge: a client while server
 .PHONY: bench-rooms
 bench-rooms: build sdk ## processor time of signals beside Socket.IO's, and of a game with ticks beside one with alarms; installs what it needs
 	cd test/bench/web && npm install --no-fund --no-audit --loglevel=error && node rooms.mjs
+
+.PHONY: bench-python
+bench-python: build sdk ## processor time of a durable call of a Python handler beside that of a TypeScript one; installs what it needs
+	sdk/python/tests/setup.sh
+	node test/bench/languages/calls.mjs
 
 .PHONY: bench-restate
 bench-restate: build ## HTTP calls of a TypeScript handler beside Restate's, with flags in PEER="-systems baton -parts speed -duration 5s"; installs what it needs

@@ -8,7 +8,7 @@ process.stdin.resume().on('end', () => process.exit())
 const prefixed = handlers => Object.fromEntries(Object.entries(handlers).map(([name, handler]) => [`app.${name}`, handler]))
 
 await serve({
-  app: defineSession({
+  typescript: defineSession({
     state: { n: 0, users: {} },
     authorize: ({ id, user, opener, state }) => id.includes('doc') && (user === opener ? 'close' : state.users[user]),
     authorizeOpen: ({ id, user }) => id.endsWith(user),

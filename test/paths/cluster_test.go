@@ -49,7 +49,7 @@ func until(ctx context.Context, condition string, step func() bool) error {
 	return nil
 }
 
-// startCluster starts one cell, or if all is set, two cells, an app and the process of the pages.
+// startCluster starts one cell, or if all is set, two cells, the apps and the process of the pages.
 func startCluster(t *testing.T, all bool) *cluster {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -77,7 +77,7 @@ func startCluster(t *testing.T, all bool) *cluster {
 	must(t, c.startNodes(ctx))
 	if all {
 		must(t, c.Balance(ctx))
-		c.startApp(ctx, t)
+		c.startApps(ctx, t)
 		c.pages = startPages(t)
 	}
 	c.backstage, err = baton.Dial(ctx, baton.ClientConfig{Addrs: c.UserAddrs(0), PKI: c.PKI, NoStandby: true, Credentials: credentialsOf})
@@ -119,30 +119,35 @@ func (c *cluster) startNodes(ctx context.Context) error {
 	if err := c.WaitHealthy(ctx, patience); err != nil || c.pages == nil {
 		return err
 	}
-	return c.awaitApp(ctx)
+	return c.awaitApps(ctx)
 }
 
-func (c *cluster) startApp(ctx context.Context, t *testing.T) {
-	token, err := ask(ctx, c, func(a *admin.Client) (string, error) {
-		text, _, err := a.CreateAPIToken(ctx, admin.APITokenRequest{Name: "app", Role: admin.RoleApp, Prefix: "app:"})
-		return text, err
-	})
-	must(t, err)
-	_, stdout := startNode(t, "app.mjs", "BATON_NODES="+strings.Join(c.WebURLs(), ","), "BATON_APP_TOKEN="+token)
-	go func() { _, _ = io.Copy(io.Discard, stdout) }()
-	must(t, c.awaitApp(ctx))
+// apps has the command of the app for each session type. sdk/python/tests/setup.sh installs that Python.
+var apps = map[string][]string{"typescript": {"node", "app.mjs"}, "python": {"../../bin/python-env/bin/python", "app.py"}}
+
+func (c *cluster) startApps(ctx context.Context, t *testing.T) {
+	for name, command := range apps {
+		token, err := ask(ctx, c, func(a *admin.Client) (string, error) {
+			text, _, err := a.CreateAPIToken(ctx, admin.APITokenRequest{Name: name, Role: admin.RoleApp, Prefix: name + ":"})
+			return text, err
+		})
+		must(t, err)
+		_, stdout := startScript(t, command[0], command[1], "BATON_NODES="+strings.Join(c.WebURLs(), ","), "BATON_APP_TOKEN="+token)
+		go func() { _, _ = io.Copy(io.Discard, stdout) }()
+	}
+	must(t, c.awaitApps(ctx))
 }
 
-func (c *cluster) awaitApp(ctx context.Context) error {
-	return until(ctx, "each node has the app", func() bool {
+func (c *cluster) awaitApps(ctx context.Context) error {
+	return until(ctx, "each node has the apps", func() bool {
 		st, err := c.Status(ctx)
-		return err == nil && st.Healthy && !slices.ContainsFunc(st.Nodes, func(n admin.NodeStatus) bool { return n.Apps == 0 })
+		return err == nil && st.Healthy && !slices.ContainsFunc(st.Nodes, func(n admin.NodeStatus) bool { return n.Apps < len(apps) })
 	})
 }
 
-// startNode runs a script until the test ends. The script must exit when its standard input ends.
-func startNode(t *testing.T, script string, env ...string) (io.Writer, io.Reader) {
-	cmd := exec.CommandContext(t.Context(), "node", script)
+// startScript runs a script until the test ends. The script must exit when its standard input ends.
+func startScript(t *testing.T, program, script string, env ...string) (io.Writer, io.Reader) {
+	cmd := exec.CommandContext(t.Context(), program, script)
 	cmd.Env = append(os.Environ(), env...)
 	if testing.Verbose() && script == "page.mjs" {
 		cmd.Stderr = os.Stderr

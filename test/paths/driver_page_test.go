@@ -29,7 +29,7 @@ type pageResponse struct {
 }
 
 func startPages(t *testing.T) *pages {
-	stdin, stdout := startNode(t, "page.mjs")
+	stdin, stdout := startScript(t, "node", "page.mjs")
 	p := &pages{requests: json.NewEncoder(stdin), waiting: map[int64]func(pageResponse){}}
 	go func() {
 		for responses := json.NewDecoder(stdout); ; {

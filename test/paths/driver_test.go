@@ -75,9 +75,9 @@ func codeOf(err error) string {
 	return wire.CodeOf(err).Label()
 }
 
-// methodOf returns the name of a method in a session. The app's names differ, because the nodes' own methods take precedence.
+// methodOf returns the name of a method in a session. The apps' names differ, because the nodes' own methods take precedence.
 func methodOf(id, name string) string {
-	if strings.HasPrefix(id, "app") {
+	if strings.HasPrefix(id, "typescript:") || strings.HasPrefix(id, "python:") {
 		return "app." + name
 	}
 	return name

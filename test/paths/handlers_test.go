@@ -38,7 +38,7 @@ func authorize(_ context.Context, r server.AuthRequest) (id server.Identity, _ e
 	return id, nil
 }
 
-// input and output are those of both methods. app.mjs has the same handlers.
+// input and output are those of both methods. app.mjs and app.py have the same handlers.
 type input struct {
 	SleepMS    int    `json:"sleepMs,omitempty"`
 	ReplyBytes int    `json:"replyBytes,omitempty"`

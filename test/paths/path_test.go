@@ -20,7 +20,7 @@ import (
 
 // The kinds of handlers, and the places through which a client reaches a session.
 var (
-	handlers = []string{"Go", "app"}
+	handlers = []string{"Go", "TypeScript", "Python"}
 	places   = []string{"owner", "other node", "other cell"}
 )
 

@@ -54,7 +54,11 @@ func signals(p *path) {
 	for n, to := range []signaller{bob, viewer, eve} {
 		exchange(ada, "cursor", n, to, fmt.Sprintf("cursor=%d@%s ", n, names["ada"]))
 	}
-	exchange(ada, "ping", 3, ada, "pong=3@ ")
+	if p.handler == "Python" {
+		p.limit = "Python relays signals, but has no handlers for them. The rest of the scenario passed."
+	} else {
+		exchange(ada, "ping", 3, ada, "pong=3@ ")
+	}
 	refusal := func(s signaller, name string) (err error) {
 		must(p, until(p.ctx, name+" is refused", func() bool { err = s.send(p.ctx, name, 4); return err != nil }))
 		return err
