@@ -213,6 +213,13 @@ test-chat: build chat-page ## 200 turns of examples/chat in two tabs of Chromium
 	test/web/setup.sh chromium
 	cd examples/chat && node --import tsx ../../test/web/chat.mjs
 
+.PHONY: test-yjs
+test-yjs: build sdk ## CodeMirror and Tiptap in Chromium edit Yjs documents through a deploy and kills; their limits, log bytes and a restore; installs what it needs
+	test/web/setup.sh chromium
+	cd test/web/yjs && rm -rf node_modules/baton-sdk && npm install --install-links --no-fund --no-audit --loglevel=error # a copy, so there is one Yjs
+	node test/web/yjs/editors.mjs
+	node test/web/yjs/limits.mjs
+
 .PHONY: test-proxies
 test-proxies: build ## pages get 10,000 pushes behind nginx, HAProxy, Caddy and Traefik, while nodes and proxies restart and die; installs what it needs
 	test/web/setup.sh chromium

@@ -1,0 +1,107 @@
+// Keeps invalid updates out of a document. Yjs applies an update as far as it gets, and keeps the parts that it cannot place.
+import { createContext, Script } from 'node:vm'
+import * as Y from 'yjs'
+import { AppError } from '../index.js'
+
+/** Yjs recurses into nested values and types, and a page may have a smaller stack than the app. */
+const depthMax = 200
+
+/** Sums of clocks must stay exact. */
+const clockMax = 2 ** 48
+
+type Struct = Y.Item | Y.GC
+
+/**
+ * Returns the structs of an update, and changes nothing. It throws `invalid_update`, or `missing_updates` if the update builds on
+ * something that the document lacks.
+ */
+export function inspect(doc: Y.Doc, update: Uint8Array): Struct[] {
+  const { structs: all, ds } = Y.decodeUpdate(update)
+  const structs = all.filter((struct): struct is Struct => !(struct instanceof Y.Skip))
+  for (const struct of structs) {
+    if (!(struct.length > 0 && struct.id.clock + struct.length < clockMax)) throw invalid('a struct is empty or too long')
+    if (struct instanceof Y.Item && isTooDeep(valueOf(struct.content), 0)) throw invalid(`a value is nested more than ${depthMax} levels deep`)
+  }
+  const clockOf = simulate(doc, structs)
+  for (const [client, ranges] of ds.clients) if (ranges.some(({ clock, len }) => clock + len > clockOf(client))) throw missing()
+  return structs
+}
+
+function valueOf(content: Y.Item['content']): unknown {
+  return content instanceof Y.ContentAny || content instanceof Y.ContentJSON ? content.arr
+    : content instanceof Y.ContentEmbed ? content.embed
+    : content instanceof Y.ContentFormat ? content.value
+    : content instanceof Y.ContentDoc ? content.opts : undefined
+}
+
+function isTooDeep(value: unknown, depth: number): boolean {
+  if (typeof value !== 'object' || value === null || value instanceof Uint8Array) return false
+  return depth > depthMax || Object.values(value).some(part => isTooDeep(part, depth + 1))
+}
+
+/** Finds an order in which each struct follows all that it refers to, and returns the clocks that the clients then have. */
+function simulate(doc: Y.Doc, structs: Struct[]): (client: number) => number {
+  const clocks = new Map<number, number>(), unplaced = new Map<number, Struct[]>()
+  const clockOf = (client: number) => clocks.get(client) ?? Y.getState(doc.store, client)
+  const isPlaced = (id: Y.ID) => id.clock < clockOf(id.client)
+  for (const struct of structs.toReversed()) unplaced.get(struct.id.client)?.push(struct) ?? unplaced.set(struct.id.client, [struct])
+
+  const waiting = new Set<number>() // the clients in goals
+  for (const { id, length } of structs) {
+    for (let goals = [Y.createID(id.client, id.clock + length - 1)], goal; (goal = goals.at(-1));) {
+      if (isPlaced(goal)) {
+        waiting.delete(goals.pop()!.client)
+        continue
+      }
+      waiting.add(goal.client)
+      const queue = unplaced.get(goal.client), next = queue?.at(-1)
+      if (!next || next.id.clock > clockOf(goal.client)) throw missing()
+      const needed = referencesOf(next).find(reference => !isPlaced(reference))
+      if (needed && waiting.has(needed.client)) throw invalid('its structs refer to each other in a circle')
+      if (needed) goals.push(needed)
+      else clocks.set(goal.client, Math.max(clockOf(goal.client), queue!.pop()!.id.clock + next.length))
+    }
+  }
+  return clockOf
+}
+
+function referencesOf(struct: Struct): Y.ID[] {
+  return struct instanceof Y.Item ? [struct.origin, struct.rightOrigin, struct.parent].filter(reference => reference instanceof Y.ID) : []
+}
+
+/** Applies an update that has passed `inspect`. If it throws, the document must not be used again. */
+export function apply(doc: Y.Doc, update: Uint8Array, structs: Struct[]): void {
+  Y.applyUpdate(doc, update)
+  if (doc.store.pendingStructs || doc.store.pendingDs) throw invalid('a part of it has no place in the document')
+  for (const struct of structs) {
+    if (!(struct instanceof Y.Item && struct.content instanceof Y.ContentType)) continue
+    let item: Struct | null = Y.getItem(doc.store, struct.id)
+    for (let depth = 0; item instanceof Y.Item; item = (item.parent as Y.AbstractType<unknown>)._item) {
+      if (++depth > depthMax) throw invalid(`a type is nested more than ${depthMax} levels deep`)
+    }
+  }
+}
+
+const invalid = (why: string, cause?: unknown) => new AppError('invalid_update', `the update is invalid: ${why}`, { cause })
+const missing = () => new AppError('missing_updates', 'the update builds on changes that the document lacks: send those too')
+
+const sandbox: { work?: (() => unknown) | undefined } = createContext({}), callWork = new Script('work()')
+
+/** Returns the time limit for an update. A limit costs a thread, so a key press has none: it is too short for more than a few structs. */
+export function timeLimitMs(update: Uint8Array): number | undefined {
+  return update.length <= 64 ? undefined : Math.ceil(1000 + 400 * update.length / 2 ** 20)
+}
+
+/** Runs synchronous work on an update, and stops it after `timeoutMs` with `update_too_slow`. All its errors become AppErrors. */
+export function confine<T>(timeoutMs: number | undefined, work: () => T): T {
+  try {
+    sandbox.work = work
+    return timeoutMs === undefined ? work() : callWork.runInContext(sandbox, { timeout: timeoutMs })
+  } catch (thrown) {
+    if (thrown instanceof AppError) throw thrown
+    if ((thrown as { code?: string }).code !== 'ERR_SCRIPT_EXECUTION_TIMEOUT') throw invalid('Yjs cannot read it', thrown)
+    throw new AppError('update_too_slow', `the update takes more than ${timeoutMs} ms: make the change in smaller steps`)
+  } finally {
+    sandbox.work = undefined
+  }
+}

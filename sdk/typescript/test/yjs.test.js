@@ -1,0 +1,273 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { shape, task } from 'baton-sdk'
+import { testSession } from 'baton-sdk/testing'
+import { defineYDoc, editYDoc, readYDoc } from 'baton-sdk/yjs'
+import * as Y from 'yjs'
+import { confine } from '../dist/yjs/guard.js'
+import { Pages, until } from './yjs-pages.js'
+
+const type = defineYDoc()
+const text = ({ doc }) => doc.getText().toString()
+const append = ({ doc }, words) => doc.getText().insert(doc.getText().length, words)
+const base64 = bytes => Buffer.from(bytes).toString('base64')
+const storedText = async pages => text(await pages.open('reader', { permission: 'listen' }))
+const KiB = 1024
+
+function updateOf(change, doc = new Y.Doc()) {
+  let update
+  doc.once('update', bytes => { update = bytes })
+  doc.transact(() => change(doc))
+  return update
+}
+
+function assertNoGarbage({ session }) {
+  const listed = session.state.yBlobs.flatMap(({ id, bytes }) => Array.from({ length: Math.ceil(bytes / (256 * KiB)) }, (_, i) => `${id}/${i}`))
+  assert.deepEqual(session.items('yPieces').map(item => item.key).sort(), listed.sort())
+  assert.deepEqual([session.alarms, session.state.yUploads, session.state.yGarbage, session.state.yCompaction], [[], [], [], null])
+}
+
+test('an edit is saved when its call has committed, and reaches the others', async t => {
+  const pages = new Pages(t, type), ada = await pages.open('ada', { connect: false }), bob = await pages.open('bob'), events = []
+  for (const name of ['status', 'sync', 'synced', 'saved']) ada.on(name, value => events.push(`${name} ${value.status ?? value}`))
+  ada.connect()
+  await until(() => ada.synced)
+
+  const held = []
+  pages.beforeRequest = () => new Promise(release => held.push(release))
+  append(ada, 'a')
+  const first = ada.whenSaved()
+  append(ada, 'b')
+  append(ada, 'c')
+  assert.equal(ada.saved, false)
+  held.shift()()
+  await first
+  assert.deepEqual([ada.saved, text(pages.session.memory)], [false, 'a'])
+  await until(() => held.length > 0)
+  held.shift()()
+  await ada.whenSaved()
+  await until(() => text(bob) === 'abc')
+  assert.equal(pages.calls.length, 2)
+
+  ada.disconnect()
+  await until(() => events.length === 9)
+  assert.deepEqual(events, ['status connecting', 'status connected', 'synced true', 'sync true', 'saved false', 'saved true', 'status disconnected', 'synced false', 'sync false'])
+})
+
+test('a write whose outcome is unknown is sent again, and stored once', async t => {
+  const pages = new Pages(t, type), ada = await pages.open('ada'), update = updateOf(doc => append({ doc }, 'once'))
+  pages.beforeRequest = async () => {
+    pages.beforeRequest = () => {}
+    await pages.session.call('yjs.write', base64(update))
+    throw Object.assign(new Error(), { code: 'deadline_exceeded' })
+  }
+  Y.applyUpdate(ada.doc, update)
+  await ada.whenSaved()
+  assert.deepEqual([ada.errors, pages.session.items('yTail').length, await storedText(pages)], [['deadline_exceeded'], 1, 'once'])
+})
+
+test('offline edits are merged after the history and the blobs have gone', async t => {
+  const pages = new Pages(t, type), ada = await pages.open('ada'), bob = await pages.open('bob')
+  append(ada, 'x'.repeat(130 * KiB))
+  await until(() => text(bob).length > 0)
+  bob.disconnect()
+  bob.doc.getText().delete(0, 10)
+  for (let i = 0; i < 500; i++) bob.doc.getText().insert(0, 'b')
+
+  append(ada, 'y'.repeat(130 * KiB))
+  for (let i = 0; i < 1100; i++) {
+    await ada.whenSaved()
+    append(ada, 'a')
+  }
+  assert.ok(pages.session.items('yTail').length < 1000)
+  await pages.session.advance(0)
+  assert.equal(pages.session.state.yBlobs.length, 1)
+  bob.connect()
+  await Promise.all([ada.whenSaved(), bob.whenSaved()])
+  const want = 'b'.repeat(500) + 'x'.repeat(130 * KiB - 10) + 'y'.repeat(130 * KiB) + 'a'.repeat(1100)
+  await until(() => text(ada) === want && text(bob) === want)
+  assert.ok(await storedText(pages) === want)
+})
+
+test('a page sends what its document has beyond the stored one, and nothing else', async t => {
+  const pages = new Pages(t, type), ada = await pages.open('ada')
+  append(ada, 'one two')
+  ada.doc.getText().delete(0, 1)
+  await ada.whenSaved()
+  const copy = () => { const doc = new Y.Doc(); Y.applyUpdate(doc, Y.encodeStateAsUpdate(ada.doc)); return doc }
+  const calls = pages.calls.length, same = await pages.open('bob', { doc: copy() })
+  assert.deepEqual([same.saved, pages.calls.length], [true, calls])
+
+  const doc = copy(), stranger = new Y.Doc()
+  doc.getText().delete(0, 3)
+  append({ doc: stranger }, 'never arrives')
+  Y.applyUpdate(doc, updateOf(doc => append({ doc }, 'cannot be placed'), stranger))
+  await (await pages.open('eve', { doc })).whenSaved()
+  assert.equal(await storedText(pages), 'two')
+})
+
+for (const isOnline of [true, false]) {
+  test(`a page that is ${isOnline ? 'online' : 'offline'} brings back what a restore has lost`, async t => {
+    const pages = new Pages(t, type), ada = await pages.open('ada'), bob = await pages.open('bob')
+    for (const change of [() => append(ada, 'kept, deleted'), () => append(ada, ', lost'), () => ada.doc.getText().delete(4, 9)]) {
+      change()
+      await ada.whenSaved()
+    }
+    ada.destroy()
+    await until(() => text(bob) === 'kept, lost')
+    if (!isOnline) bob.disconnect()
+    await pages.restore(1)
+    if (!isOnline) append(bob, '!')
+    bob.connect()
+    await until(() => text(pages.session.memory) === text(bob))
+    await bob.whenSaved()
+    assert.deepEqual([await storedText(pages), bob.errors], [isOnline ? 'kept, lost' : 'kept, lost!', []])
+  })
+}
+
+test('a viewer reads and follows, and cannot write', async t => {
+  const pages = new Pages(t, type), ada = await pages.open('ada'), viewer = await pages.open('eve', { permission: 'listen' })
+  assert.deepEqual([ada.readOnly, viewer.readOnly], [false, true])
+  append(viewer, 'mine ')
+  await assert.rejects(viewer.whenSaved(), { code: 'permission_denied' })
+  append(ada, 'hello')
+  await until(() => text(viewer).includes('hello'))
+  assert.deepEqual([await storedText(pages), viewer.saved, viewer.errors], ['hello', false, []])
+})
+
+test('a compaction is safe against a crash, an edit and a reader at each step', async t => {
+  const stepwise = defineYDoc({ calls: { compact: type.alarms.get('yjs.compact'), sweep: type.alarms.get('yjs.sweep') } }) // the kit runs all due alarms at once
+  for (const crashAt of [1, 2, 3, 'never']) {
+    const pages = new Pages(t, stepwise), { session } = pages, author = new Y.Doc(), ada = await pages.open('ada', { doc: author })
+    for (const words of ['small', 'p'.repeat(1100 * KiB)]) {
+      append(ada, words)
+      await ada.whenSaved()
+    }
+    ada.destroy()
+    let steps = 0
+    const step = async () => {
+      await session.call(session.state.yBlobs[0].bytes < KiB ? 'compact' : 'sweep')
+      if (++steps === crashAt) await session.crash()
+      await session.call('yjs.write', base64(updateOf(doc => append({ doc }, 'e'.repeat(steps === 1 ? 130 * KiB : 1)), author))) // the first is a blob
+    }
+    pages.beforeRequest = () => steps < 4 && step() // between the parts that the reader gets
+    const reader = await pages.open('bob', { permission: 'listen' })
+    assert.ok(steps === 4 && session.state.yBlobs[0].bytes > 1100 * KiB && text(reader) === text(ada))
+    await session.advance(0)
+    await session.crash()
+    assert.ok(text(session.memory) === text(ada))
+    assertNoGarbage(pages)
+  }
+})
+
+test('a half-sent update is invisible, and is deleted', async t => {
+  const pages = new Pages(t, type), { session } = pages, update = updateOf(doc => append({ doc }, 'p'.repeat(600 * KiB)))
+  const piece = (i, id) => ({ id, bytes: update.length, offset: i * 256 * KiB, data: base64(update.subarray(i * 256 * KiB, (i + 1) * 256 * KiB)) })
+  const [first, second, third, bob] = await Promise.all(['ada', 'ada', 'ada', 'bob'].map(user => session.join(user)))
+  await first.call('yjs.upload', piece(0))
+  const { id } = await first.call('yjs.upload', piece(0)) // replaces the tab's former upload
+  await first.call('yjs.upload', piece(1, id))
+  await second.call('yjs.upload', piece(0))
+  assert.deepEqual(await third.call('yjs.upload', piece(0)), { later: true })
+  assert.deepEqual(await bob.call('yjs.upload', piece(2, id)), { later: true })
+  assert.deepEqual(await first.call('yjs.upload', piece(1, id)), { later: true })
+  await assert.rejects(first.call('yjs.upload', { ...piece(2, id), data: 'AAAA' }), { code: 'bad_payload' })
+  assert.equal(await storedText(pages), '')
+
+  await session.advance(120_000)
+  assertNoGarbage(pages)
+  assert.deepEqual(await first.call('yjs.upload', piece(2, id)), { later: true })
+})
+
+test('an invalid update is refused, and does not cost the memory', async () => {
+  const session = testSession(type), author = new Y.Doc(), write = update => session.call('yjs.write', base64(update))
+  await write(updateOf(doc => append({ doc }, 'valid'), author))
+  const { memory } = session, unsent = updateOf(doc => append({ doc }, ' unsent'), author), nest = depth => depth ? [nest(depth - 1)] : []
+  for (const [update, appCode] of [
+    [unsent.subarray(0, unsent.length - 3), 'invalid_update'],
+    [new Uint8Array(), 'invalid_update'],
+    [updateOf(doc => doc.getMap().set('deep', nest(250))), 'invalid_update'],
+    [updateOf(doc => append({ doc }, ' after a gap'), author), 'missing_updates'],
+    [updateOf(doc => doc.getText().delete(0, 8), author), 'missing_updates'],
+  ]) await assert.rejects(write(update), { appCode })
+  for (const input of [7, '%', 'A'.repeat(400 * KiB)]) await assert.rejects(session.call('yjs.write', input), { code: 'bad_payload' })
+  assert.ok(session.memory === memory)
+  assert.deepEqual([text(memory), session.pushes.length], ['valid', 1])
+})
+
+test('an update that fails in the memory is undone, and only its sender waits', async t => {
+  const pages = new Pages(t, defineYDoc()), eve = await pages.session.join('eve')
+  const tower = updateOf(doc => { for (let i = 0, map = doc.getMap('tower'); i < 250; i++) map = map.set('in', new Y.Map()) })
+  await assert.rejects(eve.call('yjs.write', base64(tower)), { appCode: 'invalid_update' })
+  assert.deepEqual(await eve.call('yjs.write', base64(tower)), { later: true })
+  const ada = await pages.open('ada')
+  append(ada, 'fine')
+  await ada.whenSaved()
+  assert.deepEqual([text(pages.session.memory), pages.session.memory.doc.getMap('tower').size], ['fine', 0])
+})
+
+test('work on an update ends at its time limit', () => {
+  const work = () => { for (const end = Date.now() + 20_000; Date.now() < end;); }
+  assert.throws(() => confine(10, work), { code: 'update_too_slow' })
+})
+
+test('a full document refuses insertions until something is deleted', async t => {
+  const pages = new Pages(t, defineYDoc({ maxBytes: 1000 })), ada = await pages.open('ada'), bob = await pages.open('bob')
+  append(ada, 'a'.repeat(900))
+  await ada.whenSaved()
+  append(ada, 'b'.repeat(200))
+  await until(() => ada.errors.includes('document_full') && text(bob).length === 900)
+  pages.session.memory.measuredAt = -Infinity
+  bob.doc.getText().delete(0, 500)
+  await Promise.all([ada.whenSaved(), bob.whenSaved()])
+  assert.equal(await storedText(pages), 'a'.repeat(400) + 'b'.repeat(200))
+})
+
+test('awareness is presence, and no tab replaces the state of another', async t => {
+  const pages = new Pages(t, type), ada = await pages.open('ada'), bob = await pages.open('bob'), changes = []
+  const seen = () => [...ada.awareness.getStates()].map(([id, { name }]) => `${ada.identityOf(id) ?? 'self'} as ${name}`).sort().join()
+  await until(() => ada.awareness.getStates().size === 2)
+  ada.awareness.setLocalState({ name: 'Ada', cursor: Y.createRelativePositionFromTypeIndex(ada.doc.getText(), 0) })
+  ada.awareness.on('change', change => changes.push(change))
+  bob.awareness.setLocalState({ name: 'Bob' })
+  await until(() => seen() === 'bob as Bob,self as Ada')
+  assert.deepEqual(changes, [{ added: [], updated: [bob.doc.clientID], removed: [] }])
+
+  const eve = { identity: 'eve', tab: '~eve' }
+  for (const { doc: { clientID } } of [bob, ada]) {
+    pages.setPresence(eve, { clientID, state: { name: `${clientID}` } })
+    await until(() => seen() === `bob as Bob,eve as ${clientID},self as Ada`)
+  }
+  pages.setPresence(eve, 'nonsense')
+  await until(() => seen() === 'bob as Bob,self as Ada')
+  bob.awareness.setLocalState({ name: 'B'.repeat(5000) })
+  await until(() => bob.errors.includes('value_too_large'))
+  bob.destroy()
+  await until(() => seen() === 'self as Ada')
+})
+
+test('an application adds handlers that read and change the document', async t => {
+  const pages = new Pages(t, defineYDoc({
+    state: { exported: '' },
+    topics: { note: shape() },
+    authorize: ({ user }) => user === 'ada' && 'call',
+    calls: {
+      async sign(tx) {
+        await editYDoc(tx, doc => append({ doc }, `, ${tx.peekMemory().doc.getText().length}`))
+        tx.push('note', 'signed')
+        tx.startTask('export')
+      },
+    },
+    queries: { text: async view => text({ doc: await readYDoc(view) }) },
+    tasks: { export: task(async t => text({ doc: await readYDoc(t) }), { done(tx, { result }) { tx.state.exported = result } }) },
+  }))
+  const ada = await pages.open('ada')
+  append(ada, 'five!')
+  await ada.whenSaved()
+  await ada.session.call('sign')
+  await pages.session.runTasks()
+  await until(() => text(ada) === 'five!, 5')
+  assert.deepEqual([await pages.session.query('text'), pages.session.state.exported], ['five!, 5', 'five!, 5'])
+  await assert.rejects(pages.session.login('eve'), { code: 'permission_denied' })
+  assert.throws(() => defineYDoc({ state: { yBlobs: 0 } }), /rename yours/)
+})

@@ -1,0 +1,98 @@
+// Runs app.js and page.js under baton dev. BATON_BIN replaces bin/baton.
+import assert from 'node:assert/strict'
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { buildSync } from 'esbuild'
+
+const here = path => new URL(path, import.meta.url).pathname
+const baton = process.env.BATON_BIN ?? here('../../../bin/baton')
+
+export async function until(what, isDone) {
+  for (const deadline = Date.now() + 120_000; !await isDone(); await sleep(50)) assert.ok(Date.now() < deadline, `timed out: ${what}`)
+}
+
+class Dev {
+  log = []
+  /** What `baton dev --json` has printed. */
+  cluster
+  #dir = mkdtempSync(join(tmpdir(), 'baton-yjs-'))
+  #apps = []
+  #process
+
+  constructor() {
+    const app = join(this.#dir, 'app')
+    mkdirSync(join(app, 'public'), { recursive: true })
+    for (const name of ['app.js', 'package.json']) cpSync(here(name), join(app, name))
+    symlinkSync(here('node_modules'), join(app, 'node_modules'))
+    writeFileSync(join(app, 'public/index.html'), '<!doctype html><link rel="icon" href="data:,"><body><script type="module" src="page.js"></script>')
+    buildSync({ entryPoints: [here('page.js')], bundle: true, format: 'esm', outfile: join(app, 'public/page.js') })
+  }
+
+  async start() {
+    const apps = this.#apps.length, port = '26400' // the pages must find a restored cluster
+    const args = ['dev', '--json', '--dir', join(this.#dir, 'data'), '--port', port, '--', process.execPath, 'app.js']
+    this.#process = spawn(baton, args, { cwd: join(this.#dir, 'app'), stdio: ['ignore', 'pipe', 'pipe'] })
+    createInterface(this.#process.stderr).on('line', line => { if (this.log.push(line) && /\bapp \d+$/.test(line)) this.#apps.push(Number(line.split(' ').at(-1))) })
+    createInterface(this.#process.stdout).once('line', line => { this.cluster = JSON.parse(line) })
+    await until('the app has started', () => this.#apps.length > apps && this.cluster || assert.equal(this.#process.exitCode, null))
+  }
+
+  async stop() {
+    if (this.#process.exitCode !== null) return
+    this.#process.kill()
+    await once(this.#process, 'exit')
+  }
+
+  remove() { rmSync(this.#dir, { recursive: true }) }
+
+  operate(...args) {
+    const { pki, nodes } = this.cluster
+    return execFileSync(baton, [...args, '--pki', pki, '--addr', nodes.map(node => node.mgmt_addr).join()], { stdio: 'pipe' })
+  }
+
+  async deploy() { assert.ok((await fetch(new URL('/app/deploy', this.cluster.page), { method: 'POST' })).ok) }
+
+  /** Kills the app at once, and resolves when the next has started. */
+  async killApp() {
+    const old = this.#apps.at(-1)
+    process.kill(old, 'SIGKILL')
+    await until('another app has started', () => this.#apps.at(-1) !== old)
+  }
+
+  killNode(name) { process.kill(this.cluster.nodes.find(node => node.name === name).pid, 'SIGKILL') }
+
+  backUp() { this.operate('snapshot', 'save', join(this.#dir, 'backup')) }
+
+  /** Replaces the cluster with one from the backup, at the same addresses. */
+  async restore() {
+    const { pki, nodes } = this.cluster, data = ({ name }) => join(this.#dir, 'data', name), [first] = nodes
+    await this.stop()
+    for (const node of nodes) rmSync(data(node), { recursive: true })
+    execFileSync(baton, ['snapshot', 'restore', join(this.#dir, 'backup'), '--name', first.name, '--data', data(first), '--mgmt-addr', first.mgmt_addr, '--pki', pki], { stdio: 'pipe' })
+    await this.start()
+  }
+
+  /** Returns the bytes that the first node has written to its log. */
+  async logBytes() { return Number(/^baton_log_bytes_total (\S+)/m.exec(await (await fetch(new URL('/metrics', this.cluster.page))).text())[1]) }
+}
+
+/** Runs a test against a cluster, and ends the process. */
+export async function run(test) {
+  const dev = new Dev()
+  try {
+    await dev.start()
+    await test(dev)
+    console.log('PASS')
+  } catch (error) {
+    console.error(dev.log.slice(-30).join('\n'), '\n', error)
+    process.exitCode = 1
+  }
+  await dev.stop()
+  dev.remove()
+  process.exit()
+}

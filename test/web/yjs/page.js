@@ -1,0 +1,32 @@
+// A page with CodeMirror or, with ?rich, Tiptap. Its URL names the user and the document.
+import { Compartment, EditorState } from '@codemirror/state'
+import { EditorView } from '@codemirror/view'
+import { Editor } from '@tiptap/core'
+import Collaboration from '@tiptap/extension-collaboration'
+import CollaborationCaret from '@tiptap/extension-collaboration-caret'
+import StarterKit from '@tiptap/starter-kit'
+import { connect } from 'baton-sdk/client'
+import { BatonProvider } from 'baton-sdk/yjs/provider'
+import { yCollab } from 'y-codemirror.next'
+import * as Y from 'yjs'
+
+const query = new URLSearchParams(location.search), user = { name: query.get('user'), color: '#3070c0' }
+const doc = new Y.Doc(), provider = new BatonProvider(connect({ credentials: user.name }), query.get('id'), doc)
+provider.on('error', error => console.warn(`${error.appCode ?? error.code}: ${error.message}`))
+Object.assign(window, { provider })
+
+if (query.has('rich')) {
+  const editor = window.editor = new Editor({
+    element: document.body,
+    extensions: [StarterKit.configure({ undoRedo: false }), Collaboration.configure({ document: doc }), CollaborationCaret.configure({ provider, user })],
+  })
+  provider.on('synced', () => editor.setEditable(!provider.readOnly))
+} else {
+  const editable = new Compartment()
+  provider.awareness.setLocalStateField('user', user)
+  const view = window.view = new EditorView({
+    parent: document.body,
+    extensions: [yCollab(doc.getText('code'), provider.awareness), editable.of([]), EditorView.theme({ '&': { height: '500px' } })],
+  })
+  provider.on('synced', () => view.dispatch({ effects: editable.reconfigure(EditorState.readOnly.of(provider.readOnly)) }))
+}
