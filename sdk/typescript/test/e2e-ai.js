@@ -63,6 +63,15 @@ export async function checkChats(t, nodes, baton, logBytes) {
     assert.equal(script.runs.length, 1)
   })
 
+  await t.test('an answer has results that fill several replies', async t => {
+    const sizes = [999 << 10, 512_000, 512_000, 30_000, 1_000_000], tab = openTab(t, 'large')
+    script.execute = ({ size }) => '<'.repeat(size)
+    await ask(tab, 'p', sizes.map(size => ({ tool: 'look', input: { size } })), ['P'])
+    const late = openTab(t, 'large'), sizesIn = tab => tab.messages[1].parts.flatMap(part => part.output?.length ?? [])
+    while (late.messages.length === 0 && !late.error) await sleep(5)
+    assert.deepEqual([tab.error, late.error, sizesIn(tab), sizesIn(late)], [undefined, undefined, sizes, sizes])
+  })
+
   await t.test('errors reach the page', async t => {
     const tab = openTab(t, 3)
     await ask(tab, 'p', ['half', new Error('private')])
