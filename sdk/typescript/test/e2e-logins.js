@@ -11,15 +11,19 @@ import { create } from 'react-test-renderer'
 let titleRuns = 0
 
 const doc = defineSession({
-  state: { title: '', readers: [] },
+  state: { title: '', readers: [], editors: [] },
   collections: { notes: list() },
   authorizeOpen: ({ id, user }) => id.startsWith(`doc:${user}-`),
-  authorize: ({ user, opener, state }) => user === opener ? 'close' : state.readers.includes(user) && 'listen',
+  authorize: ({ user, opener, state }) => user === opener ? 'close' : state.editors.includes(user) ? 'call' : state.readers.includes(user) && 'listen',
   calls: {
     rename(tx, title) { tx.push('title', tx.state.title = title) },
     renameQuietly(tx, title) { tx.state.title = title },
     note(tx, text) { tx.notes.append(text) },
     share(tx, user) { tx.state.readers.push(user) },
+    promote(tx, user) {
+      tx.state.editors.push(user)
+      tx.expel(user)
+    },
     unshare(tx, user) {
       tx.state.readers = []
       tx.expel(user)
@@ -85,6 +89,16 @@ export async function checkLogins(t, cluster, baton) {
     assert.deepEqual(await listIds(as('ada'), 'doc'), ['doc:ada-1'])
     assert.deepEqual(await listIds(backEnd, 'doc'), ['doc:ada-1', 'doc:bob-1'])
     assert.deepEqual(await listIds(backEnd, 'doc', { identity: 'bob' }), ['doc:bob-1'])
+  })
+
+  await t.test('a viewer who is promoted can show a presence at once', async t => {
+    const ada = handle(t, 'ada', 'doc:ada-3'), bob = handle(t, 'bob', 'doc:ada-3')
+    await ada.call('share', 'bob')
+    bob.setPresence('early')
+    await assert.rejects(bob.call('note', 'early'), { code: 'permission_denied' })
+    await ada.call('promote', 'bob')
+    await bob.call('note', 'now')
+    bob.setPresence('here')
   })
 
   await t.test('a back end makes open tokens, and revokes', async t => {

@@ -182,6 +182,11 @@ test('authorize admits a login, and expel ends it', async () => {
       authorize: async ({ user, opener, state, readers }) => !state.banned.includes(user) && (user === opener ? 'call' : await readers.get(user)),
       calls: {
         share(tx, user) { tx.readers.set(user, 'listen') },
+        promote(tx, user) {
+          tx.readers.set(user, 'call')
+          tx.expel(user)
+          tx.push('promoted', user)
+        },
         ban(tx, user) {
           tx.state.banned.push(user)
           tx.expel(user)
@@ -190,12 +195,14 @@ test('authorize admits a login, and expel ends it', async () => {
       },
     }),
   })
-  await assert.rejects(cluster.login('doc:ada', 'bob', { open: true }), { code: 'permission_denied' })
+  await assert.rejects(cluster.login('doc:ada', 'bob', { open: true }), { code: 'unknown_session' })
   const ada = await cluster.login('doc:ada', 'ada', { open: true }), doc = cluster.session('doc:ada')
   await assert.rejects(doc.login('bob'), { code: 'permission_denied' })
   await ada.call('share', 'bob')
   const bob = await doc.login('bob')
   assert.deepEqual([bob.permission, doc.members], ['listen', [{ id: 'ada', identity: 'ada' }]])
+  await ada.call('promote', 'bob')
+  assert.deepEqual([bob.permission, doc.members.length, values(bob.pushes), values(ada.pushes)], ['call', 2, ['bob'], ['bob']])
   await ada.call('ban', 'bob')
   assert.deepEqual([bob.attached, bob.pushes, values(ada.pushes)], [false, [], ['bob']])
   await assert.rejects(doc.login('bob'), { code: 'permission_denied' })

@@ -91,7 +91,7 @@ export class Page {
   #watch(attachment: Attachment, forget: () => void): void {
     attachment.onstate = () => {
       const { state } = attachment
-      this.#sender.follow(attachment)
+      this.#sender.follow(attachment, attachment === this.#callers.guest)
       if (state.is === 'ended' || state.is === 'idle') forget()
       this.#report(state.is === 'ended' && !hasCode(state.error, ...noPlaceCodes) ? state : undefined)
     }

@@ -83,8 +83,9 @@ export class SignalSender {
   }
 
   /** Is called after each change of the state of an attachment. */
-  follow(member: Attachment): void {
+  follow(member: Attachment, isGuest: boolean): void {
     const { state } = member
+    if (isGuest && state.is === 'live') this.#refusal = undefined // the user's permission may have changed
     if (member !== this.#member) return
     if (state.is === 'ended') this.#refuse(state.error)
     if (state.is === 'live' && this.#presence) this.#unsent.set('', this.#presence)

@@ -4,7 +4,7 @@ import type { Permission } from '../login.js'
 
 /** A client of a session, with what it has received. */
 export interface Attached extends Caller {
-  readonly permission: Permission
+  permission: Permission
   readonly isLogin: boolean
   readonly pushes: { topic: string; value: any }[]
   /** `from` is present if the node has relayed the signal. */

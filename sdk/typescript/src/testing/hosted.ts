@@ -6,6 +6,7 @@ import { Room } from '../room.js'
 import type { Effects } from '../transaction.js'
 import { type Attached, Audience } from './audience.js'
 import type { Background } from './background.js'
+import { authorize } from './logins.js'
 import { failureOf, type Request, StoredSession } from './stored.js'
 
 export interface TestOptions<S> {
@@ -69,22 +70,36 @@ export class HostedSession {
 
   attach(identity: string, permission: Permission, isLogin: boolean): Attached {
     const before = this.audience.members, client = this.audience.attach(identity, permission, isLogin)
-    if (this.stored.type.hooks.onJoin && this.audience.members.length > before.length) {
-      this.host.background.start(this.stored.run({ kind: 'join', name: 'onJoin', member: client.id, identity }))
-    }
-    this.#updateRoom()
+    this.host.background.start(this.#followMembers(before, client))
     return client
   }
 
-  async detach(client: Attached): Promise<void> {
+  detach(client: Attached): Promise<void> {
     const before = this.audience.members
     this.audience.detach(client)
-    const hasLeft = this.audience.members.length < before.length
-    if (this.audience.members.length > 0) this.#updateRoom()
-    else await this.#stopRoom()
-    if (hasLeft && this.stored.type.hooks.onLeave && !this.stored.closed) {
-      await this.stored.run({ kind: 'leave', name: 'onLeave', member: client.id, identity: client.identity })
+    return this.#followMembers(before, client)
+  }
+
+  /** Runs the hooks, and updates the room, after a client has changed the members. */
+  async #followMembers(before: string[], { id: member, identity }: Attached): Promise<void> {
+    const { stored } = this, { hooks } = stored.type, { length } = this.audience.members
+    const joined = hooks.onJoin && length > before.length && stored.run({ kind: 'join', name: 'onJoin', member, identity })
+    if (length > 0) this.#updateRoom()
+    await (length > 0 ? joined : this.#stopRoom())
+    if (hooks.onLeave && length < before.length && !stored.closed) await stored.run({ kind: 'leave', name: 'onLeave', member, identity })
+  }
+
+  /** An expelled client keeps what has arrived since only if it is admitted again. */
+  async #authorizeAgain(client: Attached): Promise<void> {
+    const pushes = client.pushes.length, signals = client.signals.length
+    const permission = await authorize(this.stored, client.identity).catch(() => undefined), before = this.audience.members
+    if (permission) {
+      client.permission = permission
+      return this.#followMembers(before, client)
     }
+    client.pushes.splice(pushes)
+    client.signals.splice(signals)
+    return this.detach(client)
   }
 
   push(push: TestPush): void {
@@ -115,7 +130,7 @@ export class HostedSession {
 
   #passOn({ expel = [], pushes = [], signals = [], messages = [] }: Effects): void {
     for (const client of this.audience.all) {
-      if (client.isLogin && expel.includes(JSON.stringify(client.identity))) this.host.background.start(this.detach(client))
+      if (client.isLogin && expel.includes(JSON.stringify(client.identity))) this.host.background.start(this.#authorizeAgain(client))
     }
     for (const text of pushes) this.push(JSON.parse(text))
     this.#sendSignals(signals)

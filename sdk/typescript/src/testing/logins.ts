@@ -19,7 +19,7 @@ export async function authorize(session: StoredSession, user: string): Promise<P
 /** Rejects unless `authorizeOpen` lets a user open a session. */
 export async function authorizeOpen(type: SessionType, id: string, user: string): Promise<void> {
   const reply = await ask(type, { kind: 'authorize_open', session: id, identity: user }, new TestItems())
-  if (Object.keys(reply).length === 0) throw new BatonError('permission_denied', `authorizeOpen does not let ${user} open ${id}`)
+  if (Object.keys(reply).length === 0) throw new BatonError('unknown_session', `authorizeOpen does not let ${user} open ${id}`)
 }
 
 async function ask(type: SessionType, run: Pick<RunMessage, 'kind' | 'session' | 'identity' | 'opener' | 'state'>, items: TestItems): Promise<{ permission?: Permission }> {

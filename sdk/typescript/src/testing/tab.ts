@@ -16,7 +16,6 @@ export class TestTab<T extends SessionType> implements Caller {
   readonly id: string
   readonly identity: string
   readonly tab: string
-  readonly permission: Permission
   /** The pushes that this tab has received. A test may empty the list. */
   readonly pushes: { topic: string; value: any }[]
   /** The signals that this tab has received. A test may empty the list. */
@@ -26,13 +25,16 @@ export class TestTab<T extends SessionType> implements Caller {
   readonly #background: Background
 
   constructor(client: Attached, session: HostedSession, background: Background) {
-    ({ id: this.id, identity: this.identity, tab: this.tab, permission: this.permission, pushes: this.pushes, signals: this.signals } = client)
+    ({ id: this.id, identity: this.identity, tab: this.tab, pushes: this.pushes, signals: this.signals } = client)
     this.#client = client
     this.#session = session
     this.#background = background
   }
 
-  /** False once the tab has left or was expelled, or the session has ended. */
+  /** An expulsion may change it. */
+  get permission(): Permission { return this.#client.permission }
+
+  /** False once the tab has left, or was expelled and then refused by `authorize`, or the session has ended. */
   get attached(): boolean { return this.#session.audience.has(this.#client) }
 
   /** Runs a call or a query. It fails with `permission_denied` for an internal handler, and for a call of a listener. */
