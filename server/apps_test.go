@@ -240,7 +240,7 @@ func testAppLabels(t *testing.T, _ *testCluster, s *appSession, connect func() *
 		`"pushes":[{"topic":"no spaces"}]`:                          "handler_error",
 		`"alarms":[{"name":"unknown"}]`:                             "handler_error",
 		`"delete":7`:                                                "handler_error",
-		`"pushes":[` + strings.Repeat("{},", 100_000) + `{}]`:       "outbox_full",
+		`"pushes":[` + strings.Repeat("{},", 100_000) + `{}]`:       "value_too_large",
 		`"reply":"` + strings.Repeat("x", wire.ReplyBytesMax) + `"`: "reply_too_large",
 	} {
 		done = s.call("add", "")

@@ -92,8 +92,8 @@ func (tx *Tx) CompareAndSet(key string, old, value []byte) (bool, error) {
 }
 
 // Push sends the session's clients a durable message: it commits with the state, arrives
-// once and in order, and survives moves and crashes. Push fails with VALUE_TOO_LARGE, or
-// with OUTBOX_FULL if the pushes of this call alone are more than the session can hold.
+// once and in order, and survives moves and crashes. Push fails with VALUE_TOO_LARGE, also
+// if the pushes of this call alone are more than the session can hold.
 func (tx *Tx) Push(payload []byte) error { return tx.tx.Push(payload) }
 
 // SetAlarm schedules the handler of [Mux.OnAlarm] to run at the given time,

@@ -196,7 +196,7 @@ func (tx *Tx) CompareAndSet(key string, old, value []byte) (bool, error) {
 
 // Push sends the session's clients a durable message: it commits with the
 // state, arrives in order, once, and survives moves and crashes. It fails with
-// VALUE_TOO_LARGE, or OUTBOX_FULL if the request's pushes alone are more than
+// VALUE_TOO_LARGE, also if the request's pushes alone are more than
 // the session can hold for its clients.
 func (tx *Tx) Push(payload []byte) error { return tx.push("", payload) }
 
@@ -208,8 +208,8 @@ func (tx *Tx) PushTo(recipient string, payload []byte) error {
 	return tx.push(recipient, payload)
 }
 
-// ErrTooManyPushes is the error for the pushes of one handler that do not fit the outbox.
-var ErrTooManyPushes = wire.Errorf(wire.Code_OUTBOX_FULL, "a handler makes at most %d pushes of %d bytes together: push several values as one", wire.OutboxMax, wire.OutboxBytesMax)
+// ErrTooManyPushes is the error for the pushes of one handler that do not fit the outbox. A retry would not help.
+var ErrTooManyPushes = wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a handler makes at most %d pushes of %d bytes together: push several values as one", wire.OutboxMax, wire.OutboxBytesMax)
 
 func (tx *Tx) push(recipient string, payload []byte) error {
 	tx.mu.Lock()

@@ -103,7 +103,7 @@ export async function checkMembers(t, nodes, baton) {
     assert.deepEqual((await room.query('journal')).find(line => line[0] === 'over HTTP'), ['over HTTP', tab])
     await b.call('whisper', [{ tab }, 'secret'])
     await assert.rejects(b.call('whisper', [{}, 'secret']), { message: /invalid recipient/ })
-    await assert.rejects(b.call('say', 300), { code: 'outbox_full', message: /a handler makes at most 256 pushes/ })
+    await assert.rejects(b.call('say', 300), { code: 'value_too_large', message: /a handler makes at most 256 pushes/ })
     await b.call('say', 1)
     assert.deepEqual(await readUpTo(follow(a), 'all'), ['welcome', 'secret', 'all'])
     assert.deepEqual(await readUpTo(follow(b), 'all'), ['welcome', 'all'])
