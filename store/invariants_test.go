@@ -164,7 +164,11 @@ func checkRow(t fataler, s *testStore, r *wire.SessionRow) {
 	case r.StateBytes > uint64(stateBytesMax), len(r.Clients) > wire.ClientWindowsMax, len(r.History) > wire.HistoryMax, len(r.Timers) > wire.AlarmsMax:
 		t.Fatalf("session %s: past a limit", r.Id)
 	}
-	if h := r.History[len(r.History)-1]; h.Epoch != r.Epoch || r.Owner.Worker != "" && h.Owner.Worker != r.Owner.Worker || r.Owner.Incarnation != 0 && h.Owner.Incarnation != r.Owner.Incarnation { // an import may leave no owner
+	if len(r.History) == 0 { // a message has opened it
+		if r.Owner.Worker != "" || r.Epoch != r.FirstEpoch {
+			t.Fatalf("session %s: it has had an owner, but has no history", r.Id)
+		}
+	} else if h := r.History[len(r.History)-1]; h.Epoch != r.Epoch || r.Owner.Worker != "" && h.Owner.Worker != r.Owner.Worker || r.Owner.Incarnation != 0 && h.Owner.Incarnation != r.Owner.Incarnation { // an import may leave no owner
 		t.Fatalf("session %s: the history's last entry is not its owner", r.Id)
 	}
 	for i, h := range r.History {
