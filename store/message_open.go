@@ -33,7 +33,7 @@ func openAndEnqueue(tx *state.Tx, sender *state.Session, m *wire.Message) {
 }
 
 // openReceiver opens the missing receiver of m. It refuses with BUDGET_EXCEEDED, QUOTA_EXCEEDED or, while the receiver's slot
-// changes its cell, RETRY.
+// changes its cell, RETRY. The rest of the sender's Write is not charged yet, so both together may exceed a limit by that Write.
 func openReceiver(tx *state.Tx, m *wire.Message) wire.Code {
 	o := m.GetOpen()
 	s := &state.Session{

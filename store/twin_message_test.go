@@ -18,8 +18,10 @@ func (w *twin) inbox(session string) (list []*wire.Message) {
 	return list
 }
 
-// exchange sends a Write's messages, and removes the message that it delivers.
-func (w *twin) exchange(r *wire.SessionRow, c *wire.Write) {
+// exchange sends a Write's messages, and removes the message that it delivers. old is the sender before the Write, as which
+// it counts while receivers are opened.
+func (w *twin) exchange(r, old *wire.SessionRow, c *wire.Write) {
+	w.sessions[r.Id] = old
 	for _, m := range c.Sends {
 		m.From, m.FromEpoch = r.Id, r.FirstEpoch
 		if w.sessions[m.To] == nil && m.Open != nil {
@@ -33,6 +35,7 @@ func (w *twin) exchange(r *wire.SessionRow, c *wire.Write) {
 		m.Cause = xxhash.Sum64(w.cluster.ClusterId) + m.Id
 		w.messages = append(w.messages, m)
 	}
+	w.sessions[r.Id] = r
 	if d := c.GetDelivery(); d != nil {
 		m := w.inbox(r.Id)[0]
 		if w.removeMessage(m, d.Failure, d.FailureText); m.ExpiresUs != 0 && m.ExpiresUs == r.ExpiresUs {

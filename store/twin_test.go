@@ -820,7 +820,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	}
 	maps.Copy(w.items, items)
 	w.changeMembers(r, c)
-	w.exchange(r, c)
+	w.exchange(r, old, c)
 	w.remember(r, c)
 	res := &wire.Result{Reply: c.Reply, Digest: c.Digest}
 	if len(c.Timers) > 0 {
