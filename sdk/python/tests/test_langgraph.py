@@ -217,6 +217,35 @@ async def test_nothing_is_saved_after_a_failed_write(monkeypatch):
     assert (await in_task(work)).items(_store.checkpoints) == {}
 
 
+async def test_an_answer_does_not_outlive_its_failed_run():
+    answers = []
+
+    def pay(state):
+        answers.append(interrupt("pay?"))
+        if answers[-1] == "yes":
+            raise ConnectionError("the bank is down")
+
+    async def work(t):
+        saver = BatonSaver(t)
+        graph = one_node(pay).compile(checkpointer=saver)
+        await graph.ainvoke({"log": []}, CONFIG)
+        with pytest.raises(ConnectionError):
+            await graph.ainvoke(Command(resume="yes"), CONFIG)
+        assert [question.value for question in (await graph.aget_state(CONFIG)).interrupts] == ["pay?"]
+        await graph.ainvoke(Command(resume="no"), CONFIG)
+
+    await in_task(work)
+    assert answers == ["yes", "no"]
+
+
+async def test_graph_without_the_saver_is_refused():
+    async def work(t):
+        with pytest.raises(baton.PermanentError, match="checkpointer=saver"):
+            await anext(BatonSaver(t).stream_messages(builder.compile(), {"messages": ["act"]}))
+
+    await in_task(work)
+
+
 async def test_static_breakpoints_are_refused():
     async def work(t):
         saver = BatonSaver(t)

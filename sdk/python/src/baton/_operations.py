@@ -200,6 +200,8 @@ class SessionOperations:
 
 
 def _escape(name: str) -> str:
+    if not isinstance(name, str):
+        raise TypeError(f"an id, a method or a key is a string, not {name!r}")
     if name in ("", ".", ".."):  # httpx and proxies resolve dot segments, and would request another resource
         raise ValueError(f"invalid id, method or key {name!r}")
     return quote(name, safe="")

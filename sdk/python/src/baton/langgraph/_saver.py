@@ -19,7 +19,7 @@ from langgraph.checkpoint.base import (
     get_checkpoint_metadata,
 )
 from langgraph.checkpoint.serde.base import SerializerProtocol
-from langgraph.checkpoint.serde.types import RESUME
+from langgraph.checkpoint.serde.types import ERROR, RESUME
 from langgraph.pregel import Pregel
 from langgraph.types import Command, StateSnapshot
 
@@ -112,6 +112,8 @@ class BatonSaver(BaseCheckpointSaver[str]):
         Each step is saved before the next begins. A later attempt first yields the messages that earlier ones have
         saved, each as a whole, because the clients discard the outputs of an attempt that has failed.
         """
+        if not isinstance(graph.checkpointer, BatonSaver):
+            raise PermanentError("the graph does not use this saver: compile it with checkpointer=saver")
         if graph.interrupt_before_nodes or graph.interrupt_after_nodes or options.get("interrupt_before") or options.get("interrupt_after"):
             raise PermanentError("a later attempt would pass interrupt_before and interrupt_after unasked: call interrupt() in a node")
         input, config = await self.begin(input, config)
@@ -182,10 +184,12 @@ class BatonSaver(BaseCheckpointSaver[str]):
     async def aput_writes(self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = "") -> None:
         thread, ns, id = _place(config)
         slots: dict[int, list[Any]] = {}  # 0 has the ordinary writes
+        # Only a node that has got past a question saves its answer. The Command's copy would also answer the node's next
+        # question. After a failure the question is open again, and the former answer would override the next one.
+        if task_id == _COMMAND_TASK or any(channel == ERROR for channel, _ in writes):
+            writes = [write for write in writes if write[0] != RESUME]
         for channel, value in writes:
-            # The node that takes an answer saves it. A saved copy would also answer that node's next interrupt.
-            if (task_id, channel) != (_COMMAND_TASK, RESUME):
-                slots.setdefault(-WRITES_IDX_MAP.get(channel, 0), []).append([channel, value])
+            slots.setdefault(-WRITES_IDX_MAP.get(channel, 0), []).append([channel, value])
         serialized = {slot: self.serde.dumps_typed(values) for slot, values in slots.items()}
         if not slots:
             return
