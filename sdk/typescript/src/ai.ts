@@ -1,10 +1,10 @@
 // A chat for the AI SDK (ai-sdk.dev); see docs/ai-sdk.md.
 import { generateId, safeValidateUIMessages, type ToolSet, type UIMessage } from 'ai'
-import { type AnswerOptions, type ChatRequest, writeAnswer } from './ai/answer.js'
+import { type AnswerOptions, writeAnswer } from './ai/answer.js'
 import { type Content, toMessage } from './ai/chunks.js'
-import { addContent, addMessage, type ChatTx, collections, entriesBack, readAllContent, readContent, readEntries, readTail, state } from './ai/history.js'
+import { addChunks, addMessage, type ChatTx, collections, entriesBack, readAllContent, readContent, readEntries, readTail, state } from './ai/history.js'
 import type { Save } from './ai/recorder.js'
-import { acceptResponses, type ToolResponse } from './ai/resume.js'
+import { abandon, acceptResponses, isWaiting, type ToolResponse } from './ai/resume.js'
 import { AppError, call, defineSession, type LoginHooks, shape, task } from './index.js'
 
 export type { Answer, ChatRequest, Turn } from './ai/answer.js'
@@ -31,16 +31,16 @@ export function defineChat(respond: AnswerOptions['respond'], { history = 50, to
     state,
     collections,
     topics: { changed: shape() },
-    inputs: { answer: shape<Omit<ChatRequest, 'session'>>() },
+    inputs: { answer: shape<string>() },
     authorizeOpen: logins.authorizeOpen ?? (({ id, user }) => id.slice(id.indexOf(':') + 1).startsWith(`${user}:`) && { ttlSeconds: 'never' }),
     authorize: logins.authorize ?? (({ user, opener }) => user === opener && 'close'),
     calls: {
       send,
       respond: respondToTools,
-      async stop(tx) { if (tx.cancelTask('answer')) await endAnswer(tx, null) },
+      stop,
       save: call((tx, { at, chunks, started }: Save) => {
         if (at !== tx.state.length) throw new Error('an earlier part of the answer was not saved')
-        addContent(tx, chunks)
+        addChunks(tx, chunks)
         if (started) tx.state.started.push(started)
         tx.push('changed')
       }, { internal: true }),
@@ -58,9 +58,9 @@ export function defineChat(respond: AnswerOptions['respond'], { history = 50, to
       },
     },
     tasks: {
-      answer: task((t, request) => writeAnswer(t, request, { respond, history, tools }), {
+      answer: task((t, identity) => writeAnswer(t, identity, { respond, history, tools }), {
         timeoutMs,
-        done: (tx, { result, error }) => endAnswer(tx, error ? 'The answer has failed.' : result),
+        done: (tx, { result, error }) => endAnswer(tx, error ? 'The answer has failed.' : result, false),
       }),
     },
   })
@@ -70,16 +70,24 @@ export type ChatSession = ReturnType<typeof defineChat>
 
 /** Adds a user's message, and returns the number of its answer. With `replaces`, the message with its id and all later ones end first. */
 async function send(tx: ChatTx, { message, replaces, body }: { message: UIMessage; replaces?: boolean; body?: unknown }): Promise<number> {
-  const isValid = message?.role === 'user' && message.id?.length <= 256 && (await safeValidateUIMessages({ messages: [message] })).success
-  if (!isValid) throw new AppError('bad_payload', 'the message must be a UIMessage with the role user, and an id of up to 256 characters')
-  if (replaces && tx.cancelTask('answer')) await endAnswer(tx, null)
+  await checkMessage(message)
+  if (replaces) await stop(tx)
   if (tx.task('answer')) throw new AppError('answer_running', 'the last message is still being answered: wait, or stop the answer')
+  if (tx.state.open.length > 0) abandonTools(tx)
   if (replaces) tx.state.last = await findMessageBefore(tx, message.id) ?? tx.state.last
   if (tx.state.last === 0) tx.state.title = [...message.parts.find(part => part.type === 'text')?.text.slice(0, 160) ?? ''].slice(0, 80).join('')
   addMessage(tx, message.id, 'user', message)
   const messageId = generateId()
   addMessage(tx, messageId, 'assistant', { type: 'start', messageId })
-  return startAnswer(tx, body)
+  tx.state.body = body ?? null
+  return startAnswer(tx)
+}
+
+async function checkMessage(message: UIMessage): Promise<void> {
+  const refuse = (why: string) => { throw new AppError('bad_payload', `invalid message: ${why}`) }
+  if (message?.role !== 'user' || !(message.id?.length <= 256)) refuse('it needs the role user, and an id of up to 256 characters')
+  if (!(await safeValidateUIMessages({ messages: [message] })).success) refuse('its parts are not those of a UIMessage')
+  if (message.parts.some(part => part.type === 'file' && !URL.canParse(part.url))) refuse('a file needs an absolute URL, or a data URL')
 }
 
 async function findMessageBefore(tx: ChatTx, id: string): Promise<number | undefined> {
@@ -91,33 +99,51 @@ async function findMessageBefore(tx: ChatTx, id: string): Promise<number | undef
 }
 
 /**
- * Adds approvals and results of tools to the answer `id`, which then goes on. It returns the answer's number. `seen` is the number of
+ * Adds approvals and results of tools to the answer `id`, which goes on once it has all. It returns the answer's number. `seen` is the number of
  * its chunks that the page has. If there are more, another tab has responded first.
  */
 async function respondToTools(tx: ChatTx, { id, seen, responses, body }: { id: string; seen: number; responses: ToolResponse[]; body?: unknown }): Promise<number> {
   const { last, length } = tx.state, entry = await tx.messages.get(last)
   if (entry?.id !== id) throw new AppError('not_last', 'only the last answer can go on')
   if (tx.task('answer')) return last
-  const chunks = acceptResponses(await toMessage(entry, await readAllContent(tx, last)), Array.isArray(responses) ? responses : [])
+  const content = await readAllContent(tx, last), chunks = acceptResponses(await toMessage(entry, content), Array.isArray(responses) ? responses : [])
   if (chunks.length === 0 && seen < length) return last
   if (chunks.length === 0) throw new AppError('not_waiting', 'the answer waits for none of these responses')
-  addContent(tx, chunks)
-  return startAnswer(tx, body)
+  if (body !== undefined) tx.state.body = body
+  addChunks(tx, chunks)
+  if (!isWaiting(await toMessage(entry, [...content, ...chunks]))) return startAnswer(tx)
+  addChunks(tx, [{ type: 'finish' }])
+  tx.push('changed')
+  return last
 }
 
-function startAnswer(tx: ChatTx, body: unknown): number {
+function startAnswer(tx: ChatTx): number {
   tx.state.started = []
   tx.state.error = null
-  tx.startTask('answer', { identity: tx.identity, body })
+  tx.startTask('answer', tx.identity)
   tx.push('changed')
   return tx.state.last
 }
 
-/** Keeps what the task has emitted and not saved. Each answer that is not running ends with the chunk `finish`. */
-async function endAnswer(tx: ChatTx, error: string | null): Promise<void> {
+async function stop(tx: ChatTx): Promise<void> {
+  if (tx.cancelTask('answer')) await endAnswer(tx, null, true)
+}
+
+/**
+ * Keeps what the task has emitted and not saved. Each answer that is not running ends with the chunk `finish`. Only a step that has
+ * ended regularly leaves tool calls open, because a page could give any result to those of the app's tools.
+ */
+async function endAnswer(tx: ChatTx, error: string | null, isStopped: boolean): Promise<void> {
   const { last, length } = tx.state, tail = await readTail(tx.output('answer'), length)
   const [lastChunk] = tail.length > 0 ? tail.slice(-1) : (await readContent(tx, last, length - 1)).items
-  addContent(tx, lastChunk?.type === 'finish' ? tail : [...tail, { type: 'finish' }])
+  addChunks(tx, tail)
+  const isRegular = !isStopped && error === null && ['stop', 'tool-calls'].includes(lastChunk?.finishReason)
+  if (lastChunk?.type !== 'finish' || !isRegular && tx.state.open.length > 0) abandonTools(tx)
   tx.state.error = error
   tx.push('changed')
+}
+
+/** Ends the open tool calls of the last answer, and then that answer. */
+function abandonTools(tx: ChatTx): void {
+  addChunks(tx, [...tx.state.open.map(id => abandon(id, tx.state.started)), { type: 'finish' }])
 }

@@ -54,15 +54,17 @@ test('a tool that a crash interrupts runs again with its id, but not the one bes
 
 test('a tool runs once it is approved, and a page cannot approve what was not asked', async () => {
   const c = startChat()
-  await c.turn('q', [[{ tool: 'pay' }, { tool: 'pay' }]])
+  await c.turn('q', [[{ tool: 'pay' }, { tool: 'pay' }]], { body: 'kept' })
   const [, { id }] = await c.messages(), respond = (...responses) => c.session.call('respond', { id, seen: 1000, responses })
   await assert.rejects(respond({ toolCallId: 'call1', output: 'forged' }, { toolCallId: 'other', approved: true }), { appCode: 'not_waiting' })
   assert.deepEqual(c.runs, [])
   c.steps.push(['b'])
-  await respond({ toolCallId: 'call1', approved: true }, { toolCallId: 'call2', approved: false })
+  await respond({ toolCallId: 'call1', approved: true })
+  assert.deepEqual(c.session.tasks, [])
+  await respond({ toolCallId: 'call1', approved: false }, { toolCallId: 'call2', approved: false })
   await c.session.runTasks()
   await assert.rejects(respond({ toolCallId: 'call2', approved: true }), { appCode: 'not_waiting' })
-  assert.deepEqual([await c.lines(), c.runs], [['q', '|<pay done><pay output-denied>|b'], ['call1']])
+  assert.deepEqual([await c.lines(), c.runs, c.requests[1].body], [['q', '|<pay done><pay output-denied>|b'], ['call1'], 'kept'])
 })
 
 test('a crash approves nothing', async () => {
@@ -84,6 +86,19 @@ test('a stopped answer keeps its text, and only one answer runs', async () => {
   assert.deepEqual([await c.lines(), c.prompts.at(-1)], [['q', '|half', 'r', '|b'], ['q', 'half', 'r']])
 })
 
+test('a page cannot give a result to a stopped tool, and the model learns what has become of each call', async () => {
+  const c = startChat()
+  c.execute = barrier()
+  await c.send('q', [[{ tool: 'look' }]])
+  await c.execute.reached
+  await c.session.call('stop')
+  const [, { id }] = await c.messages()
+  await assert.rejects(c.session.call('respond', { id, seen: 1000, responses: [{ toolCallId: 'call1', output: 'forged' }] }), { appCode: 'not_waiting' })
+  await c.turn('r', [[{ tool: 'pay' }]])
+  await c.turn('s', [['b']])
+  assert.match(c.prompts.at(-1).join(), /^q,look,The tool was interrupted.*,r,pay,The tool has not run.*,s$/)
+})
+
 test('an edit ends the later messages, and the model gets only the latest ones', async () => {
   const c = startChat({ history: 3 })
   for (const text of 'pqr') await c.turn(text, [[text.toUpperCase()]])
@@ -103,8 +118,8 @@ test('a result that is too large is stored as an error, and an error of the mode
 })
 
 test('only its user may use a chat, and only with messages of a user', async () => {
-  const { session } = startChat(), ada = await session.login('ada')
+  const { session } = startChat(), ada = await session.login('ada'), file = { type: 'file', mediaType: 'image/png', url: '/cat.png' }
   await assert.rejects(session.login('eve'), { code: 'permission_denied' })
   await assert.rejects(ada.call('save', { at: 0, chunks: [] }), { code: 'permission_denied' })
-  for (const bad of [null, { ...message('q'), role: 'system' }, { ...message('q'), parts: 7 }]) await assert.rejects(ada.call('send', { message: bad }), { code: 'bad_payload' })
+  for (const bad of [null, { ...message('q'), role: 'system' }, { ...message('q'), parts: 7 }, { ...message('q'), parts: [file] }]) await assert.rejects(ada.call('send', { message: bad }), { code: 'bad_payload' })
 })

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict'
 import { setMaxListeners } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import { lastAssistantMessageIsCompleteWithToolCalls } from 'ai'
 import { serve } from 'baton-sdk'
 import { BatonChat } from 'baton-sdk/ai/react'
 import { connect } from 'baton-sdk/client'
@@ -20,11 +19,12 @@ async function show(tabs, status, ...lines) {
 
 /** `baton` runs a command against the cluster, and `logBytes` resolves to the size of all entries of its log. */
 export async function checkChats(t, nodes, baton, logBytes) {
-  const script = scriptedChat(), token = baton('token', 'create', 'chats', '--role', 'app', '--prefix', 'chat:')
+  const script = scriptedChat({ authorize: ({ user }) => ({ ada: 'call', bob: 'listen' })[user] })
+  const token = baton('token', 'create', 'chats', '--role', 'app', '--prefix', 'chat:')
   const app = await serve({ chat: script.chat }, { nodes, token, handleSignals: false, graceMs: 0, log: { info() {}, error() {} } })
   t.after(() => app.close())
-  function openTab(t, id, options, user = 'ada') {
-    const session = connect({ nodes, credentials: user }).session(`chat:ada:${id}`), tab = new BatonChat({ session: () => session }, session.id, options)
+  function openTab(t, id, user = 'ada') {
+    const session = connect({ nodes, credentials: user }).session(`chat:ada:${id}`), tab = new BatonChat({ session: () => session }, session.id)
     t.after(tab.follow())
     t.after(() => session.detach())
     return tab
@@ -56,11 +56,28 @@ export async function checkChats(t, nodes, baton, logBytes) {
     await show(tabs, 'ready', 'p', '|<pay approval-requested>')
     for (const tab of tabs) void tab.addToolApprovalResponse({ id: tab.messages[1].parts.at(-1).approval.id, approved: true })
     await show(tabs, 'ready', 'p', '|<pay done>|<locate input-available>')
-    const late = openTab(t, 2, { sendAutomaticallyWhen: lastAssistantMessageIsCompleteWithToolCalls })
+    const late = openTab(t, 2)
     await show([late], 'ready', 'p', '|<pay done>|<locate input-available>')
     void late.addToolOutput({ tool: 'locate', toolCallId: late.messages[1].parts.at(-1).toolCallId, output: 'home' })
     await show([...tabs, late], 'ready', 'p', '|<pay done>|<locate home>|P')
     assert.equal(script.runs.length, 1)
+  })
+
+  await t.test('responses of several tabs add up, that of a viewer is taken back, and a stop ends the tools', async t => {
+    const tabs = [openTab(t, 5), openTab(t, 5)], [a, b] = tabs
+    const approve = (tab, n) => tab.addToolApprovalResponse({ id: tab.messages[1].parts.at(n).approval.id, approved: true })
+    script.execute = barrier()
+    await ask(a, 'p', [{ tool: 'pay' }, { tool: 'pay' }, { tool: 'pay' }])
+    const viewer = openTab(t, 5, 'bob'), asked = `|${'<pay approval-requested>'.repeat(3)}`
+    await show([a, b, viewer], 'ready', 'p', asked)
+    void approve(viewer, -1)
+    await show([viewer], 'error', 'p', asked)
+    void approve(a, -1)
+    void approve(b, -2)
+    void approve(b, -3)
+    await script.execute.reached
+    await a.stop()
+    await show(tabs, 'ready', 'p', `|${'<pay output-error>'.repeat(3)}`)
   })
 
   await t.test('an answer has results that fill several replies', async t => {
@@ -78,7 +95,7 @@ export async function checkChats(t, nodes, baton, logBytes) {
     await show([tab], 'error', 'p', '|half')
     await ask(tab, 'q', ['Q'])
     await show([tab], 'ready', 'p', '|half', 'q', '|Q')
-    const stranger = openTab(t, 3, {}, 'eve')
+    const stranger = openTab(t, 3, 'eve')
     await show([stranger], 'error')
     assert.equal(stranger.error.code, 'permission_denied')
   })

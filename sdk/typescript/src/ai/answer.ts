@@ -1,4 +1,4 @@
-import { convertToModelMessages, isToolUIPart, type ModelMessage, type ToolSet, type UIMessage, type UIMessageChunk } from 'ai'
+import { convertToModelMessages, type ModelMessage, type ToolSet, type UIMessageChunk } from 'ai'
 import type { TaskContext } from '../index.js'
 import { toMessage } from './chunks.js'
 import { type collections, readAllContent, readEntries, readTail, type state } from './history.js'
@@ -18,7 +18,7 @@ export interface Turn {
 export interface ChatRequest {
   /** The session's id. */
   session: string
-  /** The user who has sent the request, or the empty string. */
+  /** The user who has sent the message, or whose approval or result lets the answer go on. It may be empty. */
   identity: string
   /** The `body` that the page has passed to `sendMessage`. Nothing has checked it. */
   body: any
@@ -32,8 +32,8 @@ export interface AnswerOptions { respond(turn: Turn, request: ChatRequest): Answ
 type AnswerTask = TaskContext<never, typeof state, typeof collections>
 
 /** Runs one attempt to write the last answer of a chat. It resolves to the text of the model's error, or to null. */
-export async function writeAnswer(task: AnswerTask, request: Omit<ChatRequest, 'session'>, options: AnswerOptions): Promise<string | null> {
-  const { last, started } = await task.state()
+export async function writeAnswer(task: AnswerTask, identity: string, options: AnswerOptions): Promise<string | null> {
+  const { last, started, body } = await task.state()
   const entries = await readEntries(task, last, options.history + 1), entry = entries.pop()!
   const chunks: UIMessageChunk[] = await readAllContent(task, last)
   const recorder = new Recorder(task, last, chunks.length)
@@ -48,7 +48,7 @@ export async function writeAnswer(task: AnswerTask, request: Omit<ChatRequest, '
     for (const chunk of fixes) await recorder.add(chunk)
 
     if (entries[0]?.role === 'assistant') entries.shift()
-    const earlier = await Promise.all(entries.map(async entry => withoutUnusedApprovals(await toMessage(entry, await readAllContent(task, entry.number)))))
+    const earlier = await Promise.all(entries.map(async entry => toMessage(entry, await readAllContent(task, entry.number))))
     const messages = [...earlier, await toMessage(entry, [...chunks, ...fixes])]
     const calls = new ToolCalls(chunks)
     const answer = await options.respond({
@@ -56,7 +56,7 @@ export async function writeAnswer(task: AnswerTask, request: Omit<ChatRequest, '
       abortSignal: task.signal,
       // The AI SDK ignores an error of this callback, so after a failure it must not return.
       onToolExecutionStart: ({ toolCall: { toolCallId } }) => calls.recorded(toolCallId).then(() => recorder.save(toolCallId)).catch(error => calls.fail(error)),
-    }, { ...request, session: task.session })
+    }, { session: task.session, identity, body: body ?? undefined })
     const stream = answer instanceof ReadableStream ? answer : answer.toUIMessageStream({ sendSources: true })
     return await Promise.race([record(stream, recorder, calls, step === 'incomplete'), calls.failure])
   } finally {
@@ -77,11 +77,6 @@ async function record(stream: ReadableStream<UIMessageChunk>, recorder: Recorder
   }
   await recorder.save()
   return error
-}
-
-/** Drops the calls that were approved, and never ran because the answer was stopped. A model needs a result for each call. */
-function withoutUnusedApprovals(message: UIMessage): UIMessage {
-  return { ...message, parts: message.parts.filter(part => !isToolUIPart(part) || part.state !== 'approval-responded') }
 }
 
 /** Lets a tool wait until the chunk with its call has passed the stream. */

@@ -34,6 +34,11 @@ export async function toMessage({ id, role }: Pick<Entry, 'id' | 'role'>, conten
   return message
 }
 
+/** Reports whether a chunk ends a tool call. */
+export function isResult(chunk: UIMessageChunk): chunk is UIMessageChunk & { toolCallId: string } {
+  return /^tool-(output-|input-error)/.test(chunk.type) && !(chunk as { preliminary?: boolean }).preliminary
+}
+
 /** Returns chunks in which consecutive deltas of one part are joined. */
 export function joinDeltas(chunks: readonly UIMessageChunk[]): UIMessageChunk[] {
   const joined: any[] = []

@@ -28,10 +28,13 @@ export class ChatFollower<M extends UIMessage = UIMessage> {
       }
       refreshing = undefined
     }
+    const refresh = this.transport.onrefused = () => {
+      isDue = true
+      refreshing ??= refreshWhileDue().catch(error => failed.abort(error))
+    }
     for await (const event of this.transport.session.pushes({ after, signal: AbortSignal.any([signal, failed.signal]) })) {
       if (event.type === 'gap' && event.missed === 0) this.#forget()
-      if (event.type === 'gap' || event.topic === 'changed') isDue = true
-      if (isDue) refreshing ??= refreshWhileDue().catch(error => failed.abort(error))
+      if (event.type === 'gap' || event.topic === 'changed') refresh()
     }
     if (!signal.aborted) failed.signal.throwIfAborted()
   }

@@ -1,7 +1,7 @@
 // The messages of a chat form a chain in a list. An edit begins a new branch, and leaves the former one in place.
 import type { UIMessageChunk } from 'ai'
 import { list, type ListReader, map, type Readers, type TaskOutput, type Tx } from '../index.js'
-import type { Entry, Progress } from './chunks.js'
+import { type Entry, isResult, type Progress } from './chunks.js'
 
 export const collections = {
   messages: list<Omit<Entry, 'number'>>(),
@@ -17,6 +17,10 @@ export const state = {
   length: 0,
   /** The tool calls of the last message that have begun to run. */
   started: [] as string[],
+  /** Its tool calls that have no result yet. */
+  open: [] as string[],
+  /** The `body` of the last request. */
+  body: null as unknown,
   error: null as string | null,
 }
 
@@ -33,8 +37,18 @@ export function addMessage(tx: ChatTx, id: string, role: Entry['role'], content:
 }
 
 /** Adds to the content of the last message. */
-export function addContent(tx: ChatTx, items: readonly unknown[]): void {
+function addContent(tx: ChatTx, items: readonly unknown[]): void {
   if (items.length > 0) tx.content.set(contentKey(tx.state.last, tx.state.length += items.length), [...items])
+}
+
+/** Adds to the last answer. */
+export function addChunks(tx: ChatTx, chunks: readonly UIMessageChunk[]): void {
+  addContent(tx, chunks)
+  for (const chunk of chunks) {
+    if (chunk.type === 'tool-input-available' && !chunk.providerExecuted) tx.state.open.push(chunk.toolCallId)
+    else if (chunk.type === 'reset-step') tx.state.open = []
+    else if (isResult(chunk)) tx.state.open = tx.state.open.filter(id => id !== chunk.toolCallId)
+  }
 }
 
 /** Yields the entries from the number `from` back to the first. It reads `pageSize` of them at a time. */

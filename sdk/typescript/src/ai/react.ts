@@ -1,12 +1,12 @@
 import { Chat } from '@ai-sdk/react'
-import { type ChatInit, lastAssistantMessageIsCompleteWithApprovalResponses, type UIMessage } from 'ai'
+import type { ChatInit, UIMessage } from 'ai'
 import { useEffect, useMemo } from 'react'
 import type { ChatSession } from '../ai.js'
 import type { Client } from '../client.js'
 import { ChatFollower } from './follower.js'
 import { BatonTransport } from './transport.js'
 
-export interface BatonChatOptions<M extends UIMessage> extends Omit<ChatInit<M>, 'id' | 'messages' | 'transport'> {
+export interface BatonChatOptions<M extends UIMessage> extends Omit<ChatInit<M>, 'id' | 'messages' | 'transport' | 'sendAutomaticallyWhen'> {
   /** How many messages to load at first, and with each `loadOlder`. The default is 20. */
   pageSize?: number
 }
@@ -19,7 +19,7 @@ export class BatonChat<M extends UIMessage = UIMessage> extends Chat<M> {
 
   constructor(client: Client, id: string, { pageSize, ...init }: BatonChatOptions<M> = {}) {
     const transport = new BatonTransport<M>(client.session<ChatSession>(id))
-    super({ sendAutomaticallyWhen: lastAssistantMessageIsCompleteWithApprovalResponses, ...init, id, transport })
+    super({ ...init, id, transport, sendAutomaticallyWhen: transport.hasResponses })
     this.#follower = new ChatFollower(this, transport, pageSize)
     this.#onError = init.onError
     this.#stopStream = this.stop

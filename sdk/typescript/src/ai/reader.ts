@@ -14,6 +14,9 @@ export class ChatReader {
     return this.#contents.get(number)!
   }
 
+  /** Returns what has arrived of the answer with an id. */
+  answer(id: string): any[] { return [...this.#contents.values()].findLast(([first]) => first?.messageId === id) ?? [] }
+
   /** Adds items from the index `at` on. It returns false, and does nothing, if earlier ones are missing. */
   add(number: number, at: number, items: readonly unknown[]): boolean {
     const content = this.content(number)

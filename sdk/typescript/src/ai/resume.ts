@@ -1,5 +1,6 @@
 // How an answer goes on from the chunks that it has: after a crash, or after the responses of a page.
 import { isToolUIPart, type UIMessage, type UIMessageChunk } from 'ai'
+import { isResult } from './chunks.js'
 
 /** Returns whether the last step of an answer needs nothing more, must be written again, or is followed by another. */
 export function judgeLastStep(chunks: readonly UIMessageChunk[], started: readonly string[]): 'finished' | 'incomplete' | 'continues' {
@@ -9,7 +10,7 @@ export function judgeLastStep(chunks: readonly UIMessageChunk[], started: readon
   if (begin <= finish) return 'continues'
   const step = chunks.slice(begin + 1)
   const calls = step.flatMap(chunk => (chunk.type === 'tool-input-available' || chunk.type === 'tool-input-error') && !chunk.providerExecuted ? chunk.toolCallId : [])
-  const hasResult = (id: string) => step.some(chunk => /^tool-(output-|input-error)/.test(chunk.type) && (chunk as { toolCallId?: string }).toolCallId === id)
+  const hasResult = (id: string) => step.some(chunk => isResult(chunk) && chunk.toolCallId === id)
   if (step.some(chunk => chunk.type === 'finish-step')) return calls.length > 0 && calls.every(hasResult) ? 'continues' : 'finished'
   return calls.some(id => started.includes(id) || hasResult(id)) ? 'continues' : 'incomplete'
 }
@@ -25,8 +26,19 @@ export function settleToolCalls(answer: UIMessage, started: readonly string[]): 
     if (!isOpen || part.providerExecuted) return []
     return started.includes(toolCallId)
       ? [{ type: 'tool-approval-request', approvalId, toolCallId, isAutomatic: true }, { type: 'tool-approval-response', approvalId, approved: true }]
-      : [{ type: 'tool-output-error', toolCallId, errorText: 'The tool has not run. Call it again if it is still needed.' }]
+      : [abandon(toolCallId, started)]
   })
+}
+
+/** Returns the result of a tool call that will get no other. The model reads it. */
+export function abandon(toolCallId: string, started: readonly string[]): UIMessageChunk {
+  const errorText = started.includes(toolCallId) ? 'The tool was interrupted. It may have taken effect.' : 'The tool has not run. Call it again if it is still needed.'
+  return { type: 'tool-output-error', toolCallId, errorText }
+}
+
+/** Reports whether an answer waits for an approval, or for the result of a tool that runs in a page. */
+export function isWaiting(answer: UIMessage): boolean {
+  return answer.parts.filter(isToolUIPart).some(part => part.state === 'approval-requested' || part.state === 'input-available' && !part.providerExecuted)
 }
 
 /** What a page has added to a tool call. */

@@ -1,7 +1,7 @@
 import { type ChatTransport, isToolUIPart, type UIMessage, type UIMessageChunk } from 'ai'
 import type { ChatSession } from '../ai.js'
 import type { Session } from '../client.js'
-import { joinDeltas, type Progress } from './chunks.js'
+import { isResult, joinDeltas, type Progress } from './chunks.js'
 import { ChatReader } from './reader.js'
 import type { ToolResponse } from './resume.js'
 
@@ -17,7 +17,13 @@ export class BatonTransport<M extends UIMessage = UIMessage> implements ChatTran
   /** How many items of each message the chat has got, by the message's number. */
   readonly shown = new Map<number, number>()
 
+  /** Is called when the chat may have responses that the session has refused. */
+  onrefused = (): void => {}
+
   constructor(readonly session: Session<ChatSession>) { this.reader = new ChatReader(session) }
+
+  /** Reports whether the page has approvals or results of tools that the session lacks. Pass it as `sendAutomaticallyWhen`. */
+  hasResponses = ({ messages }: { messages: M[] }): boolean => messages.slice(-1).some(last => newResponses(last, this.reader.answer(last.id)).length > 0)
 
   async sendMessages({ messages, trigger, messageId, body, abortSignal: signal }: SendOptions<M>): Promise<ReadableStream<UIMessageChunk>> {
     const last = messages.at(-1)
@@ -29,7 +35,13 @@ export class BatonTransport<M extends UIMessage = UIMessage> implements ChatTran
     const [entry] = (await this.reader.entries(1, undefined, signal)).value
     if (entry && !this.shown.has(entry.number)) await this.reader.catchUp(entry.number, signal)
     const seen = entry ? this.shown.get(entry.number) ?? this.reader.content(entry.number).length : 0
-    return this.#stream(await this.session.call('respond', { id: last.id, seen, responses: responsesOf(last), body }), seen, signal)
+    try {
+      return this.#stream(await this.session.call('respond', { id: last.id, seen, responses: newResponses(last, this.reader.answer(last.id)), body }), seen, signal)
+    } catch (error) {
+      if (entry) this.shown.delete(entry.number)
+      this.onrefused()
+      throw error
+    }
   }
 
   /** Replays the last answer, also if it has ended meanwhile. It resolves to null if the chat has all of it. */
@@ -75,12 +87,14 @@ export class BatonTransport<M extends UIMessage = UIMessage> implements ChatTran
   }
 }
 
-/** Returns what a page may have added to the tool calls of an answer's last step. */
-function responsesOf({ parts }: UIMessage): ToolResponse[] {
-  return parts.slice(parts.findLastIndex(part => part.type === 'step-start') + 1).filter(isToolUIPart).flatMap((part): ToolResponse | [] => {
+/** Returns what a page has added to the tool calls of an answer, beyond its stored chunks. */
+function newResponses({ parts }: UIMessage, stored: readonly UIMessageChunk[]): ToolResponse[] {
+  return parts.filter(isToolUIPart).flatMap((part): ToolResponse | [] => {
     const { toolCallId } = part
-    if (part.state === 'approval-responded') return { toolCallId, approved: part.approval.approved, reason: part.approval.reason }
+    if (stored.some(chunk => isResult(chunk) && chunk.toolCallId === toolCallId)) return []
     if (part.state === 'output-error') return { toolCallId, errorText: part.errorText }
-    return part.state === 'output-available' ? { toolCallId, output: part.output } : []
+    if (part.state === 'output-available' && !part.preliminary) return { toolCallId, output: part.output }
+    if (part.state !== 'approval-responded' || stored.some(chunk => chunk.type === 'tool-approval-response' && chunk.approvalId === part.approval.id)) return []
+    return { toolCallId, approved: part.approval.approved, reason: part.approval.reason }
   })
 }
