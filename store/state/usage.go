@@ -15,7 +15,6 @@ type Usage struct {
 	// Private and shared sessions count separately. The quota applies to each, because the other members of a shared
 	// session must not fill its opener's private quota (P9).
 	PrivateBytes, SharedBytes int64
-	Attached                  int64 // sessions with a client
 }
 
 // The keys of usage are hashes, to keep the sums small with a million users.
@@ -43,7 +42,7 @@ var (
 
 func (s *Session) usage() table.Counts {
 	bytes := int64(s.Bytes())
-	return table.Counts{1, bytes * one(!s.Shared), bytes * one(s.Shared), one(s.HasAttachedClient())}
+	return table.Counts{1, bytes * one(!s.Shared), bytes * one(s.Shared)}
 }
 
 // Allowance is the quota of one identity, address or API token, with its usage. Quota is nil if there is no limit.
@@ -54,7 +53,7 @@ type Allowance struct {
 
 func (r *Reader) allowance(q *wire.Quota, sum *table.Sum[Session], hash uint64) Allowance {
 	n := sum.Get(r, table.NewKey().Uint(hash))
-	return Allowance{q, Usage{n[0], n[1], n[2], n[3]}}
+	return Allowance{q, Usage{n[0], n[1], n[2]}}
 }
 
 // Allowances returns the allowance of an identity, and that of an address. An empty identity or address has no limit.
@@ -99,10 +98,11 @@ func (r *Reader) WouldExceedQuota(s *Session, bytes int) bool {
 }
 
 // QuotaAllowsListener reports whether the session quotas allow one more listener for an identity and an address. Their
-// attached sessions and their existing listeners, ofIdentity and ofAddress, count against the quotas.
+// existing listeners, ofIdentity and ofAddress, count against the quotas. Their sessions do not: a listener is checked
+// again after each move, and must not be refused for sessions that came after it.
 func (r *Reader) QuotaAllowsListener(identity string, address []byte, ofIdentity, ofAddress int) bool {
 	allows := func(a Allowance, listeners int) bool {
-		a.Sessions = a.Attached
+		a.Sessions = 0
 		return !a.WouldBeExceeded(listeners+1, 0, false)
 	}
 	byIdentity, byAddress := r.Allowances(identity, address)

@@ -9,7 +9,7 @@ var rooms = []Mutant{
 		Edits: []Edit{{"internal/worker/room/peer.go", "Payload: f.Payload, Tab: p.tab.ID, Identity: p.tab.Identity}", "Payload: f.Payload, Tab: p.tab.ID, Identity: f.Identity}"}},
 	},
 	{
-		Name: "signal-for-one-reaches-all", Fault: "a signal for one member reaches all", Package: "test/paths", Scenario: "signals", Clients: "Go page",
+		Name: "signal-for-one-reaches-all", Fault: "a signal for one member reaches all", Package: "test/paths", Scenario: "signals", Clients: "Go,(Go|TypeScript) page,(Go|TypeScript)", // Python sends no signals
 		Edits: []Edit{{"internal/worker/room/feed.go", " && p.tab.Receives(e.To)", ""}},
 	},
 	{

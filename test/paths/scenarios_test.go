@@ -177,8 +177,12 @@ func quota(p *path) {
 	_, err := p.join(user, abandoned).query(p.ctx, "count", input{})
 	p.checkRefused("a query of the abandoned session", err, gone...)
 	p.add(p.join(user, kept), 1, input{})
-	p.add(p.join(user, watched), 1, input{})
+	writer := p.join(user, watched)
+	p.add(writer, 1, input{})
 	f.expectUpTo(1)
+	p.move(watched, p.cluster.peer) // the listener attaches again, while all of the user's sessions have clients
+	p.add(writer, 2, input{})
+	f.expectUpTo(2)
 
 	room, max := p.room(), p.name("max")
 	caller := p.join("", room)

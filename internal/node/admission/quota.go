@@ -51,7 +51,7 @@ func (o *openCounter) exceeds(now time.Duration, key wire.CallerKey, max uint64)
 }
 
 // Listen records that the caller follows its session without being a member, until it leaves. It fails with
-// QUOTA_EXCEEDED if the user or the address has as many listeners and attached sessions as it may have sessions. The
+// QUOTA_EXCEEDED if the user or the address has as many listeners as it may have sessions. The
 // streams of one client instance count once; instance is nil for an event stream.
 func (c *Caller) Listen(instance []byte) error {
 	g := c.gate
@@ -68,7 +68,7 @@ func (c *Caller) Listen(instance []byte) error {
 	})
 	if !ok {
 		g.refusals[c.account.key.Kind].Add(1)
-		return wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user, or this address, has as many sessions and listeners as it may: leave some first")
+		return wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user, or this address, has as many listeners as its quota of sessions: end some first")
 	}
 	return nil
 }
