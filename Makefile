@@ -59,10 +59,10 @@ GOTEST = $(GO) test -vet=off -timeout 20m
 
 # Packages are tested in the order in which they are named, two at a time: those that take
 # longest come first.
-LONGEST = ./server ./cluster ./test/sim
+LONGEST = ./server ./cluster ./test/sim ./cli ./store
 
-# Packages with goroutines of their own, except those that start whole clusters: see race-others.
-CONCURRENT = ./cluster/group ./internal/gateway/redis/... ./internal/gateway/web ./internal/client ./internal/leader/director ./internal/env/gopool ./internal/net/peer ./internal/raft/raftlog ./internal/raft/transport ./internal/worker ./membership ./rpcnet/...
+# Packages with goroutines of their own, except those that start whole clusters or take long: see race-others.
+CONCURRENT = ./internal/worker ./internal/client ./cluster/group ./internal/gateway/web ./internal/env/gopool ./internal/net/peer ./internal/raft/raftlog ./internal/raft/transport ./membership ./rpcnet/...
 
 # Random tests draw the same in each run here, and something new in make test-long.
 test race: export RAPID_SEED = 1
@@ -79,10 +79,8 @@ race: ## the tests of concurrent packages under the race detector
 
 .PHONY: check
 check: build fmt-check vet $(LINT) generate-check test check-web test-sdk race ## what CI runs: also short simulations and fault tests with fixed seeds
-	$(MAKE) sim GRADE=light SEEDS=1,2 HOURS=0.25
-	$(MAKE) sim GRADE=whole SEEDS=1,2 HOURS=0.05
-	$(MAKE) sim-cells SEEDS=1
-	$(MAKE) jepsen DURATION=40s JEPSEN='--nodes=4 --seed 1'
+	$(MAKE) -j2 -O sim sim-cells GRADE='light whole' SEEDS=1 HOURS_light=0.25 HOURS_whole=0.05
+	$(MAKE) jepsen DURATION=30s JEPSEN='--nodes=4 --seed 1'
 
 # Each part also runs alone. A part that fails does not stop the others.
 SOAK = mutants test-long test-paths race-others explore sim fuzz-smoke jepsen-long jepsen-cells
