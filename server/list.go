@@ -61,7 +61,7 @@ func (n *Node) ListSessions(ctx context.Context, o ListOptions) (ids []string, m
 	return ids[:min(len(ids), limit)], len(ids) > limit, nil
 }
 
-// cellPage is a cell's part of a page, and the slots for which it is complete.
+// cellPage holds the session ids that one cell contributes to a page of a list, and the slots that these ids cover.
 type cellPage struct {
 	IDs   []string
 	Slots [][2]uint32 // first and count

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// lossWatch calls lost when the incarnation of a worker of any cell has ended.
+// lossWatch calls lost whenever a worker in any cell has stopped or crashed, which ends its incarnation.
 type lossWatch struct {
 	view    func(func(*store.Reader))
 	lost    func()

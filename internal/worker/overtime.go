@@ -43,7 +43,8 @@ func (b *batch) startClock() {
 	}
 }
 
-// beginOvertime runs beside the batch's handlers. It sets hasBegun before it looks for a running handler, so that handler is the last.
+// beginOvertime is called by the batch's timer, concurrently with the batch's handlers. It sets hasBegun before it looks
+// for a running handler, so that no further handler of the batch starts after the one that it finds.
 func (b *batch) beginOvertime() {
 	s := b.s
 	s.mu.Lock()

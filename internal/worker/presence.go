@@ -21,7 +21,7 @@ import (
 const (
 	// ReturnGrace is how long a member has to attach to a session's new owner before it counts as having left.
 	ReturnGrace = 15 * time.Second
-	// ReconnectGrace is the same for a member that has lost its connection. A page does when it changes its node.
+	// ReconnectGrace is how long a member has to return after it has lost its connection, as a page does when it changes its node.
 	ReconnectGrace = 3 * time.Second
 	// appAwayPoll is how often a session with members checks whether its app is still expected to return.
 	appAwayPoll = 10 * time.Second

@@ -70,7 +70,7 @@ func (e *evacuator) updateLacks(now time.Duration) (due []lack) {
 	return due
 }
 
-// evacuate tries once to move each session of a lack, and reports whether none has stayed.
+// evacuate tries once to move each session of a type off the node that lacks its app. It reports whether all have left.
 func (e *evacuator) evacuate(ctx context.Context, l lack) (isEmpty bool) {
 	for page := (store.Page{Prefix: l.prefix, Limit: e.d.cfg.AssignBatch}); ctx.Err() == nil; {
 		sessions, targets, last := e.placePage(l, page)
