@@ -5,7 +5,7 @@ import "github.com/baton-cluster/baton/internal/wire"
 // Code identifies the outcome of a request, and never changes meaning.
 type Code int32
 
-// String returns the name that the command line and docs/errors.md use, such as "unknown_session".
+// String returns the name that the command line and docs/reference/errors.md use, such as "unknown_session".
 func (c Code) String() string { return wire.Code(c).Label() }
 
 // Retryable reports whether the condition is temporary. The client library retries such requests
@@ -13,7 +13,7 @@ func (c Code) String() string { return wire.Code(c).Label() }
 // both may take effect.
 func (c Code) Retryable() bool { return wire.Code(c).Retryable() }
 
-// The codes that applications handle. docs/errors.md explains all codes.
+// The codes that applications handle. docs/reference/errors.md explains all codes.
 const (
 	// The request succeeded.
 	CodeOK = Code(wire.Code_OK)

@@ -2,7 +2,7 @@ module github.com/baton-cluster/baton
 
 go 1.26.0
 
-// Keep raft-boltdb at 2.3.0 and raft-wal at 0.4.1: see "The Go module" in docs/upgrading.md.
+// Keep raft-boltdb at 2.3.0 and raft-wal at 0.4.1: see "The Go module" in docs/operations/upgrading.md.
 require (
 	github.com/HdrHistogram/hdrhistogram-go v1.4.0
 	github.com/MicahParks/keyfunc/v3 v3.9.2

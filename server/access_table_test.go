@@ -217,7 +217,7 @@ func (a *accessCluster) holders() map[string]holder {
 		"revoked credentials, and the whole secret":        {credentials: a.jwt("eve"), secret: whole},
 		"the opener's credentials, and a replaced secret":  {credentials: a.jwt("ada"), secret: replaced},
 		"a join token": {credentials: fixed(join)},
-		"the password of a [Redis user](redis/users.md)": {credentials: fixed("for-shop"), redisUser: "shop"},
+		"the password of a [Redis user](guides/redis/users.md)": {credentials: fixed("for-shop"), redisUser: "shop"},
 		"the Redis password":                             {credentials: fixed("for-all")},
 		"the operator's certificate":                     {certificates: a.pki},
 	}

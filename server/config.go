@@ -112,7 +112,7 @@ type Config struct {
 	// letters, digits and hyphens, forms a new cell in a running cluster once Expect empty nodes have it;
 	// later nodes join that cell. Join may name nodes of any cells; for a new cell it must name the other
 	// founders and a node of the cluster. A node never changes its cell. Empty: the cell that Data was
-	// last used with, or else the first. See docs/scaling.md.
+	// last used with, or else the first. See docs/operations/scaling.md.
 	Cell string
 	// NonVoter makes this node own sessions without voting in Raft.
 	NonVoter bool

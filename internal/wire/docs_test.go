@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-// TestErrorsAreDocumented compares docs/errors.md with the codes: each has a row,
+// TestErrorsAreDocumented compares docs/reference/errors.md with the codes: each has a row,
 // and its "again" column says what Retryable returns.
 func TestErrorsAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/errors.md")
+	page, err := os.ReadFile("../../docs/reference/errors.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,15 +24,15 @@ func TestErrorsAreDocumented(t *testing.T) {
 			documented[label] = true
 			code, ok := CodeNamed(label)
 			if !ok {
-				t.Errorf("docs/errors.md has %q, which is no code", label)
+				t.Errorf("docs/reference/errors.md has %q, which is no code", label)
 			} else if again := strings.TrimSpace(cells[2]) == "yes"; again != code.Retryable() {
-				t.Errorf("docs/errors.md says again=%v for %s, Retryable is %v", again, label, code.Retryable())
+				t.Errorf("docs/reference/errors.md says again=%v for %s, Retryable is %v", again, label, code.Retryable())
 			}
 		}
 	}
 	for n := range Code_name {
 		if c := Code(n); c != Code_OK && !documented[c.Label()] {
-			t.Errorf("docs/errors.md lacks %s", c.Label())
+			t.Errorf("docs/reference/errors.md lacks %s", c.Label())
 		}
 	}
 }

@@ -49,7 +49,7 @@ func prepareChart(t *testing.T) {
 		kubectl create secret generic baton-pki --from-file=pki/ca.crt --from-file=pki/ca.key --from-file=pki/cluster.key`)
 }
 
-// TestHelm follows docs/kubernetes.md, under load.
+// TestHelm follows docs/operations/kubernetes.md, under load.
 func TestHelm(t *testing.T) {
 	enterSandbox(t)
 	prepareChart(t)

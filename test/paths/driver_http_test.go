@@ -22,7 +22,7 @@ import (
 // attemptTime is how long the plain HTTP client waits for a node while it has another.
 const attemptTime = 2 * time.Second
 
-// httpClient does what docs/http.md tells a page without a library to do.
+// httpClient does what docs/reference/http.md tells a page without a library to do.
 type httpClient struct {
 	login
 	http *http.Client

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-const resultsPage = "../../docs/paths.md"
+const resultsPage = "../../docs/reference/paths.md"
 
 func TestPaths(t *testing.T) {
 	all := os.Getenv("BATON_PATHS") != ""
@@ -89,7 +89,7 @@ You reach a session with a *client*. Its *handler* runs in Go on the nodes, or i
 
 Each entry has three marks: through the owner, another node, and another cell. ✓ means that the scenario passed. A number refers to a note that says why the path keeps only a part of the promise.
 
-| scenario | [promises](../ARCHITECTURE.md#promises-and-invariants) |`)
+| scenario | [promises](../../ARCHITECTURE.md#promises-and-invariants) |`)
 	for _, d := range drivers {
 		for _, handler := range handlers {
 			fmt.Fprintf(b, " %s client, %s handler |", d.name, handler)

@@ -1,6 +1,6 @@
 // Pages in Chromium get 10,000 pushes behind nginx, HAProxy, Caddy and Traefik, each with default settings and with its
 // recipe, while the nodes restart and are killed, and the proxies reload and are killed. Behind each proxy, one page
-// uses /baton.js and one the EventSource of docs/http.md. The back ends send the pushes through the same proxies.
+// uses /baton.js and one the EventSource of docs/reference/http.md. The back ends send the pushes through the same proxies.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
@@ -16,7 +16,7 @@ process.setMaxListeners(20) // each proxy ends with this process
 const total = 10_000, limitSeconds = 600
 // The pause of each back end spreads a step's pushes over the whole disturbance.
 const pauseMs = 20
-const eventSourceCode = readFileSync(new URL('../../docs/http.md', import.meta.url), 'utf8').match(/## Pushes[^]*?```js\n([^]*?)```/)[1]
+const eventSourceCode = readFileSync(new URL('../../docs/reference/http.md', import.meta.url), 'utf8').match(/## Pushes[^]*?```js\n([^]*?)```/)[1]
 
 /** Runs in a page. A push is the number of its back end, and that back end's count. */
 async function follow(node, ticket, eventSourceCode) {

@@ -1,4 +1,4 @@
-// Real proxies in front of a cluster, with the configurations of docs/proxies.md.
+// Real proxies in front of a cluster, with the configurations of docs/operations/proxies.md.
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, openSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
@@ -8,7 +8,7 @@ import { freePort } from './cluster.mjs'
 import { sleep } from './watch.mjs'
 
 const unpacked = new URL('.proxies', import.meta.url).pathname
-const guide = readFileSync(new URL('../../docs/proxies.md', import.meta.url), 'utf8')
+const guide = readFileSync(new URL('../../docs/operations/proxies.md', import.meta.url), 'utf8')
 
 function environment(dir) {
   const lib = join(unpacked, 'usr/lib'), under = path => { try { return readdirSync(path).map(name => join(path, name)) } catch { return [] } }

@@ -1,4 +1,4 @@
-# See docs/kubernetes.md.
+# See docs/operations/kubernetes.md.
 
 image:
   # An image built from deploy/Dockerfile, or your own, whose entry point calls cli.Main.

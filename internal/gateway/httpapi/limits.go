@@ -24,7 +24,7 @@ const (
 	listenLifeMax     = time.Hour
 )
 
-// limits holds the limits that tests change. docs/http.md lists all limits.
+// limits holds the limits that tests change. docs/reference/http.md lists all limits.
 type limits struct {
 	bodyTime           time.Duration // to receive a request's body
 	writeTime          time.Duration // to send a response, or a batch of events

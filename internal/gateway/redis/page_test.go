@@ -10,9 +10,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-var update = flag.Bool("update", false, "write docs/redis/commands.md")
+var update = flag.Bool("update", false, "write docs/guides/redis/commands.md")
 
-// TestPageIsCurrent compares docs/redis/commands.md with what the command table makes of its template.
+// TestPageIsCurrent compares docs/guides/redis/commands.md with what the command table makes of its template.
 func TestPageIsCurrent(t *testing.T) {
 	type row struct{ Name, Differs string }
 	type part struct {
@@ -44,7 +44,7 @@ func TestPageIsCurrent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const file = "../../../docs/redis/commands.md"
+	const file = "../../../docs/guides/redis/commands.md"
 	if *update {
 		if err := os.WriteFile(file, []byte(page.String()), 0o644); err != nil {
 			t.Fatal(err)

@@ -1,5 +1,5 @@
 // Package resources derives a node's sizes from its memory and its disk, and reports to the cluster when its disk is
-// nearly full. docs/limits.md has the measurements behind the figures.
+// nearly full. docs/reference/limits.md has the measurements behind the figures.
 package resources
 
 import (

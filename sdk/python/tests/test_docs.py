@@ -1,4 +1,4 @@
-"""Runs the programs of docs/python.md, and holds docs/handlers.md to the package."""
+"""Runs the programs of docs/python.md, and holds docs/reference/handlers.md to the package."""
 
 import inspect
 import json
@@ -55,7 +55,7 @@ def test_table_of_features_has_the_api_and_nothing_else():
     required = public(baton.SessionType, "@") | public(baton.Tx, "tx.")
     functions = {"SessionType": baton.SessionType.__init__, "call": baton.SessionType.call, "send": baton.Tx.send, "set_alarm": baton.Tx.set_alarm}
     options = {f"{name}.{option}" for name, function in functions.items() for option in inspect.signature(function).parameters}
-    rows = [line.split("|") for line in (ROOT / "docs" / "handlers.md").read_text(encoding="utf-8").splitlines() if line.startswith("| ")]
+    rows = [line.split("|") for line in (ROOT / "docs" / "reference" / "handlers.md").read_text(encoding="utf-8").splitlines() if line.startswith("| ")]
     named = {name for row in rows for name in re.findall("`(.+?)`", row[rows[0].index(" Python ")])}
     assert named - required - options - public(baton.Task, "t.") - public(baton, "baton.") == set(), "these do not exist"
     assert required - named == set(), "add these to test/application/features_test.go"

@@ -72,7 +72,7 @@ def test_typed_errors(connect, session, session_id):
 
 
 def test_error_codes_exist():
-    documented = re.findall(r"`(\w+)`", (Path(__file__).parents[3] / "docs" / "errors.md").read_text(encoding="utf-8"))
+    documented = re.findall(r"`(\w+)`", (Path(__file__).parents[3] / "docs" / "reference" / "errors.md").read_text(encoding="utf-8"))
     assert set(_CLASS_BY_CODE) <= set(documented)
 
 

@@ -1,4 +1,4 @@
-// The messages that a node sends; see docs/app-protocol.md.
+// The messages that a node sends; see docs/reference/app-protocol.md.
 
 export const subprotocol = 'baton-app.1'
 export const maxMessageBytes = 8 << 20

@@ -8,7 +8,7 @@ import httpx
 class BatonError(Exception):
     """A request has failed. A code that has no subclass raises this class itself."""
 
-    #: One of Baton's codes, such as "unknown_session" (docs/errors.md), or "bad_response".
+    #: One of Baton's codes, such as "unknown_session" (docs/reference/errors.md), or "bad_response".
     code: str
     #: An explanation for people. It may change.
     message: str

@@ -1,4 +1,4 @@
-"""The names, members and errors of the app protocol; see docs/app-protocol.md."""
+"""The names, members and errors of the app protocol; see docs/reference/app-protocol.md."""
 
 import functools
 import re

@@ -54,7 +54,7 @@ export const noPlaceCodes = ['too_many', 'connection_full', 'quota_exceeded']
 /** A stream to the target of a move. */
 interface Warm { channel: Channel; pivot: Frame<'pivot'>; tries: number; accepted: boolean }
 
-/** Keeps one client instance attached to its session's owner, through moves and failovers; see docs/protocol.md. */
+/** Keeps one client instance attached to its session's owner, through moves and failovers; see docs/reference/protocol.md. */
 export abstract class Attachment implements ChannelUser, ConnectionUser {
   state: State = { is: 'away' }
   onstate = (): void => {}

@@ -1,7 +1,7 @@
 /** A refusal by the cluster or a handler, or a deadline that has passed. */
 export class BatonError extends Error {
   override name = 'BatonError'
-  /** One of Baton's codes, such as `unknown_session`; see docs/errors.md. */
+  /** One of Baton's codes, such as `unknown_session`; see docs/reference/errors.md. */
   readonly code: string
   /** The code of the handler's AppError, if `code` is `application_error`. */
   readonly appCode: string | undefined

@@ -1,4 +1,4 @@
-// One WebSocket, whose channels are streams of frames. docs/protocol.md describes its records.
+// One WebSocket, whose channels are streams of frames. docs/reference/protocol.md describes its records.
 import { join, noBytes, readUint32, Splitter, uint32 } from './bytes.js'
 import { type ClientKind, decodeFrame, encodeFrame, type Fields, type Frame } from './frames.js'
 import { after, now } from './time.js'
