@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton"
 )
 
-// TestDrainWithPlainHTTP does what docs/operating.md does with curl, with nothing but net/http.
+// TestDrainWithPlainHTTP does what docs/reference/admin-api.md does with curl, with nothing but net/http.
 func TestDrainWithPlainHTTP(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, nil)

@@ -1,4 +1,4 @@
-// Package structure checks what each package may import.
+// Package structure checks what each package may import, and the links of the documents.
 package structure
 
 import (

@@ -49,7 +49,7 @@ metrics:
     enabled: false # needs the Prometheus Operator
     labels: {}
 
-# Scheduled backups; see docs/operating.md.
+# Scheduled backups; see docs/operations/backups.md.
 backup:
   to: "" # s3://BUCKET/PREFIX, or a directory in extraVolumeMounts that all pods share
   every: 1h
