@@ -2,7 +2,7 @@ package mutants
 
 func init() { All = append(All, lives...) }
 
-// lives takes out the rules that keep the sessions of one id apart: S14 in ARCHITECTURE.md, and C11 in
+// lives takes out the rules that keep the sessions of one id apart: S14 in store/DESIGN.md, and C11 in
 // internal/leader/cells/DESIGN.md.
 var lives = []Mutant{
 	{
