@@ -12,19 +12,19 @@ import (
 	"github.com/baton-cluster/baton"
 )
 
-// TestExamplesRunAsREADMEShowsThem builds and runs the two programs of README,
-// and checks that README shows them to the letter.
-func TestExamplesRunAsREADMEShowsThem(t *testing.T) {
+// TestExamplesRunAsTheGuideShowsThem builds and runs the two programs of the guide,
+// and checks that the guide shows them to the letter.
+func TestExamplesRunAsTheGuideShowsThem(t *testing.T) {
 	t.Parallel()
-	readme, err := os.ReadFile("../README.md")
+	guide, err := os.ReadFile("../docs/guides/go-programs.md")
 	must(t, err)
 	dir := t.TempDir()
 	for _, name := range []string{"server", "client"} {
 		src, err := os.ReadFile(filepath.Join("../examples", name, "main.go"))
 		must(t, err)
 		_, body, _ := bytes.Cut(src, []byte("package main\n"))
-		if !bytes.Contains(readme, bytes.TrimSpace(body)) {
-			t.Errorf("README.md does not show examples/%s/main.go as it is", name)
+		if !bytes.Contains(guide, bytes.TrimSpace(body)) {
+			t.Errorf("go-programs.md does not show examples/%s/main.go as it is", name)
 		}
 	}
 	build(t, dir, "../examples/server", "../examples/client")

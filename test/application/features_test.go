@@ -21,16 +21,16 @@ var features = []feature{
 	{"handle a call that only back ends and sessions may make", "Mux.HandleInternal server.HandleInternal", "call.internal", "call.internal"},
 	{"handle a query", "Mux.HandleRead server.HandleRead", "queries", "@query"},
 	{"read and change the state", "Tx.Get Tx.Scan Tx.Put Tx.Delete Tx.Incr Tx.CompareAndSet server.Key", "state tx.state", "SessionType.state tx.state"},
-	{"keep [lists and maps](../collections.md)", "server.List server.Map", "collections", "baton.List baton.Map"},
+	{"keep [lists and maps](../guides/collections.md)", "server.List server.Map", "collections", "baton.List baton.Map"},
 	{"know the session and the user", "Tx.Session Tx.Identity", "tx.session tx.identity", "tx.session tx.identity"},
 	{"give other systems a key or a fencing token", "Tx.Fence", "tx.fence", "tx.fence"},
 	{"notice a cancellation, and continue a [trace](../operations/tracing.md)", "Tx.Context", "tx.signal tx.traceparent", "tx.traceparent"},
 	{"close the session", "Tx.Close", "tx.close", "tx.close"},
 	{"push to all clients", "Tx.Push", "topics tx.push", "tx.push"},
-	{"[push to one member or tab](../members.md#private-pushes)", "Tx.To", "tx.to", "tx.push_to"},
-	{"know the [members](../members.md), and who calls", "Tx.Members Tx.Member", "tx.members tx.member", "tx.members tx.member"},
+	{"[push to one member or tab](../guides/members.md#private-pushes)", "Tx.To", "tx.to", "tx.push_to"},
+	{"know the [members](../guides/members.md), and who calls", "Tx.Members Tx.Member", "tx.members tx.member", "tx.members tx.member"},
 	{"act when a member joins or leaves", "Mux.OnJoin Mux.OnLeave", "onJoin onLeave", "@on_join @on_leave"},
-	{"admit a [login](../logins.md), and let it open a session", "Mux.HandleLogins", "authorize authorizeOpen", "@authorize @authorize_open"},
+	{"admit a [login](../guides/logins.md), and let it open a session", "Mux.HandleLogins", "authorize authorizeOpen", "@authorize @authorize_open"},
 	{"put a user out", "Tx.Expel", "tx.expel", "tx.expel"},
 	{"send a message to another session", "Tx.Send Tx.Sender", "tx.send tx.sender", "tx.send tx.sender"},
 	{"open the receiver of a message", "Tx.Opening", "send.open", "send.open"},
@@ -43,12 +43,12 @@ var features = []feature{
 	{"call the session from its task", "TaskCtx.Call TaskCtx.Query", "task.call", "t.call"},
 	{"act when an alarm or a task's result keeps failing", "Mux.OnAlarmFailure Tx.TaskResult", "onFailure", "@on_failure"},
 	{"act when the session expires", "Mux.OnExpiry", "onExpiry", "@on_expiry"},
-	{"relay [signals](../rooms.md#signals)", "Mux.RelaySignal", "signals", "SessionType.relay"},
+	{"relay [signals](../guides/signals.md#signals)", "Mux.RelaySignal", "signals", "SessionType.relay"},
 	{"handle signals", "Mux.HandleSignal", "onSignal", ""},
 	{"send signals", "Tx.SendSignal Tx.SendSignalTo Room.SendSignal Room.SendSignalTo", "tx.sendSignal live.sendSignal live.to", ""},
-	{"give [presence](../rooms.md#presence) a type; it works without one", "", "presence", ""},
+	{"give [presence](../guides/signals.md#presence) a type; it works without one", "", "presence", ""},
 	{"keep memory beside the state", "Mux.OnFreeze Mux.OnResume Mux.OnEnd", "memory saveMemory tx.memory tx.peekMemory", ""},
-	{"run a [tick](../rooms.md#ticks) that writes no log", "", "tick live.call", ""},
+	{"run a [tick](../guides/ticks.md) that writes no log", "", "tick live.call", ""},
 	{"serve byte streams", "Mux.HandleStream", "", ""},
 	{"wrap all handlers in middleware", "Mux.Use", "", ""},
 	{"upgrade the state by versions", "Mux.SetStateVersion", "", ""},
@@ -103,7 +103,7 @@ func TestFeatures(t *testing.T) {
 func renderFeatures() []byte {
 	b := bytes.NewBufferString(`# What handlers can do
 
-You write handlers [in Go](../applications.md), where they run in the nodes, or [in TypeScript](../apps.md) or [Python](../python.md), where they run in an app. A dash means that the language lacks the feature.
+You write handlers [in Go](../start/go.md), where they run in the nodes, or [in TypeScript](../start/typescript.md) or [Python](../start/python.md), where they run in an app. A dash means that the language lacks the feature.
 
 | a handler can | Go | TypeScript | Python |
 |---|---|---|---|

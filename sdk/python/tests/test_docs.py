@@ -1,4 +1,4 @@
-"""Runs the programs of docs/python.md, and holds docs/reference/handlers.md to the package."""
+"""Runs the Python programs of the guides, and holds docs/reference/handlers.md to the package."""
 
 import inspect
 import json
@@ -18,8 +18,10 @@ ROOT = Path(__file__).parents[3]
 @pytest.fixture
 def programs(tmp_path):
     """A folder with the blocks that begin with the name of a file. Blocks with the same name are joined."""
-    page = (ROOT / "docs" / "python.md").read_text(encoding="utf-8")
-    for name, code in re.findall(r"```python\n# (\w+\.py)\b.*?\n(.*?)```", page, re.DOTALL):
+    pages = [ROOT / "docs" / "reference" / "python.md", *sorted((ROOT / "docs" / "guides").glob("*.md"))]
+    pages.sort(key=lambda page: page.name != "calls.md")  # it begins cart.py, which other guides continue
+    text = "".join(page.read_text(encoding="utf-8") for page in pages)
+    for name, code in re.findall(r"```python\n# (\w+\.py)\b.*?\n(.*?)```", text, re.DOTALL):
         with open(tmp_path / name, "a", encoding="utf-8") as file:
             file.write(code + "\n\n")
     return tmp_path

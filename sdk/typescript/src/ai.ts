@@ -1,4 +1,4 @@
-// A chat for the AI SDK (ai-sdk.dev); see docs/ai-sdk.md.
+// A chat for the AI SDK (ai-sdk.dev); see docs/guides/ai-sdk.md.
 import { generateId, safeValidateUIMessages, type ToolSet, type UIMessage } from 'ai'
 import { type AnswerOptions, writeAnswer } from './ai/answer.js'
 import { type Content, toMessage } from './ai/chunks.js'

@@ -1,4 +1,4 @@
-"""Lists and maps. Their items stay on the nodes; see docs/collections.md."""
+"""Lists and maps. Their items stay on the nodes; see docs/guides/collections.md."""
 
 import base64
 import operator

@@ -1,3 +1,3 @@
-// The page's side of a chat, for any framework of the AI SDK; see docs/ai-sdk.md.
+// The page's side of a chat, for any framework of the AI SDK; see docs/guides/ai-sdk.md.
 export { ChatFollower } from './follower.js'
 export { BatonTransport } from './transport.js'

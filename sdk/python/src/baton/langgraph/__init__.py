@@ -1,4 +1,4 @@
-"""A LangGraph checkpointer that keeps threads in the collections of a session; see docs/python.md."""
+"""A LangGraph checkpointer that keeps threads in the collections of a session; see docs/guides/langgraph.md."""
 
 from ._saver import BatonSaver
 from ._store import keep_checkpoints
