@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -227,7 +228,9 @@ func (c *conn) readFrame(ctx context.Context) ([]message, error) {
 	case err != nil:
 		return nil, err
 	case len(frame) > frameBytesMax:
-		return nil, wire.Errorf(wire.Code_FRAME_TOO_LARGE, "a WebSocket message has at most %d bytes", frameBytesMax)
+		c.end(wire.Errorf(wire.Code_FRAME_TOO_LARGE, "a WebSocket message has at most %d bytes", frameBytesMax))
+		_, _ = io.Copy(io.Discard, r) // for farewellTimeout at most
+		return nil, context.Cause(c.ctx)
 	case kind != websocket.MessageText:
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a WebSocket message must be text")
 	}
@@ -259,11 +262,11 @@ func (c *conn) readHello() error {
 	return c.handleMessages(messages[1:])
 }
 
-// readMessages handles the app's messages until the connection fails or the app violates the protocol.
+// readMessages handles the app's messages until the connection ends or the app violates the protocol.
 func (c *conn) readMessages() error {
 	for {
 		messages, err := c.readFrame(context.Background())
-		if err == nil {
+		if err = cmp.Or(err, c.ctx.Err()); err == nil {
 			c.pulse.hear()
 			err = c.handleMessages(messages)
 		}
@@ -316,13 +319,31 @@ func (c *conn) handleMessage(m *message) error {
 }
 
 // closeWithCause closes the WebSocket after c.ctx has ended. If the cause is a typed error, it first sends
-// the error to the app.
-func (c *conn) closeWithCause() {
+// the error to the app, and gives the app time to close its end. A socket that is closed while the app still sends
+// resets the connection, and the app may then lose the error (RFC 9112, section 9.6).
+func (c *conn) closeWithCause(appClosed <-chan struct{}) {
 	if e, ok := errors.AsType[*wire.Error](context.Cause(c.ctx)); ok {
 		ctx, cancel := context.WithTimeout(context.Background(), farewellTimeout)
 		defer cancel()
 		data := encodeNotice(notice{Type: "error", Code: e.Code.Label(), Message: e.Message})
 		_ = c.ws.Write(ctx, websocket.MessageText, fmt.Appendf(nil, "[%s]", data))
+		select {
+		case <-appClosed:
+		case <-ctx.Done():
+		}
 	}
 	_ = c.ws.CloseNow()
+}
+
+// discardMessages reads until the WebSocket closes.
+func (c *conn) discardMessages() {
+	for {
+		_, r, err := c.ws.Reader(context.Background())
+		if err == nil {
+			_, err = io.Copy(io.Discard, r)
+		}
+		if err != nil {
+			return
+		}
+	}
 }

@@ -185,16 +185,22 @@ func (p *Pool) beginServing() bool {
 func (p *Pool) serve(c *conn) {
 	var running sync.WaitGroup
 	defer running.Wait()
+	appClosed := make(chan struct{})
 	running.Go(func() {
 		<-c.ctx.Done()
-		c.closeWithCause()
+		c.closeWithCause(appClosed)
 	})
+	endAndDiscard := func(cause error) {
+		c.end(cause)
+		c.discardMessages()
+		close(appClosed)
+	}
 	err := c.readHello()
 	if err == nil {
 		err = p.add(c)
 	}
 	if err != nil {
-		c.end(err)
+		endAndDiscard(err)
 		c.log.Warn("an app was refused", "err", context.Cause(c.ctx))
 		return
 	}
@@ -203,7 +209,8 @@ func (p *Pool) serve(c *conn) {
 	running.Go(c.writeMessages)
 	running.Go(func() { p.watch(c) })
 	running.Go(func() { p.offerRooms(c) })
-	c.end(c.readMessages())
+	running.Go(func() { endAndDiscard(c.readMessages()) })
+	<-c.ctx.Done()
 	if c.leaving.Load() || p.ctx.Err() != nil {
 		c.log.Info("an app has left")
 	} else {

@@ -269,3 +269,25 @@ func TestAppsAreReported(t *testing.T) {
 		p.wantReported()
 	})
 }
+
+// An app may still be sending when the node ends its connection. A closed socket would answer with a reset, which can
+// overtake the error.
+func TestConnectionOutlastsItsError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ws := newTestPool(t).dial()
+		defer ws.CloseNow()
+		send := func() error { return ws.Write(t.Context(), websocket.MessageText, []byte(`[{"type":"leaving"}]`)) }
+		_ = send() // instead of the hello
+		if _, _, err := ws.Read(t.Context()); err != nil {
+			t.Fatalf("the app got no error message: %v", err)
+		}
+		synctest.Wait()
+		if err := send(); err != nil {
+			t.Errorf("right after the error: %v", err)
+		}
+		time.Sleep(2 * farewellTimeout)
+		if send() == nil {
+			t.Error("an app that does not close its end keeps the connection")
+		}
+	})
+}

@@ -1,6 +1,7 @@
 package app
 
 import (
+	"context"
 	"errors"
 	"sync/atomic"
 	"time"
@@ -44,7 +45,9 @@ func (c *conn) checkPulse() {
 func (c *conn) ping() <-chan struct{} {
 	pong := make(chan struct{})
 	go func() {
-		if c.ws.Ping(c.ctx) == nil {
+		// Ping returns when the WebSocket closes. A context that ended during its write would close the WebSocket
+		// before the app has got its error.
+		if c.ws.Ping(context.Background()) == nil {
 			c.pulse.hear()
 			close(pong)
 		}
