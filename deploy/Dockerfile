@@ -13,7 +13,8 @@ FROM alpine:3
 COPY --from=build /baton /usr/local/bin/baton
 RUN install -d -o 10001 -g 10001 -m 700 /data
 USER 10001:10001
-ENV BATON_DATA=/data
+ENV BATON_DATA=/data BATON_HTTP=127.0.0.1:7402
+HEALTHCHECK --interval=5s --start-period=1m CMD wget -q -O /dev/null "http://127.0.0.1:${BATON_HTTP##*:}/readyz"
 EXPOSE 7400/udp 7400/tcp 7401/tcp 7401/udp
 ENTRYPOINT ["baton"]
 CMD ["start"]

@@ -69,6 +69,15 @@ func TestPublicAndPrivateAddresses(t *testing.T) {
 	}
 }
 
+// needLoopbackRange skips a test if 127.0.0.1 is the only loopback address, as on macOS.
+func needLoopbackRange(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.3:0")
+	if err != nil {
+		t.Skipf("it needs the loopback addresses up to 127.0.0.3: %v", err)
+	}
+	_ = l.Close()
+}
+
 // oneName is a network on which one name stands for all nodes.
 type oneName struct{ env.OSNetwork }
 
@@ -84,6 +93,7 @@ func (oneName) LookupHost(context.Context, string) ([]netip.Addr, error) {
 // which has an IPv6 address, too, where nothing answers.
 func TestOneNameForAllNodes(t *testing.T) {
 	t.Parallel()
+	needLoopbackRange(t)
 	_, port, _ := net.SplitHostPort(freeAddr(t))
 	c := startClusterWith(t, func(i int, cfg *server.Config) {
 		cfg.MgmtAddr = fmt.Sprintf("127.0.0.%d:%s", i+1, port)

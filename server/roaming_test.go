@@ -100,6 +100,7 @@ func (c *testCluster) moveTo(ctx context.Context, a *admin.Client, id, node stri
 // target among them. Calls go on, each counted once.
 func TestClientChangesItsAddressInMidMove(t *testing.T) {
 	t.Parallel()
+	needLoopbackRange(t)
 	c := startCluster(t, nil)
 	ctx := testContext(t)
 	box := &nat{}
