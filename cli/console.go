@@ -56,7 +56,7 @@ type output struct {
 
 func (o *output) Write(b []byte) (int, error) {
 	n, err := o.Writer.Write(b)
-	if o.err == nil && !errors.Is(err, syscall.EPIPE) {
+	if err != nil && o.err == nil && !errors.Is(err, syscall.EPIPE) {
 		o.err = err
 	}
 	return n, err
@@ -120,13 +120,13 @@ func formatLogAttr(_ []string, a slog.Attr) slog.Attr {
 	return a
 }
 
-// newServerLog returns the logger of a long-running command. Writing to it neither blocks nor ends
-// the process when the reader of standard error hangs or has exited.
+// newServerLog returns the logger of a long-running command. From then on no output blocks or ends
+// the process when its reader hangs or has exited.
 func (con *console) newServerLog(level slog.Level) *slog.Logger {
 	signal.Ignore(syscall.SIGPIPE)
 	con.logs = true
 	log := slog.New(steady.Handler(con.newLog(level).Handler()))
-	con.Stderr = steady.Writer(con.Stderr)
+	con.Stdout, con.Stderr = steady.Writer(con.Stdout), steady.Writer(con.Stderr)
 	return log
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/baton-cluster/baton/internal/env/fileowner"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -47,7 +48,7 @@ func LockDir(dir string) (*DirLock, error) {
 	if dir == "" {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a node needs a data directory")
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := fileowner.MkdirAll(dir, 0o700); err != nil {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be made: %w", dir, err)
 	}
 	if err := checkFormat(dir); err != nil {
@@ -165,13 +166,15 @@ func (l *DirLock) ReadFile(name string, v any) (bool, error) { return readJSON(l
 // WriteFile replaces a file in the directory by v as JSON, and syncs it.
 func (l *DirLock) WriteFile(name string, v any) error { return writeJSON(l.dir, name, v) }
 
-// Close releases the lock. It may be called more than once.
+// Close releases the lock. It may be called more than once. If this process is root and the directory
+// belongs to another user, Close first gives that user the files.
 func (l *DirLock) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.file == nil {
 		return nil
 	}
+	fileowner.InheritAll(l.dir)
 	err := l.file.Close()
 	l.file = nil
 	return err

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/env/fileowner"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -48,7 +49,7 @@ func loadOrCreateKey(dir, name string) (*ecdsa.PrivateKey, error) {
 	if KindOf(err) != Missing {
 		return nil, err
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := fileowner.MkdirAll(dir, 0o700); err != nil {
 		return nil, newError(Unreadable, dir, "cannot create %s: %w", dir, err)
 	}
 	key, err := newKey()
@@ -210,6 +211,7 @@ func replaceFile(dir string, f newFile) error {
 	if err := createAllOrNone(dir, []newFile{{f.name + ".new", f.data, f.mode}}); err != nil {
 		return err
 	}
+	fileowner.Copy(temp, filepath.Join(dir, f.name))
 	if err := os.Rename(temp, filepath.Join(dir, f.name)); err != nil {
 		return newError(Unreadable, temp, "cannot rename %s: %w", temp, err)
 	}

@@ -11,6 +11,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/baton-cluster/baton/internal/env/fileowner"
 )
 
 const (
@@ -46,6 +48,7 @@ func createAllOrNone(dir string, files []newFile) (err error) {
 			return newError(Unreadable, path, "cannot create %s: %w", path, err)
 		}
 		made = append(made, path)
+		fileowner.Inherit(out)
 		_, err = out.Write(f.data)
 		err = errors.Join(err, out.Sync(), out.Close())
 		if err != nil {

@@ -9,11 +9,12 @@ import (
 	"math/big"
 	"net"
 	"net/url"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/baton-cluster/baton/internal/env/fileowner"
 )
 
 // Init creates the files of a new cluster in dir: its authority, its secret and
@@ -22,7 +23,7 @@ import (
 func Init(dir string) error { return initAt(dir, time.Now()) }
 
 func initAt(dir string, now time.Time) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := fileowner.MkdirAll(dir, 0o700); err != nil {
 		return newError(Unreadable, dir, "cannot create %s: %w", dir, err)
 	}
 	signer, secret, err := newAuthority(now)
@@ -104,7 +105,7 @@ func IssueInto(dir, out, name string, hosts []string) error {
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(out, 0o700); err != nil {
+	if err := fileowner.MkdirAll(out, 0o700); err != nil {
 		return newError(Unreadable, out, "cannot create %s: %w", out, err)
 	}
 	return replaceFiles(out, slices.Concat([]newFile{trusted, all.encodeAsFile()}, operator, node))
