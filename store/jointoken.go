@@ -53,7 +53,7 @@ func applyUseJoinToken(tx *state.Tx, c *wire.UseJoinToken, res *wire.Result) {
 		res.Code = wire.Code_TOKEN_EXPIRED
 	case t.Name != "" && t.Name != c.GetName():
 		res.Code = wire.Code_TOKEN_WRONG_NAME
-	case isNameTaken(tx, c.GetName()):
+	case isNameTaken(tx, t, c.GetName()):
 		res.Code = wire.Code_NAME_IN_USE
 	default:
 		update(tx, state.JoinTokens, t, func(t *wire.JoinToken) { t.Uses = append(t.Uses, use) })
@@ -73,14 +73,16 @@ func applyRevokeJoinToken(tx *state.Tx, c *wire.RevokeJoinToken, res *wire.Resul
 	}
 }
 
-// isNameTaken reports whether an unfenced worker of any cell has the name, or an unexpired token was used for it. A second
-// certificate for the name could impersonate that node. The name of a fenced worker is free, so that a lost node can be replaced.
-func isNameTaken(tx *state.Tx, name string) bool {
+// isNameTaken reports whether an unfenced worker of any cell has the name, because a second certificate for the name could
+// impersonate that node. The name of a fenced worker is free, so that a lost node can be replaced. A name that no worker
+// has is taken if the same token has admitted it before, as when two new machines have one host name.
+func isNameTaken(tx *state.Tx, t *wire.JoinToken, name string) bool {
 	workers := tx.Workers()
 	for _, r := range tx.Cells().Others() {
 		workers = append(workers, r.GetWorkers()...)
 	}
-	return slices.ContainsFunc(tx.JoinTokens(), func(t *wire.JoinToken) bool {
-		return tx.TimeUS() < t.ExpiresUs && slices.ContainsFunc(t.Uses, func(u *wire.JoinTokenUse) bool { return u.Name == name })
-	}) || slices.ContainsFunc(workers, func(w *wire.WorkerRow) bool { return w.Name == name && w.State != wire.WorkerState_WORKER_STATE_FENCED })
+	if !slices.ContainsFunc(workers, func(w *wire.WorkerRow) bool { return w.Name == name }) {
+		return slices.ContainsFunc(t.Uses, func(u *wire.JoinTokenUse) bool { return u.Name == name })
+	}
+	return slices.ContainsFunc(workers, func(w *wire.WorkerRow) bool { return w.Name == name && w.State != wire.WorkerState_WORKER_STATE_FENCED })
 }

@@ -86,7 +86,7 @@ func TestJoinTokenRefusals(t *testing.T) {
 	h.ok(makeTokenCmd(2, "n4", second))
 	h.refuse(wire.Code_TOKEN_WRONG_NAME, useTokenCmd(2, "n5", 'k'))
 	h.ok(useTokenCmd(1, "n4", 'k'))
-	h.refuse(wire.Code_NAME_IN_USE, useTokenCmd(2, "n4", 'x'))
+	h.ok(useTokenCmd(2, "n4", 'x')) // the machine was wiped, and the first token has not expired
 
 	h.ok(makeTokenCmd(3, "", second))
 	h.ok(revokeTokenCmd(3))

@@ -56,15 +56,15 @@ func (w *twin) useJoinToken(c *wire.UseJoinToken) *wire.Result {
 	if t.Name != "" && t.Name != c.Name {
 		return code(wire.Code_TOKEN_WRONG_NAME)
 	}
-	for _, other := range w.cluster.JoinTokens {
-		for _, u := range other.Uses {
-			if u.Name == c.Name && other.ExpiresUs > w.cluster.TimeUs {
-				return code(wire.Code_NAME_IN_USE)
-			}
+	registered := false
+	for _, r := range w.workers {
+		registered = registered || r.Name == c.Name
+		if r.Name == c.Name && r.State != wire.WorkerState_WORKER_STATE_FENCED {
+			return code(wire.Code_NAME_IN_USE)
 		}
 	}
-	for _, r := range w.workers {
-		if r.Name == c.Name && r.State != wire.WorkerState_WORKER_STATE_FENCED {
+	for _, u := range t.Uses {
+		if u.Name == c.Name && !registered {
 			return code(wire.Code_NAME_IN_USE)
 		}
 	}

@@ -2,6 +2,7 @@ package keyring
 
 import (
 	"context"
+	"slices"
 
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -56,6 +57,11 @@ func (k *Keyring) enrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolRes
 	}}})
 	if err != nil {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the log is unavailable, so the token may or may not have been used: retry (%v)", err)
+	}
+	if res[0].GetCode() == wire.Code_NAME_IN_USE {
+		if _, unreachable := k.gatherStates(ctx); slices.Contains(unreachable, req.GetName()) {
+			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the former node %s does not respond, and its name is free once it is fenced: retry", req.GetName())
+		}
 	}
 	if code := res[0].GetCode(); code != wire.Code_OK {
 		k.cfg.Logger.Warn("a node was refused to join", "name", req.GetName(), "host", req.GetHost(), "code", code.Label())

@@ -16,17 +16,18 @@ import (
 // CreateJoinToken records a join token by the hash of its secret. It fails unless some node
 // can issue certificates. It runs on the first cell's leader.
 func (k *Keyring) CreateJoinToken(ctx context.Context, req admin.JoinTokenReq) (admin.JoinTokenResp, error) {
+	states, unreachable := k.gatherStates(ctx)
 	if req.Name != "" {
 		if err := pki.CheckRequest(req.Name, ""); err != nil {
 			return admin.JoinTokenResp{}, err
 		}
-		if slices.ContainsFunc(k.cfg.Roster.ClusterWorkers(), func(w *wire.WorkerRow) bool {
+		if !slices.Contains(unreachable, req.Name) && slices.ContainsFunc(k.cfg.Roster.ClusterWorkers(), func(w *wire.WorkerRow) bool {
 			return (w.GetName() == req.Name || w.GetId() == req.Name) && w.GetState() != wire.WorkerState_WORKER_STATE_FENCED
 		}) {
-			return admin.JoinTokenResp{}, wire.Errorf(wire.Code_NAME_IN_USE, "there is a node %s: choose another name", req.Name)
+			return admin.JoinTokenResp{}, wire.Errorf(wire.Code_NAME_IN_USE, "node %s is running: stop it first to replace it, or choose another name", req.Name)
 		}
 	}
-	if states, unreachable := k.gatherStates(ctx); !anyCanSign(states) {
+	if !anyCanSign(states) {
 		return admin.JoinTokenResp{}, errNoAuthority(unreachable)
 	}
 	return k.commitToken(ctx, req.ID, &wire.Command{Kind: &wire.Command_MakeJoinToken{MakeJoinToken: &wire.MakeJoinToken{
@@ -114,7 +115,7 @@ func tokenError(code wire.Code) error {
 		wire.Code_TOKEN_EXPIRED:    "the join token has expired: make another with `baton join-token create`",
 		wire.Code_TOKEN_REVOKED:    "the join token was revoked: make another with `baton join-token create`",
 		wire.Code_TOKEN_WRONG_NAME: "the join token is for a node of another name: give the node that name, or make another token",
-		wire.Code_NAME_IN_USE:      "a node of that name exists, or has just joined with a token: choose another --name",
+		wire.Code_NAME_IN_USE:      "a node of that name is running, or has used this token: choose another --name; to replace that node, stop it and make another token",
 		wire.Code_TOO_MANY:         "too many join tokens are on record: they are forgotten a day after their end",
 		wire.Code_BAD_REQUEST:      "invalid request",
 	}
