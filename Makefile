@@ -257,6 +257,10 @@ test-damage: ## each kind of file of a voter is damaged in each way while all no
 	$(GOTEST) -count=1 -run 'TestDamagedVoter$$' ./test/sim
 	$(GOTEST) -count=1 -v ./test/damage
 
+.PHONY: test-zones
+test-zones: ## five nodes, and two cells, lose each of three zones under load, before and after all machines are replaced; simulated, SEEDS=…
+	BATON_SIM_SEEDS=$(SEEDS) $(GOTEST) -count=1 -v -run TestZonesOf ./test/sim
+
 .PHONY: test-capacity
 test-capacity: ## three nodes of 512 MiB hold 2 million sessions and ten of 100 MB, through kills, a new node and a restore; Linux, up to 45 minutes and 50 GB
 	$(GO) run ./test/capacity $(CAPACITY)

@@ -10,7 +10,7 @@ import (
 const certWarning = 30 * 24 * time.Hour
 
 // Advice returns warnings that need an operator's action even if the cluster is healthy:
-// unreadable sessions, a pending jump of log time, drained nodes, damaged files, expiring certificates and wrong clocks.
+// full budgets and disks, unreadable sessions, a pending jump of log time, drained nodes, damaged files, expiring certificates and wrong clocks.
 func (st *Status) Advice() (out []string) {
 	takes := "no sessions"
 	if !slices.ContainsFunc(st.Nodes, func(n NodeStatus) bool { return n.State == "active" }) {
@@ -25,7 +25,11 @@ func (st *Status) Advice() (out []string) {
 	if us := st.TimeJump.PendingUS; us != 0 && len(st.Cells) == 0 {
 		out = append(out, jumpAdvice(us, st.Cell))
 	}
+	if len(st.Cells) == 0 {
+		out = slices.Concat(out, st.ByteBudget.advice("byte", ""), st.DiskBudget.advice("disk", ""))
+	}
 	for _, c := range st.Cells {
+		out = slices.Concat(out, c.ByteBudget.advice("byte", c.Name), c.DiskBudget.advice("disk", c.Name))
 		if c.PendingJumpUS != 0 {
 			out = append(out, jumpAdvice(c.PendingJumpUS, c.Name))
 		}
@@ -48,6 +52,21 @@ func (st *Status) Advice() (out []string) {
 		}
 	}
 	return out
+}
+
+// budgetWarningPercent is the use of a budget from which Advice warns about it.
+const budgetWarningPercent = 80
+
+// advice warns if the budget is nearly full. kind is "byte" or "disk", and cell may be empty.
+func (b ByteBudget) advice(kind, cell string) []string {
+	percent := 100 * float64(b.Used) / float64(b.Limit)
+	if b.Limit == 0 || percent < budgetWarningPercent {
+		return nil
+	}
+	if cell != "" {
+		cell = " of cell " + cell
+	}
+	return []string{fmt.Sprintf("the %s budget%s is %.0f%% full, and sessions cannot grow beyond it: close sessions, add a cell, or raise it with baton limits set %[1]s-budget SIZE", kind, cell, percent)}
 }
 
 // jumpAdvice describes the pending jump of a cell's log time. cell may be empty.

@@ -1,6 +1,7 @@
 package admin_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/baton-cluster/baton/admin"
@@ -23,5 +24,15 @@ func TestNodeWithSessionsIsNotCalledDrained(t *testing.T) {
 	st := admin.Status{Nodes: []admin.NodeStatus{{Name: "n1", State: "draining", DrainedBy: "ann", Sessions: 7}, {Name: "n2", State: "active"}}}
 	if got := st.Advice(); len(got) != 1 || got[0] != "n1 takes no sessions, because ann began to drain it, and it still has 7: baton undrain n1" {
 		t.Errorf("%q", got)
+	}
+}
+
+// One full cell refuses its sessions' growth, however much room the others have.
+func TestAdviceNamesTheFullCell(t *testing.T) {
+	st := admin.Status{DiskBudget: admin.ByteBudget{Used: 99, Limit: 200}, Cells: []admin.CellStatus{
+		{Name: "first", DiskBudget: admin.ByteBudget{Used: 4, Limit: 100}}, {Name: "b", DiskBudget: admin.ByteBudget{Used: 95, Limit: 100}},
+	}}
+	if got := st.Advice(); len(got) != 1 || !strings.Contains(got[0], "disk budget of cell b is 95% full") {
+		t.Errorf("advice: %q", got)
 	}
 }

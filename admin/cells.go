@@ -42,10 +42,13 @@ type CellStatus struct {
 	Sessions  int    `json:"sessions"`
 	// Obstacle is why the cell's current or next handoff makes no progress.
 	Obstacle string `json:"obstacle,omitempty"`
-	// Trouble is why the cell is not healthy, and PendingJumpUS is its TimeJump.PendingUS. Only Client.Status
-	// sets them.
-	Trouble       string `json:"trouble,omitempty"`
-	PendingJumpUS uint64 `json:"pending_jump_us,omitempty"`
+	// Only Client.Status sets the remaining fields. Trouble is why the cell is not healthy, and the others are
+	// from the cell's own Status.
+	Trouble        string     `json:"trouble,omitempty"`
+	PendingJumpUS  uint64     `json:"pending_jump_us,omitempty"`
+	ByteBudget     ByteBudget `json:"byte_budget,omitzero"`
+	DiskBudget     ByteBudget `json:"disk_budget,omitzero"`
+	CallsPerSecond float64    `json:"calls_per_s,omitempty"`
 }
 
 // Handoff is the transfer of a run of slots, with their sessions, to another cell.

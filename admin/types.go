@@ -34,6 +34,12 @@ type Status struct {
 	NodesHealthy     bool `json:"nodes_healthy"`
 	Quorum           int  `json:"quorum"`
 	FailureTolerance int  `json:"failure_tolerance"`
+	// SurvivesZoneLoss is set if the voters have zones, and the loss of any one zone would leave each cell a quorum
+	// of sound voters. CriticalZones lists the zones whose loss would not. A voter without a zone counts as being in all.
+	SurvivesZoneLoss bool     `json:"survives_zone_loss"`
+	CriticalZones    []string `json:"critical_zones,omitempty"`
+	// NodesMissing is how many more nodes the first node of the cluster expects. It does not affect Healthy.
+	NodesMissing int `json:"nodes_missing,omitempty"`
 	// VotesPending counts votes that are about to be given to a server, and VotesMissing votes for
 	// which no server is available. The cluster is healthy only if both are zero.
 	VotesPending int `json:"votes_pending"`
@@ -43,9 +49,11 @@ type Status struct {
 	Keys       int          `json:"keys"` // of the Redis protocol
 	ByteBudget ByteBudget   `json:"byte_budget"`
 	DiskBudget ByteBudget   `json:"disk_budget"`
-	TimeJump   TimeJump     `json:"time_jump"`
-	Backup     BackupStatus `json:"backup,omitzero"` // zero if no node has a schedule
-	Nodes      []NodeStatus `json:"nodes"`
+	// CallsPerSecond counts the runs of all handlers, queries included, in each node's last interval of 10 seconds.
+	CallsPerSecond float64      `json:"calls_per_s"`
+	TimeJump       TimeJump     `json:"time_jump"`
+	Backup         BackupStatus `json:"backup,omitzero"` // zero if no node has a schedule
+	Nodes          []NodeStatus `json:"nodes"`
 	// Detection sums the counts of all nodes since their start. A node counts only while it leads.
 	Detection DetectionCounts `json:"detection"`
 	// Cells and HandoffsPaused are as in CellsStatus. They are zero if the status covers one cell.
@@ -99,6 +107,7 @@ type NodeStatus struct {
 	Name        string   `json:"name"`
 	ID          string   `json:"id"`
 	Cell        string   `json:"cell,omitempty"`
+	Zone        string   `json:"zone,omitempty"`
 	Incarnation uint64   `json:"incarnation"`
 	Roles       []string `json:"roles"` // server, worker
 	Voter       bool     `json:"voter"`

@@ -62,6 +62,9 @@ func printJoinCommand(ctx context.Context, con *console, s startFlags, node *ser
 		if s.profile != defaultProfile {
 			command += " --profile " + s.profile
 		}
+		if s.zone != "" {
+			command += ` --zone "${ZONE:?the zone of this machine}"`
+		}
 		con.print(joinCommandJSON{t, command}, func(w io.Writer) {
 			fmt.Fprintf(w, "\nRun this on each other machine. It is good for %s; handle it like a password.\n\n  %s\n\n", t.describeValidity(), command)
 		})

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 )
 
@@ -56,17 +57,25 @@ func nextField(t *testing.T, out *json.Decoder, field string) string {
 }
 
 // TestFirstCluster: the command that the first node prints admits two nodes, and no third. Commands
-// on each machine need no flags, and a machine that has joined can issue certificates.
+// on each machine need no flags, and a machine that has joined can issue certificates. A wiped node gets its name back.
 func TestFirstCluster(t *testing.T) {
 	first := newMachine(t)
 	out, stopFirst := first.start(t, "--init", "--name", "n1", "--profile", "local")
 	nextField(t, out, "mgmt_addr")
 	words := strings.Fields(nextField(t, out, "join_command"))
 	variable, token, _ := strings.Cut(words[0], "=")
+	if r := runBaton(first, "", "status", "--wait-healthy", "60s", "--nodes", "1", "--json"); r.code != exitOK || r.fields(t)["nodes_missing"] != 2.0 {
+		t.Fatalf("status of one node: %+v", r)
+	}
+	if r := runBaton(first, "", "status", "--wait-healthy", "300ms"); r.code == exitOK {
+		t.Errorf("status did not wait for the other nodes: %+v", r)
+	}
+	stops := map[string]func(){}
 	join := func(args ...string) (machine, *json.Decoder) {
 		m := newMachine(t)
 		m[variable] = token
-		out, _ := m.start(t, slices.Concat(words[3:], args)...)
+		out, stop := m.start(t, slices.Concat(words[3:], args)...)
+		stops[args[1]] = stop
 		return m, out
 	}
 	second, out2 := join("--name", "n2")
@@ -85,9 +94,63 @@ func TestFirstCluster(t *testing.T) {
 		t.Errorf("a third use of the token: %+v, %v", refusal, err)
 	}
 
+	stops["n3"]()
+	token, _ = runBaton(second, "", "join-token", "create", "--name", "n3", "--json").fields(t)["token"].(string)
+	wiped, out := join("--name", "n3")
+	nextField(t, out, "mgmt_addr")
+	if r := runBaton(wiped, "", "status", "--wait-healthy", "60s", "--json"); r.code != exitOK || r.fields(t)["failure_tolerance"] != 1.0 {
+		t.Fatalf("status after n3 was replaced: %+v", r)
+	}
+
 	stopFirst()
 	if r := runBaton(second, "", "pki", "renew", filepath.Join(second["XDG_STATE_HOME"], "baton", "pki")); r.code != exitOK {
 		t.Errorf("pki renew: %+v", r)
+	}
+}
+
+// blockedWriter is the output of a process whose reader hangs until the test ends.
+type blockedWriter struct {
+	ctx     context.Context
+	onWrite func()
+}
+
+func (w blockedWriter) Write([]byte) (int, error) {
+	w.onWrite()
+	<-w.ctx.Done()
+	return 0, syscall.EPIPE
+}
+
+func TestNodeStopsWhileItsOutputIsBlocked(t *testing.T) {
+	ctx, terminate := context.WithCancel(t.Context())
+	defer terminate()
+	p := &program{console: console{Stdout: blockedWriter{t.Context(), terminate}, Stderr: io.Discard, Env: newMachine(t).lookupEnv}}
+	if code := p.Run(ctx, []string{"start", "--init", "--name", "n1", "--profile", "local"}); code != exitOK {
+		t.Errorf("exit code %d", code)
+	}
+}
+
+// TestRootLeavesFilesToTheNode: commands under sudo write into the directory of a node that has its own user.
+func TestRootLeavesFilesToTheNode(t *testing.T) {
+	const nodeUser = 65534
+	m := newMachine(t)
+	if err := os.Chown(m["XDG_STATE_HOME"], nodeUser, nodeUser); err != nil {
+		t.Skipf("it needs root: %v", err)
+	}
+	out, stop := m.start(t, "--init", "--name", "n1", "--profile", "local")
+	nextField(t, out, "mgmt_addr")
+	stop()
+	data := filepath.Join(m["XDG_STATE_HOME"], "baton")
+	keys := filepath.Join(data, "pki")
+	for _, args := range [][]string{{"recover", "--yes", "--data", data, "--pki", keys}, {"pki", "issue", keys, "--name", "n2"}} {
+		if r := runBaton(m, "", args...); r.code != exitOK {
+			t.Fatalf("%v: %+v", args, r)
+		}
+		_ = filepath.Walk(data, func(path string, info os.FileInfo, err error) error {
+			if err != nil || info.Sys().(*syscall.Stat_t).Uid != nodeUser {
+				t.Errorf("after %s, %s is not the node's: %v", args[0], path, err)
+			}
+			return nil
+		})
 	}
 }
 

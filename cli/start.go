@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -88,7 +89,7 @@ func (s *startFlags) addNodeFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.name, "name", "", "the node's name; PKI holds NAME.crt and NAME.key (default: its name so far, or the host name)")
 	f.StringVar(&s.data, "data", "", "data directory, for this node alone (default: ~/.local/state/baton; for root "+systemDataDir+")")
 	f.StringVar(&s.pki, "pki", "", "directory with the cluster's certificates (default: pki in --data, or ./pki if it has the node's)")
-	f.StringVar(&s.zone, "zone", "", "failure zone")
+	f.StringVar(&s.zone, "zone", "", "the machines that may fail together with this one, such as an availability zone; votes are spread over the zones")
 	f.Uint64Var(&s.capacity, "capacity", 0, "relative weight when sessions are placed (0 counts as 1)")
 	f.StringVar(&s.logLevel, "log-level", "warn", "debug, info, warn or error; with --json the log is in JSON")
 }
@@ -372,7 +373,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 		Log: log,
 	}
 	if s.init {
-		config.Expect = 1
+		config.Expect, config.ExpectedNodes = 1, cmp.Or(s.targetVoters, defaultVoters)
 	}
 	if config.Backups, err = s.backup.config(); err != nil {
 		return config, err

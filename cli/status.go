@@ -3,9 +3,12 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -24,6 +27,7 @@ func newStatusCmd(con *console) *cobra.Command {
 		r      clusterFlags
 		watch  bool
 		health time.Duration
+		nodes  int
 	)
 	cmd := &cobra.Command{
 		Use:     "status",
@@ -33,10 +37,14 @@ func newStatusCmd(con *console) *cobra.Command {
 	}
 	r.addFlags(cmd)
 	cmd.Flags().BoolVar(&watch, "watch", false, "print it again each second, until Ctrl-C")
-	cmd.Flags().DurationVar(&health, "wait-healthy", 0, "wait up to this long until every node is reachable and active")
+	cmd.Flags().DurationVar(&health, "wait-healthy", 0, "wait up to this long until the expected nodes have joined, and every node is reachable and active")
+	cmd.Flags().IntVar(&nodes, "nodes", 0, "how many nodes --wait-healthy expects at least (0: as many as should vote, which is three after start --init)")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
+		if nodes < 0 {
+			return usageError{errors.New("--nodes must not be negative"), "baton status"}
+		}
 		if health > 0 {
-			st, err := waitHealthy(ctx, &r, health)
+			st, err := waitHealthy(ctx, &r, health, nodes)
 			if err != nil {
 				return err
 			}
@@ -89,8 +97,9 @@ func (con *console) runPeriodically(ctx context.Context, period time.Duration, f
 	}
 }
 
-// waitHealthy polls the cluster's status until it is healthy, for at most limit.
-func waitHealthy(ctx context.Context, r *clusterFlags, limit time.Duration) (admin.Status, error) {
+// waitHealthy polls the cluster's status until it is healthy and has the given number of nodes, for at most limit.
+// With 0 nodes it waits for those that the cluster expects.
+func waitHealthy(ctx context.Context, r *clusterFlags, limit time.Duration, nodes int) (admin.Status, error) {
 	wait, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var last error // the most informative error so far
@@ -100,11 +109,13 @@ func waitHealthy(ctx context.Context, r *clusterFlags, limit time.Duration) (adm
 			st, err = a.Status(ctx)
 			return err
 		})
-		switch {
-		case err == nil && st.Healthy:
+		switch expected := cmp.Or(nodes, len(st.Nodes)+st.NodesMissing); {
+		case err == nil && st.Healthy && len(st.Nodes) >= expected:
 			return st, nil
+		case err == nil && st.Healthy:
+			last = fmt.Errorf("only %d of %d nodes have joined within %s: start the others, or expect fewer with --nodes", len(st.Nodes), expected, limit)
 		case err == nil:
-			last = fmt.Errorf("not healthy within %s: %s", limit, st.WhyUnhealthy(0))
+			last = fmt.Errorf("not healthy within %s: %s", limit, st.WhyUnhealthy(expected))
 		case !isTransient(err) && baton.CodeOf(err).String() != "unknown_cell" && wait.Err() == nil: // a cell may be forming
 			return st, err
 		case last == nil || wait.Err() == nil: // otherwise err only reports the end of the wait
@@ -134,10 +145,17 @@ func printStatus(con *console, st admin.Status) {
 		} else {
 			fmt.Fprintln(w, formatRaftStatus(st))
 		}
+		if zones := formatZones(st); zones != "" {
+			fmt.Fprintln(w, zones)
+		}
 		fmt.Fprintf(w, "sessions %d (%d attached, %d moving, %d asleep), Redis keys %d\n",
 			st.Sessions.Total, st.Sessions.Attached, st.Sessions.Migrating, st.Sessions.Asleep, st.Keys)
-		fmt.Fprintf(w, "byte budget %s of %s, disk budget %s of %s\n",
-			formatSize(st.ByteBudget.Used), formatSize(st.ByteBudget.Limit), formatSize(st.DiskBudget.Used), formatSize(st.DiskBudget.Limit))
+		fmt.Fprintln(w, formatLoad(st.ByteBudget, st.DiskBudget, st.CallsPerSecond))
+		for _, c := range st.Cells {
+			if c.Reachable {
+				fmt.Fprintf(w, "  cell %s: %s\n", c.Name, formatLoad(c.ByteBudget, c.DiskBudget, c.CallsPerSecond))
+			}
+		}
 		if st.Backup.Target != "" {
 			fmt.Fprintln(w, formatBackupStatus(st.Backup, time.Now()))
 		}
@@ -164,6 +182,37 @@ func formatRaftStatus(st admin.Status) string {
 		survives = fmt.Sprintf("%d short of it: nothing can be written", -st.FailureTolerance)
 	}
 	return fmt.Sprintf("leader %s, term %d, index %d, quorum %d, %s", cmp.Or(st.Leader, "none"), st.Term, st.AppliedIndex, st.Quorum, survives)
+}
+
+// formatLoad returns the line of "status" about the bytes and calls of a cluster or a cell.
+func formatLoad(bytes, disk admin.ByteBudget, callsPerSecond float64) string {
+	return fmt.Sprintf("byte budget %s of %s, disk budget %s of %s, %.0f calls a second",
+		formatSize(bytes.Used), formatSize(bytes.Limit), formatSize(disk.Used), formatSize(disk.Limit), callsPerSecond)
+}
+
+// formatZones returns the line of "status" about zones, or "" if no node has a zone.
+func formatZones(st admin.Status) string {
+	var zones, without []string
+	for _, n := range st.Nodes {
+		if n.Zone != "" {
+			zones = append(zones, n.Zone)
+		} else if n.Voter {
+			without = append(without, n.Name)
+		}
+	}
+	slices.Sort(zones)
+	line := "zones " + strings.Join(slices.Compact(zones), ", ")
+	switch {
+	case len(zones) == 0:
+		return ""
+	case st.SurvivesZoneLoss:
+		return line + ": survives the loss of any one zone"
+	case len(without) > 0:
+		return line + ": may not survive the loss of a zone; start " + strings.Join(without, ", ") + " with --zone"
+	case len(st.CriticalZones) == 0: // a cell has no sound voter
+		return line + ": does not survive the loss of a zone"
+	}
+	return line + ": does not survive the loss of zone " + strings.Join(st.CriticalZones, " or ") + "; that takes healthy voters in three zones"
 }
 
 // formatBackupStatus returns the line of "status" about scheduled backups.

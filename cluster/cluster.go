@@ -165,6 +165,10 @@ func (c *Cluster) groupConfig() group.Config {
 		Peers: cfg.Peers, Services: cfg.Services, RaftDial: cfg.RaftDial, Members: c.transportMembers, Find: c.queryPeer, Alive: cfg.Alive,
 		Stopping: c.declines.Load, Track: c.keyspace.TrackWrites, OnIsolated: cfg.OnIsolated, OnFatal: cfg.OnFatal,
 		Clock: cfg.Clock, Log: cfg.Log,
+		Zone: func(id string) (zone string) {
+			c.fsm.View(func(st *store.Reader) { zone = st.Worker(id).GetZone() })
+			return zone
+		},
 		OnElected: func(r *group.Term, commit commitFunc) error {
 			if err := c.initCluster(commit); err != nil {
 				return err

@@ -28,7 +28,7 @@ type Candidate struct {
 	Capacity uint64
 	// Eligible is false if the worker must not receive sessions.
 	Eligible bool
-	// Zone is the worker's zone, used by the zone spread policy.
+	// Zone is the worker's failure zone, or empty.
 	Zone string
 	// Row has the worker's state version and its apps. Only Suited reads it.
 	Row *wire.WorkerRow
@@ -87,30 +87,28 @@ func Place(session string, workers []Candidate, factor float64) (index int, ok b
 	if capacity == 0 {
 		return 0, false
 	}
-	best, bestScore := -1, 0.0
-	for i := range workers {
-		w := &workers[i]
-		if !w.Eligible || w.Load >= w.LoadBound(total, capacity, factor) {
-			continue
-		}
-		score := w.RendezvousScore(session)
-		if best < 0 || score > bestScore ||
-			score == bestScore && cmp.Compare(w.ID, workers[best].ID) < 0 {
-			best, bestScore = i, score
-		}
-	}
-	return best, best >= 0
+	return rankHighest(session, workers, func(w *Candidate) bool { return w.Load < w.LoadBound(total, capacity, factor) })
 }
 
 // Successor returns the worker that takes over session if its owner dies: the eligible
-// worker, other than owner, that ranks highest by rendezvous hashing. Load is ignored,
-// so all nodes that know the same workers compute the same successor. ok is false if
-// there is no such worker.
+// worker, other than owner, that ranks highest by rendezvous hashing. If workers includes the
+// owner, those in other zones come first. Load is ignored, so all nodes that know the same
+// workers compute the same successor. ok is false if there is no such worker.
 func Successor(session, owner string, workers []Candidate) (index int, ok bool) {
+	if i := slices.IndexFunc(workers, func(w Candidate) bool { return w.ID == owner }); i >= 0 {
+		if index, ok = rankHighest(session, workers, func(w *Candidate) bool { return w.Zone != workers[i].Zone }); ok {
+			return index, true
+		}
+	}
+	return rankHighest(session, workers, func(w *Candidate) bool { return w.ID != owner })
+}
+
+// rankHighest returns the eligible and accepted worker with the highest rendezvous score.
+func rankHighest(session string, workers []Candidate, accept func(*Candidate) bool) (index int, ok bool) {
 	best, bestScore := -1, 0.0
 	for i := range workers {
 		w := &workers[i]
-		if !w.Eligible || w.ID == owner {
+		if !w.Eligible || !accept(w) {
 			continue
 		}
 		score := w.RendezvousScore(session)

@@ -172,3 +172,15 @@ func BenchmarkPlace(b *testing.B) {
 		Place("some-session", ws, PlacementFactor)
 	}
 }
+
+func TestSuccessorIsInAnotherZone(t *testing.T) {
+	workers := []Candidate{{ID: "a1", Zone: "a"}, {ID: "a2", Zone: "a", Eligible: true}, {ID: "b1", Zone: "b", Eligible: true}}
+	for _, want := range []string{"b1", "a2"} {
+		for n := range 20 {
+			if i, ok := Successor(fmt.Sprint(n), "a1", workers); !ok || workers[i].ID != want {
+				t.Fatalf("session %d: successor %d, want %s", n, i, want)
+			}
+		}
+		workers[2].Eligible = false
+	}
+}

@@ -218,8 +218,8 @@ func (a *accessCluster) holders() map[string]holder {
 		"the opener's credentials, and a replaced secret":  {credentials: a.jwt("ada"), secret: replaced},
 		"a join token": {credentials: fixed(join)},
 		"the password of a [Redis user](guides/redis/users.md)": {credentials: fixed("for-shop"), redisUser: "shop"},
-		"the Redis password":                             {credentials: fixed("for-all")},
-		"the operator's certificate":                     {certificates: a.pki},
+		"the Redis password":         {credentials: fixed("for-all")},
+		"the operator's certificate": {certificates: a.pki},
 	}
 }
 

@@ -66,6 +66,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 	l := operator.LocalStatus{Faults: n.Faults(), LeaseUS: left.Microseconds(), ClockUS: n.members.ClockAhead().Microseconds()}
 	l.SetAside, l.Storage = cluster.SetAsideDirs(n.cfg.Data), n.storage()
 	l.CertEnd, _ = n.identity.NotAfter()
+	l.CallRate, l.Expected = n.journal.CallsPerSecond(), n.cfg.ExpectedNodes
 	if n.apps != nil {
 		l.Apps = n.apps.Stats().Connected
 	}

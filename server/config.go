@@ -139,8 +139,13 @@ type Config struct {
 	// node if a hypervisor may suspend, migrate or clone machines without their
 	// noticing.
 	ConfirmedReads bool
-	// Zone and Capacity (relative weight, 0 counts as 1) guide placement.
-	Zone     string
+	// Zone names the machines that may fail together with this one. Votes are spread over the
+	// zones, and a session's successor is in another zone than its owner.
+	Zone string
+	// ExpectedNodes is how many nodes this node's cell should have at least. It is only reported,
+	// in admin.Status.NodesMissing.
+	ExpectedNodes int
+	// Capacity is the node's relative weight when sessions are placed; 0 counts as 1.
 	Capacity uint64
 	// Placement is the policy by which this node, while it leads, chooses owners
 	// for sessions: bounded_load (default), least_loaded or zone_spread.

@@ -12,12 +12,13 @@ import (
 // up, because the next crash could cost the quorum. It replaces a dead voter
 // after ReplaceAfter, or at once if a new server has joined, which was probably
 // started as the replacement. If there are too many voters, as after an
-// interrupted change, it demotes a dead voter without a replacement. Demotions
+// interrupted change, it demotes a dead voter without a replacement. While all
+// voters are alive, it spreads their votes over the zones. Demotions
 // are at least VoterPace apart, because no worker can be fenced while the
 // voters change.
 type autopilot struct {
 	dead map[string]time.Duration // since when gossip has not reported each voter as alive
-	// next is the earliest time at which another dead voter may be demoted.
+	// next is the earliest time at which another voter may be demoted.
 	next time.Duration
 	last string // the fault that was logged last
 	// yields is the earliest time of the next leadership transfer to a server
@@ -112,9 +113,9 @@ func OddVoters(n int) int { return (n - 1) | 1 }
 func (a *autopilot) changeVotersIfDue(ctx context.Context, v *Voters) (pending bool, err error) {
 	missing, surplus := v.Count() < v.wantedVoters(), v.Count() > v.wantedVoters()
 	if !missing && (len(a.dead) == 0 || v.g.cfg.ReplaceAfter < 0) {
-		return false, nil
+		return false, a.spreadVotes(ctx, v)
 	}
-	spares := v.findSpares(ctx)
+	spares := v.findSpares(ctx, "")
 	switch {
 	case spares.ready == "" && !surplus:
 		return spares.late != "" && missing, nil

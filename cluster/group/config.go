@@ -46,6 +46,8 @@ type Config struct {
 	Find func(ctx context.Context, addr string) (*wire.FindResp, error)
 	// Alive returns gossip's view of a server. nil: there is no gossip.
 	Alive func(id string) (alive, known bool)
+	// Zone, if set, returns a server's failure zone, or "" if it is unknown. Votes are spread over the zones.
+	Zone func(id string) string
 
 	// Stopping, if set, reports whether this server is shutting down or leaving.
 	Stopping func() bool
@@ -71,6 +73,9 @@ type Config struct {
 func (cfg Config) withDefaults() Config {
 	if cfg.LogLimits == (LogLimits{}) {
 		cfg.LogLimits = defaultLogLimits
+	}
+	if cfg.Zone == nil {
+		cfg.Zone = func(string) string { return "" }
 	}
 	if cfg.Stopping == nil {
 		cfg.Stopping = func() bool { return false }

@@ -102,7 +102,7 @@ func (v *Voters) Replace(ctx context.Context, id, with string) (heir string, err
 			heir = with
 			return v.Demote(ctx, id)
 		}
-		if heir, err = v.chooseReplacement(ctx, with); err != nil {
+		if heir, err = v.chooseReplacement(ctx, id, with); err != nil {
 			return err
 		}
 		if !v.g.SeemsAlive(id) {
@@ -119,8 +119,8 @@ func (v *Voters) Replace(ctx context.Context, id, with string) (heir string, err
 	return heir, err
 }
 
-// chooseReplacement returns the server with, or the first ready spare if with is empty.
-func (v *Voters) chooseReplacement(ctx context.Context, with string) (string, error) {
+// chooseReplacement returns the server with, or the best spare for the vote of id if with is empty.
+func (v *Voters) chooseReplacement(ctx context.Context, id, with string) (string, error) {
 	if with != "" {
 		s, err := v.g.Server(with)
 		if err == nil && s.Voter {
@@ -128,7 +128,7 @@ func (v *Voters) chooseReplacement(ctx context.Context, with string) (string, er
 		}
 		return s.ID, err
 	}
-	if spare := v.findSpares(ctx).ready; spare != "" {
+	if spare := v.findSpares(ctx, id).ready; spare != "" {
 		return spare, nil
 	}
 	return "", wire.Errorf(wire.Code_NO_TARGET, "no spare server can take the vote: start one more node, and retry when it has caught up")
@@ -136,20 +136,23 @@ func (v *Voters) chooseReplacement(ctx context.Context, with string) (string, er
 
 // spares are the servers without a vote that are alive and willing to vote.
 type spares struct {
-	ready string // the first spare that has caught up
+	ready string // of the spares that have caught up, one whose zone has the fewest votes
 	late  string // the first spare that lags
 	fresh bool   // a spare has joined recently, without data
 }
 
-func (v *Voters) findSpares(ctx context.Context) (found spares) {
-	for _, a := range v.g.requestStatuses(ctx) {
+// findSpares returns the candidates for the vote of the server replaced, or for a missing vote if that is empty.
+func (v *Voters) findSpares(ctx context.Context, replaced string) (found spares) {
+	servers := v.g.requestStatuses(ctx)
+	votes, fewest := countZoneVotes(servers, replaced), 0
+	for _, a := range servers {
 		switch {
-		case a.Voter || a.err != nil || !a.willing:
+		case !a.isSpare():
 			continue
 		case !a.caughtUp():
 			found.late = cmp.Or(found.late, a.ID)
-		default:
-			found.ready = cmp.Or(found.ready, a.ID)
+		case found.ready == "" || votes[a.zone] < fewest:
+			found.ready, fewest = a.ID, votes[a.zone]
 		}
 		found.fresh = found.fresh || a.fresh
 	}
@@ -173,7 +176,7 @@ func (v *Voters) Remove(ctx context.Context, id string, leaving bool) error {
 			}
 		}
 		if s.Voter && leaving && id != v.g.cfg.ID {
-			if err := v.promoteSpare(ctx); err != nil {
+			if err := v.promoteSpare(ctx, id); err != nil {
 				return err
 			}
 		}
@@ -195,11 +198,11 @@ func (v *Voters) Remove(ctx context.Context, id string, leaving bool) error {
 // promoteSpare promotes a spare to replace a voter that is leaving. It returns
 // RETRY if no spare has caught up yet. It does nothing if there are no spares,
 // or if the cluster has surplus voters.
-func (v *Voters) promoteSpare(ctx context.Context) error {
+func (v *Voters) promoteSpare(ctx context.Context, leaving string) error {
 	if v.Count() > v.wantedVoters() {
 		return nil
 	}
-	switch heirs := v.findSpares(ctx); {
+	switch heirs := v.findSpares(ctx, leaving); {
 	case heirs.ready != "":
 		return v.promote(ctx, heirs.ready)
 	case heirs.late != "":
@@ -357,6 +360,9 @@ func (v *Voters) CountVotes(ctx context.Context, missingVotes func(voters int) i
 	}
 	open := max(v.wantedVoters()-voters, 0)
 	pending := max(min(open, able), min(silent, fresh))
+	if _, due := planVoteMove(answers, v.g.cfg.ID, v.wantedVoters()); due {
+		pending = max(pending, 1)
+	}
 	return &wire.VotesResp{
 		Pending: uint32(pending), Missing: uint32(max(missingVotes(voters)-pending, 0)),
 		Open: uint32(open), Silent: uint32(silent),

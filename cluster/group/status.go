@@ -63,7 +63,19 @@ func (g *Group) SeemsAlive(id string) bool {
 type statusResponse struct {
 	Server
 	serverStatus
-	err error
+	zone string
+	err  error
+}
+
+// isSpare reports whether the server has no vote, has responded, and is willing to vote.
+func (s statusResponse) isSpare() bool { return !s.Voter && s.err == nil && s.willing }
+
+// serversWithZones returns all servers, with a zero serverStatus.
+func (g *Group) serversWithZones() (out []statusResponse) {
+	for _, s := range g.Servers() {
+		out = append(out, statusResponse{Server: s, zone: g.cfg.Zone(s.ID)})
+	}
+	return out
 }
 
 // requestStatuses requests the status of all servers in parallel, with a timeout of two
@@ -71,10 +83,7 @@ type statusResponse struct {
 func (g *Group) requestStatuses(ctx context.Context) []statusResponse {
 	ctx, cancel := context.WithTimeout(ctx, 2*g.cfg.Timings.Heartbeat)
 	defer cancel()
-	var out []statusResponse
-	for _, s := range g.Servers() {
-		out = append(out, statusResponse{Server: s})
-	}
+	out := g.serversWithZones()
 	var wg sync.WaitGroup
 	for i := range out {
 		a := &out[i]

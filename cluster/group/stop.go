@@ -58,7 +58,7 @@ func (v *Voters) serveSecureQuorum(ctx context.Context, _ *wire.VotesReq) (*wire
 			break
 		}
 		heir, err := v.Replace(ctx, lost, "")
-		if wire.CodeOf(err) == wire.Code_NO_TARGET && v.findSpares(ctx).late == "" {
+		if wire.CodeOf(err) == wire.Code_NO_TARGET && v.findSpares(ctx, lost).late == "" {
 			break
 		}
 		if err != nil {

@@ -115,7 +115,7 @@ func (a allCells) status(ctx context.Context, req struct{}) (admin.Status, error
 	out := admin.Status{
 		ClusterID: own.ClusterID, Cell: own.Cell, Leader: own.Leader, LeaderAddr: own.LeaderAddr, Term: own.Term, AppliedIndex: own.AppliedIndex,
 		FeatureLevel: own.FeatureLevel, BuildFeatureLevel: own.BuildFeatureLevel, Quorum: own.Quorum, FailureTolerance: own.FailureTolerance,
-		Healthy: true, NodesHealthy: true, Cells: cells.Cells, HandoffsPaused: cells.Paused,
+		Healthy: true, NodesHealthy: true, SurvivesZoneLoss: true, Cells: cells.Cells, HandoffsPaused: cells.Paused,
 	}
 	for i := range out.Cells {
 		cell := &out.Cells[i]
@@ -125,7 +125,7 @@ func (a allCells) status(ctx context.Context, req struct{}) (admin.Status, error
 		} else if !st.Healthy || !cell.Reachable {
 			st.Healthy, st.NodesHealthy, cell.Trouble = false, st.NodesHealthy && cell.Reachable, st.WhyUnhealthy(0)
 		}
-		cell.PendingJumpUS = st.TimeJump.PendingUS
+		cell.PendingJumpUS, cell.ByteBudget, cell.DiskBudget, cell.CallsPerSecond = st.TimeJump.PendingUS, st.ByteBudget, st.DiskBudget, st.CallsPerSecond
 		addCellStatus(&out, st)
 	}
 	return out, nil
@@ -150,6 +150,10 @@ func addCellStatus(sum *admin.Status, st admin.Status) {
 	sum.Healthy, sum.NodesHealthy = sum.Healthy && st.Healthy, sum.NodesHealthy && st.NodesHealthy
 	sum.FeatureLevel = min(sum.FeatureLevel, cmp.Or(st.FeatureLevel, sum.FeatureLevel))
 	sum.FailureTolerance = min(sum.FailureTolerance, st.FailureTolerance)
+	sum.SurvivesZoneLoss = sum.SurvivesZoneLoss && st.SurvivesZoneLoss
+	sum.CriticalZones = slices.Compact(slices.Sorted(slices.Values(append(sum.CriticalZones, st.CriticalZones...))))
+	sum.NodesMissing += st.NodesMissing
+	sum.CallsPerSecond += st.CallsPerSecond
 	sum.Epoch = max(sum.Epoch, st.Epoch)
 	sum.TimeJump.PendingUS = max(sum.TimeJump.PendingUS, st.TimeJump.PendingUS)
 	sum.TimeJump.TotalUS = max(sum.TimeJump.TotalUS, st.TimeJump.TotalUS)

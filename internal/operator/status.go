@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -27,6 +28,8 @@ type LocalStatus struct {
 	SetAside []string           `json:"set_aside,omitempty"`
 	Storage  admin.Storage      `json:"storage"`
 	Backup   admin.BackupStatus `json:"backup,omitzero"`
+	CallRate float64            `json:"calls_per_s,omitempty"`
+	Expected int                `json:"expected_nodes,omitempty"`
 }
 
 // nodeReport is one node's contribution to a Status.
@@ -93,13 +96,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		}
 	})
 	out.Nodes = append(out.Nodes, o.unregisteredNodes(servers)...)
-	suspects, newest := map[string]string{}, uint64(0)
-	for _, l := range reports {
-		newest = max(newest, l.Applied)
-		maps.Copy(suspects, l.Suspects)
-		out.Detection.FalseAlarms += l.Detection.FalseAlarms
-		out.Detection.Fences += l.Detection.Fences
-	}
+	suspects, newest := addReports(&out, reports)
 	out.Backup = mergeBackupStatus(reports, leaderID)
 	out.VotesPending, out.VotesMissing = votes.Pending, votes.Missing
 	out.Healthy = leaderID != "" && votes == cluster.Votes{}
@@ -120,7 +117,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		if ns.Reachable {
 			ns.Faults = append(ns.Faults, lagFaults(ns.AppliedIndex, newest)...)
 		}
-		if ns.Voter && ns.Reachable && len(ns.Faults) == 0 {
+		if isSoundVoter(ns) {
 			reachable++
 		}
 		out.Healthy = out.Healthy && ns.Reachable && (ns.State == "active" || ns.State == "draining") && len(ns.Faults) == 0
@@ -128,8 +125,42 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	// Raft counts all configured voters, registered or not.
 	out.Quorum = len(voterIDs(voters))/2 + 1
 	out.FailureTolerance = failureTolerance(reachable, out.Quorum, out.Leader != "")
+	out.SurvivesZoneLoss, out.CriticalZones = judgeZones(out.Nodes, out.Quorum)
 	addAppFaults(&out, missingApps)
 	return out
+}
+
+// addReports adds the nodes' counts to st. It returns the suspected workers, and the highest applied index.
+func addReports(st *admin.Status, reports map[string]nodeReport) (suspects map[string]string, newest uint64) {
+	suspects = map[string]string{}
+	for _, l := range reports {
+		newest = max(newest, l.Applied)
+		maps.Copy(suspects, l.Suspects)
+		st.Detection.FalseAlarms += l.Detection.FalseAlarms
+		st.Detection.Fences += l.Detection.Fences
+		st.CallsPerSecond += l.CallRate
+		st.NodesMissing = max(st.NodesMissing, l.Expected-len(st.Nodes))
+	}
+	return suspects, newest
+}
+
+func isSoundVoter(n *admin.NodeStatus) bool { return n.Voter && n.Reachable && len(n.Faults) == 0 }
+
+// judgeZones returns SurvivesZoneLoss and CriticalZones of admin.Status for the nodes of one cell.
+func judgeZones(nodes []admin.NodeStatus, quorum int) (survives bool, critical []string) {
+	votes, total := map[string]int{}, 0
+	for _, n := range nodes {
+		if n.Zone != "" && isSoundVoter(&n) {
+			votes[n.Zone]++
+			total++
+		}
+	}
+	for _, zone := range slices.Sorted(maps.Keys(votes)) {
+		if total-votes[zone] < quorum {
+			critical = append(critical, zone)
+		}
+	}
+	return total > 0 && len(critical) == 0, critical
 }
 
 // addAppFaults adds the faults of the nodes that lack apps, given the prefixes by worker id. Such a node still votes.
@@ -198,7 +229,7 @@ func nodeStatus(w *wire.WorkerRow, voter bool) admin.NodeStatus {
 	ns := admin.NodeStatus{
 		Name: w.GetName(), ID: w.GetId(), Incarnation: w.GetIncarnation(), Roles: roles, Voter: voter,
 		State: stateName(w.GetState()), Endpoint: endpointOf(w.GetEndpoint()), Version: w.GetVersion(), StateVersion: w.GetStateVersion(),
-		AppPrefixes: w.GetApps(),
+		AppPrefixes: w.GetApps(), Zone: w.GetZone(),
 	}
 	if w.GetState() == wire.WorkerState_WORKER_STATE_DRAINING && !w.GetUntilRegister() {
 		ns.DrainedBy = cmp.Or(w.GetReason(), "an operator")

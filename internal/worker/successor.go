@@ -1,7 +1,6 @@
 package worker
 
 import (
-	"slices"
 	"sync"
 	"time"
 
@@ -61,10 +60,9 @@ func (u *successors) findSuccessor(session string) *wire.NodeInfo {
 	defer u.mu.Unlock()
 	if !u.known {
 		u.known, u.workers, u.infos = true, nil, nil
-		u.w.cfg.View(func(st *store.Reader) {
-			u.workers = migrate.Candidates(slices.DeleteFunc(st.Workers(), func(r *wire.WorkerRow) bool { return r.GetId() == u.w.cfg.ID }))
-		})
-		for _, c := range u.workers {
+		u.w.cfg.View(func(st *store.Reader) { u.workers = migrate.Candidates(st.Workers()) })
+		for i, c := range u.workers {
+			u.workers[i].Eligible = c.Eligible && c.ID != u.w.cfg.ID // as the director will see it
 			u.infos = append(u.infos, NodeInfo(c.Row))
 		}
 	}

@@ -61,7 +61,7 @@ func TestHelm(t *testing.T) {
 		t.Logf("helm %s: %s", command, awaitBalanced(t, pods, version))
 	}
 	step(helmInstall, 3, release)
-	shell(t, "kubectl exec baton-0 -- baton status")
+	shell(t, "kubectl exec baton-0 -- baton status | grep 'does not survive the loss of zone east'")
 	shell(t, "kubectl get --raw /api/v1/namespaces/default/services/baton-web:web/proxy/baton.js")
 	shell(t, "kubectl apply --dry-run=server -f deploy/kubernetes-restore.yaml")
 

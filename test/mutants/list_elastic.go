@@ -17,6 +17,10 @@ var elastic = []Mutant{
 		Edits: []Edit{{"cluster/group/stop.go", "if staying > voters/2 {", "if staying >= voters/2 {"}},
 	},
 	{
+		Name: "votes-ignore-zones", Fault: "two of three votes stay in one zone", Package: "test/sim", Tests: "TestVoteReturnsToItsZone",
+		Edits: []Edit{{"cluster/group/zones.go", "most >= fewest+2", "most >= fewest+3"}},
+	},
+	{
 		Name: "restore-drops-unverified", Fault: "a state is dropped for a snapshot that was not verified", Package: "fsm", Tests: "TestBadStreamChangesNothing",
 		Edits: []Edit{{"internal/database/transfer.go", "err == nil && got != want {", "err == nil && got.Bytes != want.Bytes {"}},
 	},

@@ -36,9 +36,14 @@ func sceneOf(t *testing.T, g grade, play func(s *stage)) { sceneWith(t, 1, g, ni
 
 // sceneWith is sceneOf with a seed, and with additions to the application if install is not nil.
 func sceneWith(t *testing.T, seed uint64, g grade, install func(*world, *server.Mux), play func(s *stage)) {
+	preparedScene(t, seed, g, func(w *world) { w.install = install }, play)
+}
+
+// preparedScene calls prepare before the machines start.
+func preparedScene(t *testing.T, seed uint64, g grade, prepare func(*world), play func(s *stage)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, seed, g)
-		w.install = install
+		prepare(w)
 		defer w.close()
 		for i, m := range w.machines {
 			if i == votersCount {

@@ -59,6 +59,7 @@ type machine struct {
 	name  string
 	ip    string
 	cell  string // empty: the first cell
+	zone  string
 	disk  *platter
 	clock clock
 	// build, if set, adds to the application of the machine's next start.

@@ -94,7 +94,7 @@ func (w *world) config(m *machine) server.Config {
 		}
 	}
 	cfg := server.Config{
-		Name: m.name, Cell: m.cell, Data: filepath.Join(w.dir, m.name), PKI: w.pki(), UserAddr: m.user(), MgmtAddr: m.mgmt(), RedisAddr: m.redis(),
+		Name: m.name, Cell: m.cell, Zone: m.zone, Data: filepath.Join(w.dir, m.name), PKI: w.pki(), UserAddr: m.user(), MgmtAddr: m.mgmt(), RedisAddr: m.redis(),
 		Join: join, Expect: votersCount, TargetVoters: votersCount, ReplaceDeadAfter: replaceAfter, Mux: w.application(), Authorize: authorize, Network: w.host(m.ip), Clock: m.clock, Disk: m.disk, HoldNotice: m.hold,
 		ConfirmMove: w.confirmMove, SleepAfter: w.grade.sleepAfter,
 	}
@@ -161,6 +161,8 @@ func (w *world) story() string {
 	return strings.Join(w.notes, "\n")
 }
 
+const adminIP = "127.0.1.200"
+
 // admin asks all nodes, from a host of its own.
 func (w *world) admin() *admin.Client {
 	var addrs []string
@@ -168,7 +170,7 @@ func (w *world) admin() *admin.Client {
 		addrs = append(addrs, m.mgmt())
 	}
 	a, err := admin.Dial(context.Background(), admin.Config{
-		Addrs: addrs, PKI: w.pki(), Network: w.host("127.0.1.200"), Clock: clock{start: w.start, rate: 1},
+		Addrs: addrs, PKI: w.pki(), Network: w.host(adminIP), Clock: clock{start: w.start, rate: 1},
 	})
 	must(w.t, err)
 	return a

@@ -16,6 +16,8 @@ replicas: 3
 # The first pods of a cell vote, and no other pod ever does, so scaling in cannot cost the quorum.
 # Do not change it after the installation.
 voters: 3
+# The voters of a cell prefer different zones. With true, a voter stays pending unless they can be spread over three.
+requireZones: false
 # How long after its end a pod that was scaled away is forgotten.
 forgetAfter: 1m
 
@@ -84,4 +86,4 @@ securityContext:
   capabilities: { drop: [ALL] }
 nodeSelector: {}
 tolerations: []
-affinity: {} # default: prefer a machine for each pod of a cell
+affinity: {} # default: prefer a machine and a zone for each pod of a cell

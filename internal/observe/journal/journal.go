@@ -6,6 +6,7 @@ package journal
 import (
 	"context"
 	"log/slog"
+	"math"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -69,6 +70,7 @@ type Journal struct {
 	cfg       Config
 	failures  atomic.Uint64
 	failovers failoverTracker
+	callRate  atomic.Uint64 // the bits of CallsPerSecond
 
 	mu      sync.Mutex // guards the files and the fields below
 	load    file[interval]
@@ -141,6 +143,11 @@ func (j *Journal) endInterval(stop *Stop) {
 	}
 	now := j.now()
 	load, disruptions := j.cfg.Meter.EndInterval()
+	var calls uint64
+	for _, m := range load.Methods {
+		calls += m.Times.Count()
+	}
+	j.callRate.Store(math.Float64bits(float64(calls) / max(now.Sub(j.began), intervalLength).Seconds()))
 	load.KeepHottest(intervalSessions)
 	if !disruptions.IsEmpty() {
 		j.checkError(j.events.append(now, event{Disruptions: &disruptions}))
@@ -148,6 +155,9 @@ func (j *Journal) endInterval(stop *Stop) {
 	j.checkError(j.load.append(now, interval{Began: j.began, Version: j.cfg.Version, Load: load, Stop: stop}))
 	j.began = now
 }
+
+// CallsPerSecond returns the rate at which handlers ran in the last interval. It does not wait for the disk.
+func (j *Journal) CallsPerSecond() float64 { return math.Float64frombits(j.callRate.Load()) }
 
 // writeFailovers writes the failovers that are new or have changed. j.mu is held.
 func (j *Journal) writeFailovers() {

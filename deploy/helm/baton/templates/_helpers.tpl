@@ -78,6 +78,7 @@ command: {{ toJson . }}
 env:
   - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
   - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
+  - { name: POD_ZONE, valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } } }
   - { name: BATON_DATA, value: /data }
   - { name: BATON_PKI, value: /pki }
   {{- range .Values.env }}

@@ -39,7 +39,24 @@ spec:
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
                 labelSelector: {{- include "baton.cellSelector" . | nindent 18 }}
+            - weight: 50
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector: {{- include "baton.cellSelector" . | nindent 18 }}
       {{- end }}
+      # Only the first pods of a cell vote, so it is their zones that decide whether the cell survives the loss of one.
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          {{- if .Values.requireZones }}
+          minDomains: 3
+          whenUnsatisfiable: DoNotSchedule
+          {{- else }}
+          whenUnsatisfiable: ScheduleAnyway
+          {{- end }}
+          labelSelector:
+            matchExpressions:
+              - { key: statefulset.kubernetes.io/pod-name, operator: In, values: {{ include "baton.voterNames" . | splitList "," | toJson }} }
       initContainers:
         # Each start of a pod issues a new certificate. Only this container sees the CA's key.
         - name: certificate
@@ -59,6 +76,7 @@ spec:
             {{- if .cell }}
             - --cell=c{{ .cell }}
             {{- end }}
+            - --zone=$(POD_ZONE)
             - --advertise-host=$(POD_IP)
             - --join={{ .Release.Name }}:7401
             - --bootstrap-expect={{ .Values.voters }}
