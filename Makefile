@@ -113,7 +113,8 @@ vet: ## go vet in all modules
 	@set -e; for m in $(MODULES); do (cd $$m && $(GO) vet ./...); done
 
 .PHONY: lint
-lint: ## staticcheck in all modules, in the version that tools/go.mod pins
+lint: ## staticcheck in all modules, in the version that tools/go.mod pins; go vet for macOS
+	GOOS=darwin $(GO) vet ./...
 	cd tools && $(GO) build -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck
 	@set -e; for m in $(MODULES); do (cd $$m && "$(CURDIR)/bin/staticcheck" ./...); done
 
@@ -300,9 +301,13 @@ test-backup: build ## scheduled backups to SeaweedFS, a restore from there, and 
 	test/backup/setup.sh
 	PATH=$(CURDIR)/test/backup/.tools/bin:$$PATH BATON_BACKUP=1 $(GO) test -count=1 -v -timeout 10m ./test/backup
 
-.PHONY: mutants
-mutants: sdk ## the tests on the product with one rule taken out at a time: some layer must notice
-	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 3h -run 'TestCaught(OnEveryPath)?$$' -v ./test/mutants
+.PHONY: mutants mutants-listed mutants-checkers
+mutants: mutants-listed mutants-checkers ## the tests on the product with one rule taken out at a time: some layer must notice
+
+mutants-listed: sdk ## the mutants of test/mutants, which take hours; PIECE=2/8 runs the second of eight pieces
+	BATON_MUTANTS=1 BATON_MUTANTS_PIECE=$(PIECE) $(GO) test -count=1 -timeout 8h -run 'TestCaught(OnEveryPath)?$$' -v ./test/mutants
+
+mutants-checkers: sdk ## the mutants that the checkers of the explorer, the demo and jepsen-lite must notice
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestLedgerMutants -v ./test/explore
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestDemoFindsMutants -v ./internal/lab/demo
 	cd test/jepsen-lite && BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run 'Test(Cell)?Mutants' -v .

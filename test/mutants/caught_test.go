@@ -1,9 +1,11 @@
 package mutants
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +16,8 @@ const (
 	// envRun is "1" to try the mutants at all, for it takes minutes, or a list of
 	// names.
 	envRun = "BATON_MUTANTS"
+	// envPiece is "2/8" for the second of eight pieces of the list; empty for all.
+	envPiece = "BATON_MUTANTS_PIECE"
 	// envAll: every layer is tried, not only those up to the first that sees it.
 	envAll = "BATON_MUTANTS_ALL"
 	// envLayers names the layers to be tried, by commas; all if empty.
@@ -80,21 +84,32 @@ func grade(name, hours string) []string {
 	return []string{"BATON_SIM_GRADE=" + name, "BATON_SIM_SEEDS=" + simSeeds, "BATON_SIM_HOURS=" + hours}
 }
 
-// TestCaught plants each mutant and runs the tests that ought to notice. None
-// may survive.
-func TestCaught(t *testing.T) {
+// selectMutants returns the mutants that the environment names, or skips the test.
+func selectMutants(t *testing.T) (selected []Mutant) {
 	run := os.Getenv(envRun)
 	if run == "" {
 		t.Skip("tests the tests for many minutes: make mutants")
 	}
+	var piece, pieces int
+	if _, err := fmt.Sscanf(cmp.Or(os.Getenv(envPiece), "1/1"), "%d/%d", &piece, &pieces); err != nil || piece < 1 || piece > pieces {
+		t.Fatalf("%s is %q: want a piece such as 2/8", envPiece, os.Getenv(envPiece))
+	}
+	for i, m := range All {
+		if i%pieces == piece-1 && (run == "1" || slices.Contains(strings.Split(run, ","), m.Name)) {
+			selected = append(selected, m)
+		}
+	}
+	return selected
+}
+
+// TestCaught plants each mutant and runs the tests that ought to notice. None
+// may survive.
+func TestCaught(t *testing.T) {
 	root, err := filepath.Abs("../..")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, m := range All {
-		if run != "1" && !strings.Contains(","+run+",", ","+m.Name+",") {
-			continue
-		}
+	for _, m := range selectMutants(t) {
 		t.Run(m.Name, func(t *testing.T) {
 			if caught := try(t, root, m); len(caught) == 0 {
 				t.Errorf("survives: %s", m.Fault)

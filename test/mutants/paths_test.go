@@ -1,7 +1,6 @@
 package mutants
 
 import (
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -10,16 +9,12 @@ import (
 
 // TestCaughtOnEveryPath checks that a rule for all callers is missed on each path to which it applies.
 func TestCaughtOnEveryPath(t *testing.T) {
-	run := os.Getenv(envRun)
-	if run == "" {
-		t.Skip("tests the tests for many minutes: make mutants")
-	}
 	root, err := filepath.Abs("../..")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, m := range All {
-		if m.Scenario == "" || run != "1" && !strings.Contains(","+run+",", ","+m.Name+",") {
+	for _, m := range selectMutants(t) {
+		if m.Scenario == "" {
 			continue
 		}
 		t.Run(m.Name, func(t *testing.T) {
