@@ -243,6 +243,11 @@ test-python: build ## the Python package, installed with pip: client, handlers, 
 	bin/python-env/bin/mypy --strict --cache-dir bin/mypy-cache sdk/python/src/baton sdk/python/tests/typing_checks.py examples/fastapi/main.py
 	bin/python-env/bin/pytest -q sdk/python
 
+.PHONY: test-tutorials
+test-tutorials: build ## each tutorial from baton new to a room that survives a kill; needs Node.js and curl, and installs Python
+	sdk/python/tests/setup.sh
+	BATON_TUTORIALS=1 $(GOTEST) -count=1 -v ./test/tutorials
+
 .PHONY: test-redis
 test-redis: build ## Express, Django, PHP, scs, ioredis and go-redis against three nodes that are killed and restarted, and the same random commands to a Redis; installs what it needs
 	test/redis/setup.sh

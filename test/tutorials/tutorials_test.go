@@ -1,0 +1,114 @@
+// Package tutorials follows the pages in docs/start as a reader does.
+package tutorials
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/baton-cluster/baton/internal/lab/scaffold"
+)
+
+const root = "../.."
+
+var (
+	// fileBlock is a block of code whose first line is a comment with the name of its file.
+	fileBlock = regexp.MustCompile("(?s)```\\w+\n(?://|#|<!--) ([\\w/.]+\\.\\w+)(?: -->)?\n(.*?)```")
+	// curlBlock is a block of shell commands that calls the nodes.
+	curlBlock = regexp.MustCompile("```sh\n([^`]*curl [^`]*)```")
+)
+
+// tutorial holds the code of a page.
+type tutorial struct {
+	shown    map[string]string // the first version of each file, by name
+	replaced map[string]string // the versions that the reader saves later
+	// killScript calls the first room through a kill, and guestScript calls the finished room.
+	killScript, guestScript string
+}
+
+func readTutorial(t *testing.T, language string) tutorial {
+	page, err := os.ReadFile(filepath.Join(root, "docs", "start", language+".md"))
+	must(t, err)
+	tut := tutorial{shown: map[string]string{}, replaced: map[string]string{}}
+	for _, m := range fileBlock.FindAllStringSubmatch(string(page), -1) {
+		if name, code := m[1], m[2]; tut.shown[name] == "" {
+			tut.shown[name] = code
+		} else {
+			tut.replaced[name] = code
+		}
+	}
+	scripts := curlBlock.FindAllStringSubmatch(string(page), -1)
+	if len(tut.shown) != 4 || len(tut.replaced) != 1 || len(scripts) != 2 {
+		t.Fatalf("%s.md shows %d files, replaces %d, and has %d scripts; want 4, 1 and 2", language, len(tut.shown), len(tut.replaced), len(scripts))
+	}
+	tut.killScript, tut.guestScript = scripts[0][1], scripts[1][1]
+	return tut
+}
+
+func TestPagesShowTheTemplates(t *testing.T) {
+	for _, language := range scaffold.Languages {
+		dir := t.TempDir()
+		must(t, scaffold.Write(dir, language, "/baton"))
+		for name, shown := range readTutorial(t, language).shown {
+			written, err := os.ReadFile(filepath.Join(dir, name))
+			must(t, err)
+			if string(written) != shown {
+				t.Errorf("%s.md does not show %s as it is in a new project", language, name)
+			}
+		}
+	}
+}
+
+func TestTutorials(t *testing.T) {
+	if testing.Short() || os.Getenv("BATON_TUTORIALS") == "" {
+		t.Skip("installs packages: make test-tutorials")
+	}
+	for _, language := range scaffold.Languages {
+		t.Run(language, func(t *testing.T) {
+			tut, p := readTutorial(t, language), newProject(t, language)
+			run(t, p.makeCommand(t, "test"))
+			t.Run("first room", func(t *testing.T) { checkFirstRoom(t, p.startDev(t), tut) })
+
+			for name, code := range tut.replaced {
+				must(t, os.WriteFile(filepath.Join(p.dir, name), []byte(code), 0o644))
+			}
+			run(t, p.makeCommand(t, "test"))
+			t.Run("finished room", func(t *testing.T) { checkFinishedRoom(t, p.startDev(t), tut) })
+		})
+	}
+}
+
+func checkFirstRoom(t *testing.T, dev devCluster, tut tutorial) {
+	if page := get(t, dev.appURL()); page != tut.shown["public/index.html"] {
+		t.Errorf("the page is %q", page)
+	}
+	if out := dev.runScript(t, tut.killScript); strings.Join(strings.Fields(out), "") != "112" {
+		t.Errorf("the calls around the kill returned %q; want 1, 1 and 2", out)
+	}
+}
+
+func checkFinishedRoom(t *testing.T, dev devCluster, tut tutorial) {
+	if out := dev.runScript(t, tut.guestScript); strings.Count(out, `"permission_denied"`) != 1 {
+		t.Errorf("want one refusal of Bob, got %s", out)
+	}
+	survivor := dev.killOwner(t, "room:team")
+	var history string
+	await(t, "the alarm and the task", func() (string, bool) {
+		history = get(t, survivor+"/v1/sessions/room:team/queries/history")
+		return history, strings.Contains(history, `"reminder"`) && strings.Contains(history, `"summary"`)
+	})
+	for _, text := range []string{`"Hello"`, `"Hi"`, "Tea is ready", "Messages so far"} {
+		if strings.Count(history, text) != 1 {
+			t.Errorf("want %s once in %s", text, history)
+		}
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
