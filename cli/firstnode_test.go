@@ -70,6 +70,7 @@ func TestFirstCluster(t *testing.T) {
 	if r := runBaton(first, "", "status", "--wait-healthy", "300ms"); r.code == exitOK {
 		t.Errorf("status did not wait for the other nodes: %+v", r)
 	}
+	first["BATON_NODES"] = "http://127.0.0.1:7400" // as beside an app; it is not the --nodes of status
 	stops := map[string]func(){}
 	join := func(args ...string) (machine, *json.Decoder) {
 		m := newMachine(t)

@@ -19,6 +19,7 @@ import (
 var commandLineOnly = map[string]bool{
 	"help": true, "config": true, "baton help all": true,
 	"baton pki issue name": true, "baton pki renew name": true, "baton join-token create name": true,
+	"baton join-token create nodes": true, "baton status nodes": true, // BATON_NODES has addresses, for apps and the agent
 }
 
 // applySettings fills each flag that the command line did not set from BATON_<FLAG>, or else from
