@@ -302,7 +302,7 @@ test-helm: release-native ## the chart in a real Kubernetes under load: install,
 	$(ISOLATED) -run TestHelmCells
 
 .PHONY: test-backup
-test-backup: build ## scheduled backups to SeaweedFS, a restore from there, and Prometheus's alert when the store is down; installs what it needs
+test-backup: build ## scheduled backups to SeaweedFS, restores of the cluster and of one session from there, and Prometheus's alert when the store is down; installs what it needs
 	test/backup/setup.sh
 	PATH=$(CURDIR)/test/backup/.tools/bin:$$PATH BATON_BACKUP=1 $(GO) test -count=1 -v -timeout 10m ./test/backup
 

@@ -10,6 +10,8 @@ import (
 type BackupStatus struct {
 	Target  string `json:"target"` // a directory, or s3://BUCKET/PREFIX
 	EveryUS int64  `json:"every_us"`
+	// Encrypted is set if all nodes with a schedule encrypt their backups.
+	Encrypted bool `json:"encrypted"`
 	// Last is the time of the cluster's newest complete backup. It is zero if no node has seen any.
 	Last time.Time `json:"last,omitzero"`
 	// Error is the reason why the leader's latest attempt failed, or empty.
@@ -19,8 +21,8 @@ type BackupStatus struct {
 }
 
 // SaveSnapshot writes a backup of the cluster's state to w, with all writes that were
-// acknowledged before the call. The backup contains the sessions' state, unencrypted, and
-// only hashes of their secrets. It has a checksum: see server.InspectSnapshot.
+// acknowledged before the call. The backup contains the sessions' state, and only hashes of their
+// secrets. It is encrypted if the nodes have server.Config.BackupKeys. It has a checksum: see server.InspectSnapshot.
 // With several cells it is a tar archive with a file for each cell, and fails with RETRY while a cell is down;
 // [Client.InCell] selects the file of one cell.
 // After an error w may hold a part of it.

@@ -51,6 +51,9 @@ var (
 	MethodCloseSession    = Method[SessionAct, struct{}]{Path: "/v1/sessions/close", Leader: true, Once: true}
 	MethodRetryFailures   = Method[FailureRequest, []FailureOutcome]{Path: "/v1/sessions/retry", Once: true}
 	MethodDiscardFailures = Method[FailureRequest, []FailureOutcome]{Path: "/v1/sessions/discard", Once: true}
+	MethodBeginRestore    = Method[RestoreRequest, RestoreRef]{Path: "/v1/sessions/restore/begin", Leader: true}
+	MethodStageRestore    = Method[RestorePage, struct{}]{Path: "/v1/sessions/restore/stage", Leader: true}
+	MethodEndRestore      = Method[RestoreEnd, bool]{Path: "/v1/sessions/restore/end", Leader: true}
 	MethodReplaceSecret   = Method[ReplaceSecretRequest, ReplacedSecret]{Path: "/v1/sessions/replace-secret", Once: true}
 )
 

@@ -19,6 +19,7 @@ type ReadRequest struct {
 	Key    string `json:"key,omitempty"`
 	Prefix string `json:"prefix,omitempty"`
 	Values bool   `json:"values,omitempty"`
+	Timers bool   `json:"timers,omitempty"` // also return SessionContent.Timers
 	// SecretHash is HashSecret of the session's secret, and is optional. A read with it is not
 	// recorded as an operator's act. A wrong hash fails with BAD_SECRET.
 	SecretHash []byte `json:"secret_hash,omitempty"`
@@ -35,6 +36,10 @@ type SessionContent struct {
 	Owner string     `json:"owner"`
 	Index uint64     `json:"index"` // position of the last change
 	Keys  []KeyValue `json:"keys"`  // by key
+	// FirstEpoch distinguishes the sessions that have had the id.
+	FirstEpoch uint64 `json:"first_epoch"`
+	// Timers has the inputs of alarms and tasks, and returned messages that wait for an operator, by name.
+	Timers []KeyValue `json:"timers,omitempty"`
 }
 
 // KeyValue is a key of a session. Value is set only if ReadRequest.Key was.
@@ -46,7 +51,7 @@ type KeyValue struct {
 
 // OperatorAct records an operator's access to a session without its secret.
 type OperatorAct struct {
-	Act    string    `json:"act"` // read, close, disconnect, replace secret, retry, discard
+	Act    string    `json:"act"` // read, close, disconnect, replace secret, retry, discard, restore
 	Detail string    `json:"detail,omitempty"`
 	By     string    `json:"by"`
 	At     time.Time `json:"at"` // the last time

@@ -43,6 +43,11 @@ func (r *clusterFlags) addFlags(cmd *cobra.Command) {
 	f.DurationVar(&r.timeout, "timeout", defaultTimeout, "timeout of a request")
 }
 
+// setDefaultTimeout changes the default of --timeout, after addFlags.
+func (r *clusterFlags) setDefaultTimeout(d time.Duration) {
+	r.timeout, r.all.Lookup("timeout").DefValue = d, d.String()
+}
+
 // cellSelector is the value of the flag that withCellFlag adds. Only the command line sets it, because in a node's
 // environment BATON_CELL is that node's cell.
 type cellSelector string

@@ -33,6 +33,7 @@ func newSessionCmd(con *console) *cobra.Command {
 		newSessionCasCmd(con), newSessionIncrCmd(con), newSessionCallCmd(con), newSessionCloseCmd(con), newSessionAttachCmd(con),
 		newSessionKeysCmd(con), newSessionItemsCmd(con), newSessionDisconnectCmd(con), newReplaceSecretCmd(con), newNarrowSecretCmd(con),
 		newSessionListCmd(con), newSessionShowCmd(con), newSessionExplainCmd(con), newSessionRetryCmd(con), newSessionDiscardCmd(con),
+		newSessionRestoreCmd(con), newSessionExportCmd(con),
 	)
 	return cmd
 }

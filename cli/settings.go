@@ -18,6 +18,8 @@ import (
 // that node's name, and must not become the --name of "pki issue".
 var commandLineOnly = map[string]bool{
 	"help": true, "config": true, "baton help all": true,
+	"baton session restore overwrite": true, "baton session restore prefix": true, "baton session restore as": true,
+	"baton session restore run-alarms-and-tasks": true, "baton session export from": true,
 	"baton pki issue name": true, "baton pki renew name": true, "baton join-token create name": true,
 	"baton join-token create nodes": true, "baton status nodes": true, // BATON_NODES has addresses, for apps and the agent
 }

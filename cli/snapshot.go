@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"strings"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/server/backup/s3"
 )
 
@@ -29,17 +31,15 @@ func newSnapshotCmd(con *console) *cobra.Command {
 		Args: cobra.ArbitraryArgs,
 		RunE: requireSubcommand,
 	}
-	cmd.AddCommand(withCellFlag(newSnapshotSaveCmd(con)), newSnapshotListCmd(con), newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con))
+	cmd.AddCommand(withCellFlag(newSnapshotSaveCmd(con)), newSnapshotListCmd(con), newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con), newSnapshotKeygenCmd(con))
 	return cmd
 }
 
-func printSnapshot(con *console, info server.SnapshotInfo) {
-	con.print(info, func(w io.Writer) {
-		printSnapshotText(w, info)
-		if n := len(info.OtherCells); n > 0 {
-			fmt.Fprintf(w, "\nthe backup is complete: %d cells, and each slot is in exactly one\n", n+1)
-		}
-	})
+func printBackupText(w io.Writer, info server.SnapshotInfo) {
+	printSnapshotText(w, info)
+	if n := len(info.OtherCells); n > 0 {
+		fmt.Fprintf(w, "\nthe backup is complete: %d cells, and each slot is in exactly one\n", n+1)
+	}
 }
 
 func printSnapshotText(w io.Writer, i server.SnapshotInfo) {
@@ -69,22 +69,25 @@ func newSnapshotSaveCmd(con *console) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 	}
 	r.addFlags(cmd)
-	if f := cmd.Flags().Lookup("timeout"); f != nil {
-		r.timeout, f.DefValue = snapshotTimeout, snapshotTimeout.String()
-	}
+	r.setDefaultTimeout(snapshotTimeout)
+	encryptTo := cmd.Flags().StringSlice("encrypt-to", nil, "encrypt the backup to these public keys age1…[,…]; not for nodes with --backup-encrypt-to, which encrypt it themselves")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		if strings.HasPrefix(args[0], s3.Scheme) {
 			return usageError{errors.New("this command cannot write to a bucket: start the nodes with --backup-to, or write to - and pipe it"), "baton snapshot save"}
 		}
+		keys, err := backup.ParsePublicKeys(*encryptTo...)
+		if err != nil || len(keys) == 0 && cmd.Flags().Changed("encrypt-to") { // an unset variable in a script must not turn encryption off
+			return usageError{fmt.Errorf("--encrypt-to: %w", cmp.Or(err, errors.New("no key is given"))), "baton snapshot save"}
+		}
 		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-			return saveSnapshot(ctx, con, a, args[0])
+			return saveSnapshot(ctx, con, download{a, keys}, args[0])
 		})
 	})
 	return cmd
 }
 
 func newSnapshotInspectCmd(con *console) *cobra.Command {
-	var endpoint string
+	var source sourceFlags
 	cmd := &cobra.Command{
 		Use:     "inspect SOURCE",
 		Short:   "Verify a backup and print a summary",
@@ -92,15 +95,15 @@ func newSnapshotInspectCmd(con *console) *cobra.Command {
 		Example: "  baton snapshot inspect sessions.snap --json\n  baton snapshot inspect s3://backups/shop",
 		Args:    cobra.ExactArgs(1),
 	}
-	addBackupEndpointFlag(cmd.Flags(), &endpoint)
+	source.addFlags(cmd.Flags())
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		return openSnapshot(ctx, con, args[0], endpoint, nil, func(r io.Reader, bytes int64) error {
-			info, err := server.InspectSnapshot(r)
+		return source.open(ctx, con, args[0], nil, func(b openedBackup) error {
+			info, err := server.InspectSnapshot(b, b.keys...)
 			if err != nil {
 				return err
 			}
-			info.Bytes = cmp.Or(info.Bytes, bytes)
-			printSnapshot(con, info)
+			info.Bytes = cmp.Or(info.Bytes, b.bytes)
+			con.print(info, func(w io.Writer) { printBackupText(w, info) })
 			return nil
 		})
 	})
@@ -117,14 +120,21 @@ func addNewClusterFlags(cmd *cobra.Command, c *server.NewCluster) {
 	_ = cmd.MarkFlagRequired("data")
 }
 
+// snapshotRestore holds the flags of "snapshot restore".
+type snapshotRestore struct {
+	cluster server.NewCluster
+	source  sourceFlags
+	join    []string
+}
+
 func newSnapshotRestoreCmd(con *console) *cobra.Command {
-	var c server.NewCluster
-	var endpoint string
+	var r snapshotRestore
+	c := &r.cluster
 	cmd := &cobra.Command{
 		Use:   "restore SOURCE",
 		Short: "Make a new cluster of a backup",
-		Long: "Prepares the data directory of a new cluster's first node; start it with --join of its own address,\n" +
-			"and further nodes with empty directories and --join of its address. The new cluster has an identity\n" +
+		Long: "Prepares the data directory of a new cluster's first node, and prints the next commands. To restore\n" +
+			"sessions into a running cluster, use `baton session restore`. The new cluster has an identity\n" +
 			"and keys of its own: the former one, should it live, is a stranger to it, and clients of the two must\n" +
 			"not be mixed. What was acknowledged after the backup is lost. Sessions are detached and get owners\n" +
 			"six seconds after the start, when nothing of the former cluster can serve them any more.\n\n" + snapshotSourceHelp,
@@ -132,9 +142,10 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 			"  baton snapshot restore s3://backups/shop --init --name n1 --data /var/lib/baton --mgmt-addr 10.0.0.1:7401",
 		Args: cobra.ExactArgs(1),
 	}
-	addNewClusterFlags(cmd, &c)
+	addNewClusterFlags(cmd, c)
 	f := cmd.Flags()
-	addBackupEndpointFlag(f, &endpoint)
+	r.source.addFlags(f)
+	f.StringSliceVar(&r.join, "join", nil, "with --cluster-id: management addresses HOST:PORT[,…] of that cluster; with BATON_JOIN_TOKEN, the node\ngets its certificate there")
 	f.BoolVar(&c.InitPKI, "init", false, "create a new CA, by default in --data, as start --init does; then start the node with --init")
 	f.StringVar(&c.Name, "name", "", "the first node's name; PKI holds NAME.crt and NAME.key")
 	f.StringVar(&c.MgmtAddr, "mgmt-addr", "", "HOST:PORT at which other nodes will reach its management port")
@@ -147,22 +158,34 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 		_ = cmd.MarkFlagRequired(name)
 	}
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		if c.InitPKI && !f.Changed("pki") {
-			c.PKI = (&startFlags{data: c.Data}).ownPKI()
+		if err := r.obtainCertificate(ctx, con, f.Changed("pki")); err != nil {
+			return err
 		}
-		return openSnapshot(ctx, con, args[0], endpoint, &c, func(r io.Reader, _ int64) error {
-			info, err := server.Restore(c, r)
+		return r.source.open(ctx, con, args[0], c, func(b openedBackup) error {
+			c.BackupKeys = b.keys
+			info, err := server.Restore(*c, b)
 			if err == nil {
-				printSnapshot(con, info)
-				if info.Cell != "" && c.ClusterID == "" {
-					con.logf("restore each other cell from the same backup, with --cell NAME --cluster-id %s", info.ClusterID)
-				}
-				if info.Cell != "" {
-					con.logf("start the node with --join of its own address and of nodes of the other cells; it serves once it has reconciled with all of them")
-				}
+				out := restoredJSON{info, r.nextSteps(info, func(cell string) string { return b.sourceOfCell(ctx, args[0], cell) })}
+				con.print(out, func(w io.Writer) { printRestored(w, out) })
 			}
 			return toOfflineError(err)
 		})
 	})
 	return cmd
+}
+
+// obtainCertificate chooses the directory of the certificates. With a join token, it gets them from the cluster that
+// the cell is restored into.
+func (c *snapshotRestore) obtainCertificate(ctx context.Context, con *console, hasPKIFlag bool) error {
+	n := &c.cluster
+	node := startFlags{name: n.Name, data: n.Data, mgmtAddr: n.MgmtAddr, join: c.join}
+	token, _ := con.Env("BATON_JOIN_TOKEN")
+	enrols := token != "" && n.ClusterID != "" && !n.InitPKI
+	if (n.InitPKI || enrols) && !hasPKIFlag {
+		n.PKI = node.ownPKI()
+	}
+	if node.pki = n.PKI; !enrols {
+		return nil
+	}
+	return enrolNode(ctx, con, node, con.newLog(slog.LevelWarn))
 }

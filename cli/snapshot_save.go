@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,9 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-
-	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/server"
 )
 
 // standardStream is the file name that stands for standard input or output.
@@ -19,9 +15,9 @@ const standardStream = "-"
 
 // saveSnapshot writes a backup to a file, to the target of a link, or into a pipe or device, and
 // prints its summary.
-func saveSnapshot(ctx context.Context, con *console, a *admin.Client, path string) error {
+func saveSnapshot(ctx context.Context, con *console, d download, path string) error {
 	target, err := os.Stat(path)
-	var info server.SnapshotInfo
+	var info savedJSON
 	switch {
 	case path == standardStream || err == nil && isSameFile(con.Stdout, target):
 		out := con.Stdout
@@ -29,7 +25,7 @@ func saveSnapshot(ctx context.Context, con *console, a *admin.Client, path strin
 			out = o.Writer // bypass output, which would ignore EPIPE
 		}
 		con.Stdout = con.Stderr // the backup occupies standard output
-		info, err = streamSnapshot(ctx, a, func(r io.Reader) error {
+		info, err = streamSnapshot(ctx, d, func(r io.Reader) error {
 			_, err := io.Copy(out, r)
 			return err
 		})
@@ -37,7 +33,7 @@ func saveSnapshot(ctx context.Context, con *console, a *admin.Client, path strin
 		if to, err := os.Readlink(path); err == nil {
 			return localError{fmt.Errorf("%s is a link to %s, which does not exist: name that file instead", path, to)}
 		}
-		info, err = replaceWithSnapshot(ctx, a, path)
+		info, err = replaceWithSnapshot(ctx, d, path)
 	case err != nil:
 		return localError{err}
 	case target.IsDir():
@@ -46,14 +42,24 @@ func saveSnapshot(ctx context.Context, con *console, a *admin.Client, path strin
 		if path, err = filepath.EvalSymlinks(path); err != nil {
 			return localError{err}
 		}
-		info, err = replaceWithSnapshot(ctx, a, path)
+		info, err = replaceWithSnapshot(ctx, d, path)
 	default:
-		info, err = streamSnapshot(ctx, a, func(r io.Reader) error { return copyInto(path, r) })
+		info, err = streamSnapshot(ctx, d, func(r io.Reader) error { return copyInto(path, r) })
 	}
 	if err == nil {
-		printSnapshot(con, info)
+		con.print(info, func(w io.Writer) { printSaved(w, info) })
 	}
 	return err
+}
+
+func printSaved(w io.Writer, saved savedJSON) {
+	if saved.SnapshotInfo == nil {
+		fmt.Fprintf(w, "saved %s, encrypted by the nodes; to verify the content, run `baton snapshot inspect` with --backup-key-file\n", formatSize(uint64(saved.Bytes)))
+		return
+	}
+	if printBackupText(w, *saved.SnapshotInfo); saved.Encrypted {
+		fmt.Fprintln(w, "the backup is encrypted")
+	}
 }
 
 // isSameFile reports whether w writes to the file.
@@ -79,19 +85,8 @@ func copyInto(path string, r io.Reader) error {
 	return errors.Join(err, f.Close())
 }
 
-// downloadSnapshot writes a backup to f and verifies it.
-func downloadSnapshot(ctx context.Context, a *admin.Client, f *os.File) (info server.SnapshotInfo, size int64, err error) {
-	n, err := a.SaveSnapshot(ctx, f)
-	if err != nil {
-		return info, 0, err
-	}
-	info, err = server.InspectSnapshot(io.NewSectionReader(f, 0, n))
-	info.Bytes = cmp.Or(info.Bytes, n)
-	return info, n, err
-}
-
 // streamSnapshot downloads a backup to a temporary file, verifies it, and then passes it to write.
-func streamSnapshot(ctx context.Context, a *admin.Client, write func(io.Reader) error) (info server.SnapshotInfo, err error) {
+func streamSnapshot(ctx context.Context, d download, write func(io.Reader) error) (info savedJSON, err error) {
 	f, err := os.CreateTemp("", "baton-snapshot-*")
 	if err != nil {
 		return info, localError{fmt.Errorf("%w; set TMPDIR to a directory with room for the backup", err)}
@@ -100,12 +95,12 @@ func streamSnapshot(ctx context.Context, a *admin.Client, write func(io.Reader) 
 	if err := os.Remove(f.Name()); err != nil {
 		return info, localError{err}
 	}
-	info, size, err := downloadSnapshot(ctx, a, f)
+	info, err = d.writeTo(ctx, f)
 	if err != nil {
 		return info, err
 	}
 	written := make(chan error, 1)
-	go func() { written <- write(io.NewSectionReader(f, 0, size)) }() // in a goroutine, because a write to a pipe blocks until it is read
+	go func() { written <- write(io.NewSectionReader(f, 0, info.Bytes)) }() // in a goroutine, because a write to a pipe blocks until it is read
 	select {
 	case err = <-written:
 	case <-ctx.Done():
@@ -118,7 +113,7 @@ func streamSnapshot(ctx context.Context, a *admin.Client, write func(io.Reader) 
 }
 
 // replaceWithSnapshot atomically replaces the file at path with a verified and synced backup.
-func replaceWithSnapshot(ctx context.Context, a *admin.Client, path string) (info server.SnapshotInfo, err error) {
+func replaceWithSnapshot(ctx context.Context, d download, path string) (info savedJSON, err error) {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".part-*")
 	if err != nil {
 		return info, localError{err}
@@ -129,7 +124,7 @@ func replaceWithSnapshot(ctx context.Context, a *admin.Client, path string) (inf
 			_ = os.Remove(f.Name())
 		}
 	}()
-	if info, _, err = downloadSnapshot(ctx, a, f); err != nil {
+	if info, err = d.writeTo(ctx, f); err != nil {
 		return info, err
 	}
 	if err = f.Sync(); err == nil {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
@@ -22,15 +23,63 @@ import (
 const snapshotSourceHelp = "SOURCE is a file, - for standard input, or s3://BUCKET/PREFIX/NAME.snap. A directory or\n" +
 	"s3://BUCKET/PREFIX means the newest scheduled backup there."
 
-// openSnapshot calls fn with the backup at source and its size in bytes; see snapshotSourceHelp. For
-// standard input the size is 0. Of a scheduled backup of several cells, fn gets the file that restore
-// needs, or an archive of all files if restore is nil.
-func openSnapshot(ctx context.Context, con *console, source, endpoint string, restore *server.NewCluster, fn func(r io.Reader, bytes int64) error) error {
+// sourceFlags are the flags of the commands that read a backup.
+type sourceFlags struct{ endpoint, keyFile string }
+
+func (s *sourceFlags) addFlags(f *pflag.FlagSet) {
+	addBackupEndpointFlag(f, &s.endpoint)
+	f.StringVar(&s.keyFile, "backup-key-file", "", "file with the private key of an encrypted backup; it may have several keys")
+}
+
+// args returns the flags that are set, as arguments of another command.
+func (s *sourceFlags) args() (args []string) {
+	if s.endpoint != "" {
+		args = append(args, "--backup-endpoint", s.endpoint)
+	}
+	if s.keyFile != "" {
+		args = append(args, "--backup-key-file", s.keyFile)
+	}
+	return args
+}
+
+// openedBackup is the content of a backup, which may be encrypted.
+type openedBackup struct {
+	io.Reader
+	keys []backup.PrivateKey
+	// These are set only for a single file.
+	bytes  int64
+	target backup.Target
+	name   string
+}
+
+// sourceOfCell returns the SOURCE for another cell of the same backup. source is the SOURCE of b. It names a file if it can,
+// because a directory may get a newer backup in the meantime.
+func (b openedBackup) sourceOfCell(ctx context.Context, source, cell string) string {
+	own, ok := backup.ParseName(b.name)
+	if !ok {
+		return source
+	}
+	list, _ := backup.List(ctx, b.target) // without it, the operator finds the file
+	for _, other := range slices.Backward(list) {
+		if other.Cell == cell && other.ClusterID == own.ClusterID && other.Time.Equal(own.Time) {
+			return strings.TrimSuffix(b.target.String(), "/") + "/" + other.Name()
+		}
+	}
+	return "FILE_OF_THAT_CELL"
+}
+
+// open calls fn with the backup at source; see snapshotSourceHelp. Of a scheduled backup of several cells, fn gets the
+// file that restore needs, or an archive of all files if restore is nil.
+func (s *sourceFlags) open(ctx context.Context, con *console, source string, restore *server.NewCluster, fn func(openedBackup) error) error {
+	keys, err := readBackupKeys(s.keyFile)
+	if err != nil {
+		return err
+	}
 	if source == standardStream {
-		return fn(con.Stdin, 0)
+		return fn(openedBackup{Reader: con.Stdin, keys: keys})
 	}
 	location, name := splitSnapshotSource(source)
-	target, err := newBackupTarget(location, endpoint)
+	target, err := newBackupTarget(location, s.endpoint)
 	if err != nil {
 		return usageError{err, "baton snapshot"}
 	}
@@ -51,7 +100,7 @@ func openSnapshot(ctx context.Context, con *console, source, endpoint string, re
 					return file, err
 				}))
 			}()
-			return fn(r, 0)
+			return fn(openedBackup{Reader: r, keys: keys})
 		}
 	}
 	r, size, err := target.Open(ctx, name)
@@ -59,7 +108,7 @@ func openSnapshot(ctx context.Context, con *console, source, endpoint string, re
 		return localError{fmt.Errorf("cannot read %s in %v: %w", name, target, err)}
 	}
 	defer r.Close()
-	return fn(r, size)
+	return fn(openedBackup{r, keys, size, target, name})
 }
 
 // findBackup returns the newest complete backup at target, or only the file that restore needs. A cell that is

@@ -375,6 +375,9 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 	if s.init {
 		config.Expect, config.ExpectedNodes = 1, cmp.Or(s.targetVoters, defaultVoters)
 	}
+	if config.BackupKeys, err = s.backup.keys(); err != nil {
+		return config, err
+	}
 	if config.Backups, err = s.backup.config(); err != nil {
 		return config, err
 	}

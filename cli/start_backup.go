@@ -19,6 +19,7 @@ type backupFlags struct {
 	to, endpoint   string
 	every, timeout time.Duration
 	keep           int
+	encryptTo      []string
 }
 
 func (b *backupFlags) register(f *pflag.FlagSet) {
@@ -26,6 +27,7 @@ func (b *backupFlags) register(f *pflag.FlagSet) {
 	f.DurationVar(&b.every, "backup-every", server.BackupEveryDefault, "time between two backups of the cluster, at least 1s")
 	f.IntVar(&b.keep, "backup-keep", server.BackupKeepDefault, "how many of this cluster's backups to keep (negative: all)")
 	f.DurationVar(&b.timeout, "backup-timeout", server.BackupTimeoutDefault, "time limit of one attempt to write a backup")
+	f.StringSliceVar(&b.encryptTo, "backup-encrypt-to", nil, "encrypt all backups, scheduled or requested, to these public keys age1…[,…]; see baton snapshot keygen;\nset it on every node (default: no encryption)")
 	addBackupEndpointFlag(f, &b.endpoint)
 }
 
@@ -33,9 +35,20 @@ func addBackupEndpointFlag(f *pflag.FlagSet, endpoint *string) {
 	f.StringVar(endpoint, "backup-endpoint", "", "URL of the S3-compatible store, for example https://storage.example.com:9000\n(default: AWS_ENDPOINT_URL, or Amazon S3)")
 }
 
+// keys returns the value of server.Config.BackupKeys.
+func (b *backupFlags) keys() (backup.PublicKeys, error) {
+	keys, err := backup.ParsePublicKeys(b.encryptTo...)
+	if err != nil {
+		return nil, fmt.Errorf("--backup-encrypt-to: %w", err)
+	}
+	return keys, nil
+}
+
 // config returns the value of server.Config.Backups, which is nil without --backup-to.
 func (b *backupFlags) config() (*server.Backups, error) {
-	switch {
+	switch _, err := b.keys(); {
+	case err != nil:
+		return nil, err
 	case b.to == "":
 		return nil, nil
 	case b.every < server.BackupEveryMin:

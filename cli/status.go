@@ -218,6 +218,9 @@ func formatZones(st admin.Status) string {
 // formatBackupStatus returns the line of "status" about scheduled backups.
 func formatBackupStatus(b admin.BackupStatus, now time.Time) string {
 	line := fmt.Sprintf("backups every %s to %s, ", formatDays(b.EveryUS), b.Target)
+	if b.Encrypted {
+		line = "encrypted " + line
+	}
 	if b.Last.IsZero() {
 		line += "none seen yet"
 	} else {

@@ -4,6 +4,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -26,14 +27,15 @@ type Draft struct {
 }
 
 // NewDraft returns an empty state, which the caller closes. It returns BAD_REQUEST if the directory is not empty.
-func (o *Offline) NewDraft() (*Draft, error) {
+// The directory may hold the files or directories at the paths besides.
+func (o *Offline) NewDraft(besides ...string) (*Draft, error) {
 	d := &Draft{fsm: fsm.New(nil), dir: o.lock.Dir()}
 	held, err := os.ReadDir(d.dir)
 	if err != nil {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory cannot be read: %w", err)
 	}
 	for _, e := range held {
-		if e.Name() != lockFile && e.Name() != newDiskDir {
+		if e.Name() != lockFile && e.Name() != newDiskDir && !slices.ContainsFunc(besides, func(path string) bool { return isEntry(path, e) }) {
 			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%s is not empty (%s): a backup is restored into a new data directory", d.dir, e.Name())
 		}
 	}
@@ -43,6 +45,12 @@ func (o *Offline) NewDraft() (*Draft, error) {
 		return nil, err
 	}
 	return d, nil
+}
+
+func isEntry(path string, e os.DirEntry) bool {
+	a, errA := os.Stat(path)
+	b, errB := e.Info()
+	return errA == nil && errB == nil && os.SameFile(a, b)
 }
 
 // Store returns the state.

@@ -9,6 +9,10 @@
 #   kubectl delete pod baton-restore
 #   kubectl scale statefulset/baton --replicas 3
 #
+# Decrypt an encrypted backup on your own machine, so that its key stays there:
+#
+#   age --decrypt -i backup.key sessions.snap | kubectl attach -i baton-restore
+#
 # Sessions of clients that were connected to the old cluster end with wrong_cluster, and can be resumed.
 apiVersion: v1
 kind: PersistentVolumeClaim

@@ -131,14 +131,17 @@ func (b *blockWriter) writeBlock() error {
 // state hash. An unusable file yields a *wire.Error with SNAPSHOT_BAD, or WRONG_VERSION
 // if only a newer build can read it; the store must not be used then. Decoding blocks and
 // building rows run on separate goroutines.
-func ReadSnapshot(r io.Reader, into *store.Store) error {
+func ReadSnapshot(r io.Reader, into *store.Store) error { return ReadRecords(r, into.Load) }
+
+// ReadRecords is ReadSnapshot for another consumer of the records than a store. next returns io.EOF after the last record.
+func ReadRecords(r io.Reader, consume func(next func() (*wire.SnapshotRecord, error)) error) error {
 	b := blockReader{r: r}
 	if err := b.readHeader(); err != nil {
 		return err
 	}
 	a := b.startReadAhead()
 	defer a.stop()
-	switch err := into.Load(a.next); {
+	switch err := consume(a.next); {
 	case err == nil || wire.CodeOf(err) == wire.Code_SNAPSHOT_BAD:
 		return err
 	case wire.CodeOf(err) == wire.Code_WRONG_VERSION:

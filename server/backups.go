@@ -11,7 +11,7 @@ import (
 )
 
 // Backups configures backups on a schedule. The leader writes them, so every node that can vote
-// needs the same settings. A backup is not encrypted, and [Restore] needs no key of its cluster.
+// needs the same settings. Config.BackupKeys encrypts them. [Restore] needs no other key of their cluster.
 // With several cells, each cell's leader writes its own file, and all cells need the same target.
 // A failed backup is retried, and reported in the log, the metrics and admin.Status.
 type Backups struct {
@@ -47,7 +47,7 @@ func (n *Node) scheduleBackups(context.Context) error {
 	}
 	n.backups = autobackup.New(autobackup.Config{
 		Target: b.To, Every: cmp.Or(b.Every, BackupEveryDefault), Keep: cmp.Or(b.Keep, BackupKeepDefault), Timeout: cmp.Or(b.Timeout, BackupTimeoutDefault),
-		ClusterID: n.record.ClusterID(), Spool: n.operator.SpoolBackup, Wall: n.wall, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		Encrypted: len(n.cfg.BackupKeys) > 0, ClusterID: n.record.ClusterID(), Spool: n.operator.SpoolBackup, Wall: n.wall, Clock: n.cfg.Clock, Log: n.cfg.Log,
 		Cells: func() (own string, all []string) {
 			n.cluster.FSM().View(func(st *store.Reader) {
 				own = st.Cells().Own().GetName()

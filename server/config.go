@@ -37,6 +37,7 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server/backup"
 )
 
 // Config configures a Node. A node of a cluster needs Name, Data, PKI, UserAddr,
@@ -189,6 +190,9 @@ type Config struct {
 	SleepAfter time.Duration
 	// Backups, if set, makes the cluster write backups on a schedule.
 	Backups *Backups
+	// BackupKeys, if set, encrypts every backup that this node writes, scheduled or requested. Give all nodes the same
+	// keys; see backup.ParsePublicKeys.
+	BackupKeys backup.PublicKeys
 	// Mux holds the application's handlers. The default is KV().
 	Mux *Mux
 	// HandlerTimeout bounds each run of a handler, query or hook with a transaction, but not byte

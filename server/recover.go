@@ -41,6 +41,8 @@ type SnapshotInfo struct {
 	// empty if the cluster has never had a second cell.
 	Cell  string   `json:"cell,omitempty"`
 	Slots []string `json:"slots,omitempty"`
+	// Cells lists the names of all cells that this cell knows.
+	Cells []string `json:"cells,omitempty"`
 	// OtherCells describes the further files of a backup of all cells. The fields above then describe the first cell.
 	OtherCells []SnapshotInfo `json:"other_cells,omitempty"`
 }
@@ -55,6 +57,9 @@ func snapshotInfo(s *store.Store) SnapshotInfo {
 	info.Keys, _ = s.KeyCount()
 	record := s.Cells().Own()
 	info.Cell = record.GetName()
+	for _, m := range s.Cells().List().GetMembers() {
+		info.Cells = append(info.Cells, m.GetName())
+	}
 	var first uint32
 	for i, run := range record.GetSlots() {
 		if i > 0 && record.Slots[i-1].GetFirst()+record.Slots[i-1].GetCount() == run.GetFirst() {
@@ -72,11 +77,11 @@ func snapshotInfo(s *store.Store) SnapshotInfo {
 
 // InspectSnapshot verifies a whole backup and summarizes its contents. It
 // returns SNAPSHOT_BAD if the backup cannot be used. An archive of several cells must
-// have each cell, and each slot in exactly one of them.
-func InspectSnapshot(r io.Reader) (SnapshotInfo, error) {
+// have each cell, and each slot in exactly one of them. An encrypted backup needs one of its keys.
+func InspectSnapshot(r io.Reader, keys ...backup.PrivateKey) (SnapshotInfo, error) {
 	var infos []SnapshotInfo
 	var sum uint64
-	err := backup.ReadArchive(r, func(file backup.Info, r io.Reader) error {
+	err := backup.Read(r, keys, func(file backup.Info, r io.Reader) error {
 		s := store.NewOutline()
 		if err := fsm.ReadSnapshot(r, s); err != nil {
 			return err
@@ -107,9 +112,9 @@ func InspectSnapshot(r io.Reader) (SnapshotInfo, error) {
 // directory.
 type NewCluster struct {
 	Data string
-	PKI  string // the PKI files that the new cluster's nodes will have
+	PKI  string // the PKI files that the new cluster's nodes will have; may be a directory in Data
 	// InitPKI makes Restore create a certificate authority and the first node's certificate in PKI,
-	// as pki.InitShared does. PKI may then be a directory in Data.
+	// as pki.InitShared does.
 	InitPKI bool
 	// EpochFloor is the highest epoch that any external system has seen. The new
 	// cluster's epochs and fencing tokens are above it, above the epochs in the
@@ -123,6 +128,8 @@ type NewCluster struct {
 	By             string // the operator's name, which is recorded
 	// ByteBudget and DiskBudget are the new cluster's budgets; 0 keeps the former value.
 	ByteBudget, DiskBudget uint64
+	// BackupKeys lets Restore read a backup that is encrypted to any of them.
+	BackupKeys []backup.PrivateKey
 
 	// The remaining fields are for Restore in a cluster of several cells.
 
@@ -235,7 +242,11 @@ func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
-	draft, err := off.NewDraft()
+	var existing []string
+	if !c.InitPKI {
+		existing = append(existing, c.PKI)
+	}
+	draft, err := off.NewDraft(existing...)
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
@@ -259,7 +270,7 @@ func (c NewCluster) readCell(r io.Reader, st *store.Store) error {
 	if c.Empty {
 		into = store.NewOutline()
 	}
-	err := backup.ReadArchive(r, func(file backup.Info, r io.Reader) error {
+	err := backup.Read(r, c.BackupKeys, func(file backup.Info, r io.Reader) error {
 		if found || file.Cell != "" && file.Cell != wanted && !c.Empty {
 			return nil
 		}

@@ -72,7 +72,12 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 	if len(req.SecretHash) > 0 && subtle.ConstantTimeCompare(req.SecretHash, row.GetSecretHash()) != 1 {
 		return admin.SessionContent{}, wire.Errorf(wire.Code_BAD_SECRET, "the secret is not that of session %q", req.ID)
 	}
-	out := admin.SessionContent{ID: req.ID, Epoch: row.GetEpoch(), Index: row.GetChange(), Keys: []admin.KeyValue{}}
+	out := admin.SessionContent{ID: req.ID, Epoch: row.GetEpoch(), Index: row.GetChange(), FirstEpoch: row.GetFirstEpoch(), Keys: []admin.KeyValue{}}
+	if req.Timers {
+		for _, t := range row.GetTimers() {
+			out.Timers = append(out.Timers, admin.KeyValue{Key: t.GetId().Label(), Bytes: len(t.GetPayload()), Value: t.GetPayload()})
+		}
+	}
 	if sum.Valid {
 		out.Owner = o.cfg.Roster.WorkerName(sum.Owner.GetWorker())
 	}
@@ -135,5 +140,8 @@ func (o *Operator) closeLife(ctx context.Context, id string, life wire.Life) (wi
 	if res, err = o.cfg.Group.ProposeWait(ctx, cmd); err != nil {
 		return 0, err
 	}
-	return res[0].GetCode(), nil
+	if res[0].GetCode() == wire.Code_OK {
+		err = releases{&o.cfg}.await(ctx, id, cmd.GetClose().GetOwner())
+	}
+	return res[0].GetCode(), err
 }

@@ -75,8 +75,11 @@ func (o *Operator) SpoolBackup(ctx context.Context) (f *os.File, info backup.Inf
 		return nil, info, wire.Errorf(wire.Code_RETRY, "the cell is recovering")
 	}
 	f, info.Bytes, err = o.spool(ctx, func(w io.Writer) error {
-		part, err := o.cfg.State.WriteBackup(w)
-		info.Cell, info.Sum = part.Cell, part.Sum
+		err := o.cfg.BackupKeys.Encrypt(w, func(w io.Writer) error {
+			part, err := o.cfg.State.WriteBackup(w)
+			info.Cell, info.Sum = part.Cell, part.Sum
+			return err
+		})
 		if err != nil && !errors.Is(err, errNoRoom) {
 			err = wire.Errorf(wire.Code_INTERNAL, "the backup cannot be written: %v", err)
 		}
@@ -108,6 +111,7 @@ func (o *Operator) spool(ctx context.Context, write func(io.Writer) error) (f *o
 func mergeBackupStatus(reports map[string]nodeReport, leader string) (out admin.BackupStatus) {
 	var last time.Time
 	var failures uint64
+	var encrypted, plain bool
 	for _, id := range slices.Sorted(maps.Keys(reports)) {
 		b := reports[id].Backup
 		if b.Target != "" && (out.Target == "" || id == leader) {
@@ -117,9 +121,13 @@ func mergeBackupStatus(reports map[string]nodeReport, leader string) (out admin.
 			last = b.Last
 		}
 		failures += b.Failures
+		encrypted, plain = encrypted || b.Encrypted, plain || b.Target != "" && !b.Encrypted
 	}
 	led, responded := reports[leader]
 	out.Last, out.Failures, out.Error = last, failures, led.Backup.Error
+	if out.Encrypted = encrypted && !plain; encrypted && plain && out.Error == "" {
+		out.Error = "only some nodes encrypt: start every node with --backup-encrypt-to"
+	}
 	if responded && out.Target != "" && led.Backup.Target == "" {
 		out.Error = "the leader has no schedule: start every node with --backup-to"
 	}

@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"bufio"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -136,6 +137,9 @@ func (c cellBackups) fetch(ctx context.Context, cell uint32) (f cellFile, err er
 	}
 	f.info, f.offset, err = backup.FirstInArchive(io.NewSectionReader(file, 0, size))
 	f.file = file
+	if err == nil && len(cfg.BackupKeys) > 0 && !backup.IsEncrypted(bufio.NewReader(io.NewSectionReader(file, f.offset, f.info.Bytes))) {
+		err = wire.Errorf(wire.Code_BAD_REQUEST, "the node at %s does not encrypt its backups: start every node with --backup-encrypt-to", addr)
+	}
 	if err != nil {
 		_ = file.Close()
 	}

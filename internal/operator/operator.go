@@ -25,6 +25,7 @@ import (
 	"github.com/baton-cluster/baton/membership"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -94,6 +95,8 @@ type Local struct {
 	Debug       func(context.Context, struct{}) (admin.Debug, error)
 	Served      func() []worker.Served
 	Connections func() []rpcnet.Conn
+	// Release stops serving a session if State shows that its epoch is over.
+	Release func(session string)
 	// Leave takes the node out of the cluster, and closes it shortly after it has returned nil.
 	Leave func(context.Context) error
 	// Kill ends the process at once. It is nil if the program does not allow that.
@@ -126,6 +129,8 @@ type Config struct {
 	Alive   func(id string) (alive, known bool)
 	// ForgetAfter is how long a node without a vote may be dead before it is removed. Negative: for ever.
 	ForgetAfter time.Duration
+	// BackupKeys encrypts all backups that this node writes. It may be empty.
+	BackupKeys backup.PublicKeys
 	// HTTP fetches backups from other cells.
 	HTTP *peer.HTTPClient
 	// Services receives the handlers for the Operators of other nodes.

@@ -42,6 +42,7 @@ func (o *Operator) addRoutes() {
 	addSessionRoute(o, admin.MethodDiscardFailures, o.resolveFailures("discard", Failures.DiscardFailure), sessionOfFailureRequest)
 	addSessionRoute(o, admin.MethodCloseSession, o.closeSession, func(r admin.SessionAct) string { return r.ID })
 	addRoute(o, admin.MethodReplaceSecret, access.ReplaceSecret)
+	addRestoreRoutes(o)
 
 	addRoute(o, admin.MethodClients, access.Clients)
 	addRoute(o, admin.MethodDisconnect, whenServing(o, access.Disconnect))
@@ -83,6 +84,13 @@ func (o *Operator) addRoutes() {
 	addFirstCellRoute(o, admin.MethodRevokeAPIToken, whenServing(o, tokens.revoke))
 }
 
+func addRestoreRoutes(o *Operator) {
+	steps := restores{&o.cfg}
+	addSessionRoute(o, admin.MethodBeginRestore, steps.begin, func(r admin.RestoreRequest) string { return r.ID })
+	addSessionRoute(o, admin.MethodStageRestore, steps.stage, func(r admin.RestorePage) string { return r.ID })
+	addSessionRoute(o, admin.MethodEndRestore, steps.end, func(r admin.RestoreEnd) string { return r.ID })
+}
+
 func sessionOfRef(r admin.SessionRef) string { return r.ID }
 func nodeOfRef(r admin.NodeRef) string       { return r.Node }
 
@@ -95,6 +103,7 @@ var (
 	callKill      = peer.Method[killReq, struct{}]{Name: "node.kill", ServedBy: peer.AnyNode}
 	callLeave     = peer.Method[admin.NodeRef, admin.ServerChange]{Name: "node.leave", ServedBy: peer.AnyNode}
 	callCatchUp   = peer.Method[struct{}, struct{}]{Name: "node.catch-up", ServedBy: peer.AnyNode}
+	callRelease   = peer.Method[admin.SessionRef, struct{}]{Name: "node.release", ServedBy: peer.NodeOfOwnCell}
 	callHash      = peer.Method[*wire.StateHashReq, *wire.StateHashResp]{Name: "node.hash", ServedBy: peer.AnyNode}
 )
 
@@ -106,6 +115,7 @@ func (o *Operator) registerPeerCalls() {
 	})
 	callConns.Register(s, whenReady(o, o.localConnections))
 	callMoveConn.Register(s, whenReady(o, o.moveConnection))
+	callRelease.Register(s, releases{&o.cfg}.serve)
 	callKill.Register(s, o.serveKill)
 	callLeave.Register(s, whenReady(o, o.makeNodeLeave))
 	callHash.Register(s, func(_ context.Context, req *wire.StateHashReq) (*wire.StateHashResp, error) {

@@ -168,6 +168,16 @@ const OperatorActsMax = 256
 // RevocationsMax bounds the revocation records of a cluster.
 const RevocationsMax = 1 << 18
 
+// Limits of restores of single sessions.
+const (
+	// RestoresMax bounds the unfinished restores of a cell.
+	RestoresMax = 64
+	// RestoreIdleMax is how long a restore waits for its next command, in log time without jumps.
+	RestoreIdleMax = time.Minute
+	// RestoreRevocationsMax bounds the revocations that come with one session (S6).
+	RestoreRevocationsMax = 4096
+)
+
 // The default budgets of a cluster. The byte budget bounds its awake sessions, without their items, and its Redis
 // keys. The disk budget bounds all sessions, their items, and the Redis keys.
 const (

@@ -903,6 +903,9 @@ type Command struct {
 	//	*Command_ReportDisk
 	//	*Command_ReportApps
 	//	*Command_CloseUnowned
+	//	*Command_BeginRestore
+	//	*Command_StageRestore
+	//	*Command_EndRestore
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1552,6 +1555,33 @@ func (x *Command) GetCloseUnowned() *CloseUnowned {
 	return nil
 }
 
+func (x *Command) GetBeginRestore() *BeginRestore {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_BeginRestore); ok {
+			return x.BeginRestore
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetStageRestore() *StageRestore {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_StageRestore); ok {
+			return x.StageRestore
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetEndRestore() *EndRestore {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_EndRestore); ok {
+			return x.EndRestore
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1828,6 +1858,18 @@ type Command_CloseUnowned struct {
 	CloseUnowned *CloseUnowned `protobuf:"bytes,606,opt,name=close_unowned,json=closeUnowned,proto3,oneof"`
 }
 
+type Command_BeginRestore struct {
+	BeginRestore *BeginRestore `protobuf:"bytes,620,opt,name=begin_restore,json=beginRestore,proto3,oneof"`
+}
+
+type Command_StageRestore struct {
+	StageRestore *StageRestore `protobuf:"bytes,621,opt,name=stage_restore,json=stageRestore,proto3,oneof"`
+}
+
+type Command_EndRestore struct {
+	EndRestore *EndRestore `protobuf:"bytes,622,opt,name=end_restore,json=endRestore,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -1963,6 +2005,12 @@ func (*Command_ReportDisk) isCommand_Kind() {}
 func (*Command_ReportApps) isCommand_Kind() {}
 
 func (*Command_CloseUnowned) isCommand_Kind() {}
+
+func (*Command_BeginRestore) isCommand_Kind() {}
+
+func (*Command_StageRestore) isCommand_Kind() {}
+
+func (*Command_EndRestore) isCommand_Kind() {}
 
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
@@ -6084,6 +6132,374 @@ func (x *CloseUnowned) GetEpoch() uint64 {
 	return 0
 }
 
+// BeginRestore begins to restore a session from a backup, and returns the restore's number in Result.current and the
+// first epoch of the session that it will replace, if any, in Result.epoch. It is idempotent by nonce. Refusals:
+// BAD_REQUEST, SESSION_EXISTS, STATE_TOO_NEW, BUDGET_EXCEEDED, QUOTA_EXCEEDED, COLLECTIONS_FULL, TOO_MANY, OTHER_CELL;
+// RETRY during a handoff of the slot.
+type BeginRestore struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Session   string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	Nonce     []byte                 `protobuf:"bytes,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	Overwrite bool                   `protobuf:"varint,3,opt,name=overwrite,proto3" json:"overwrite,omitempty"`
+	DryRun    bool                   `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only checks
+	// The expected charge of the session, and of its items. They allow an early refusal, and reserve nothing.
+	Bytes     uint64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	ItemBytes uint64 `protobuf:"varint,6,opt,name=item_bytes,json=itemBytes,proto3" json:"item_bytes,omitempty"`
+	// The remaining fields are as in SessionRow.
+	SecretHash    []byte `protobuf:"bytes,7,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"`
+	TtlUs         uint64 `protobuf:"varint,8,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
+	Shared        bool   `protobuf:"varint,9,opt,name=shared,proto3" json:"shared,omitempty"`
+	Disposable    bool   `protobuf:"varint,10,opt,name=disposable,proto3" json:"disposable,omitempty"`
+	Identity      string `protobuf:"bytes,11,opt,name=identity,proto3" json:"identity,omitempty"`
+	Address       []byte `protobuf:"bytes,12,opt,name=address,proto3" json:"address,omitempty"`
+	Token         string `protobuf:"bytes,13,opt,name=token,proto3" json:"token,omitempty"`
+	StateVersion  uint32 `protobuf:"varint,14,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BeginRestore) Reset() {
+	*x = BeginRestore{}
+	mi := &file_wire_log_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BeginRestore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BeginRestore) ProtoMessage() {}
+
+func (x *BeginRestore) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *BeginRestore) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *BeginRestore) GetNonce() []byte {
+	if x != nil {
+		return x.Nonce
+	}
+	return nil
+}
+
+func (x *BeginRestore) GetOverwrite() bool {
+	if x != nil {
+		return x.Overwrite
+	}
+	return false
+}
+
+func (x *BeginRestore) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *BeginRestore) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *BeginRestore) GetItemBytes() uint64 {
+	if x != nil {
+		return x.ItemBytes
+	}
+	return 0
+}
+
+func (x *BeginRestore) GetSecretHash() []byte {
+	if x != nil {
+		return x.SecretHash
+	}
+	return nil
+}
+
+func (x *BeginRestore) GetTtlUs() uint64 {
+	if x != nil {
+		return x.TtlUs
+	}
+	return 0
+}
+
+func (x *BeginRestore) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
+func (x *BeginRestore) GetDisposable() bool {
+	if x != nil {
+		return x.Disposable
+	}
+	return false
+}
+
+func (x *BeginRestore) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
+}
+
+func (x *BeginRestore) GetAddress() []byte {
+	if x != nil {
+		return x.Address
+	}
+	return nil
+}
+
+func (x *BeginRestore) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *BeginRestore) GetStateVersion() uint32 {
+	if x != nil {
+		return x.StateVersion
+	}
+	return 0
+}
+
+// StageRestore adds the next page to a restore. An earlier page is a duplicate. Refusals: CHANGE_MISMATCH if the restore
+// has ended or lacks earlier pages; those of a Write with the same content; OTHER_CELL and RETRY as in BeginRestore.
+type StageRestore struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	Nonce         []byte                 `protobuf:"bytes,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	Restore       uint64                 `protobuf:"varint,3,opt,name=restore,proto3" json:"restore,omitempty"`
+	Number        uint64                 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"` // of the page, from 0
+	Page          *RestorePage           `protobuf:"bytes,5,opt,name=page,proto3" json:"page,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StageRestore) Reset() {
+	*x = StageRestore{}
+	mi := &file_wire_log_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StageRestore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StageRestore) ProtoMessage() {}
+
+func (x *StageRestore) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *StageRestore) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *StageRestore) GetNonce() []byte {
+	if x != nil {
+		return x.Nonce
+	}
+	return nil
+}
+
+func (x *StageRestore) GetRestore() uint64 {
+	if x != nil {
+		return x.Restore
+	}
+	return 0
+}
+
+func (x *StageRestore) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *StageRestore) GetPage() *RestorePage {
+	if x != nil {
+		return x.Page
+	}
+	return nil
+}
+
+// RestorePage is a part of a session's content. Its changes only add.
+type RestorePage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keys          []*Change              `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
+	Timers        []*TimerChange         `protobuf:"bytes,2,rep,name=timers,proto3" json:"timers,omitempty"`
+	Collection    *CollectionChange      `protobuf:"bytes,3,opt,name=collection,proto3" json:"collection,omitempty"` // its items follow those of earlier pages, by name and key
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestorePage) Reset() {
+	*x = RestorePage{}
+	mi := &file_wire_log_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestorePage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestorePage) ProtoMessage() {}
+
+func (x *RestorePage) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *RestorePage) GetKeys() []*Change {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *RestorePage) GetTimers() []*TimerChange {
+	if x != nil {
+		return x.Timers
+	}
+	return nil
+}
+
+func (x *RestorePage) GetCollection() *CollectionChange {
+	if x != nil {
+		return x.Collection
+	}
+	return nil
+}
+
+// EndRestore turns the pages of a restore into a new life of the session, whose first epoch it returns in Result.epoch,
+// or drops them. In either case it is a duplicate if the session has been restored. Refusals: CHANGE_MISMATCH as in
+// StageRestore, and those of BeginRestore.
+type EndRestore struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	Nonce         []byte                 `protobuf:"bytes,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	Restore       uint64                 `protobuf:"varint,3,opt,name=restore,proto3" json:"restore,omitempty"`
+	Pages         uint64                 `protobuf:"varint,4,opt,name=pages,proto3" json:"pages,omitempty"`
+	Abort         bool                   `protobuf:"varint,5,opt,name=abort,proto3" json:"abort,omitempty"`
+	Revocations   []*Revocation          `protobuf:"bytes,6,rep,name=revocations,proto3" json:"revocations,omitempty"` // session is ignored, and until_us is the time left
+	By            string                 `protobuf:"bytes,7,opt,name=by,proto3" json:"by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndRestore) Reset() {
+	*x = EndRestore{}
+	mi := &file_wire_log_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndRestore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndRestore) ProtoMessage() {}
+
+func (x *EndRestore) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *EndRestore) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *EndRestore) GetNonce() []byte {
+	if x != nil {
+		return x.Nonce
+	}
+	return nil
+}
+
+func (x *EndRestore) GetRestore() uint64 {
+	if x != nil {
+		return x.Restore
+	}
+	return 0
+}
+
+func (x *EndRestore) GetPages() uint64 {
+	if x != nil {
+		return x.Pages
+	}
+	return 0
+}
+
+func (x *EndRestore) GetAbort() bool {
+	if x != nil {
+		return x.Abort
+	}
+	return false
+}
+
+func (x *EndRestore) GetRevocations() []*Revocation {
+	if x != nil {
+		return x.Revocations
+	}
+	return nil
+}
+
+func (x *EndRestore) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
 // BindClose binds an idempotency key to the session that a close is meant for, unless the key is bound already.
 // Result.epoch is the first epoch to which the key is bound. Refusals: BAD_REQUEST, TOO_MANY_KEYS, OTHER_CELL.
 type BindClose struct {
@@ -6097,7 +6513,7 @@ type BindClose struct {
 
 func (x *BindClose) Reset() {
 	*x = BindClose{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6109,7 +6525,7 @@ func (x *BindClose) String() string {
 func (*BindClose) ProtoMessage() {}
 
 func (x *BindClose) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6159,7 +6575,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6171,7 +6587,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6246,7 +6662,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6258,7 +6674,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6311,7 +6727,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6323,7 +6739,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6429,7 +6845,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6441,7 +6857,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6481,7 +6897,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6493,7 +6909,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6549,7 +6965,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6561,7 +6977,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6597,7 +7013,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6609,7 +7025,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6656,7 +7072,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6668,7 +7084,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6735,7 +7151,7 @@ type Sleep struct {
 
 func (x *Sleep) Reset() {
 	*x = Sleep{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6747,7 +7163,7 @@ func (x *Sleep) String() string {
 func (*Sleep) ProtoMessage() {}
 
 func (x *Sleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6798,7 +7214,7 @@ type ReportDisk struct {
 
 func (x *ReportDisk) Reset() {
 	*x = ReportDisk{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6810,7 +7226,7 @@ func (x *ReportDisk) String() string {
 func (*ReportDisk) ProtoMessage() {}
 
 func (x *ReportDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6848,7 +7264,7 @@ type ReportApps struct {
 
 func (x *ReportApps) Reset() {
 	*x = ReportApps{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6860,7 +7276,7 @@ func (x *ReportApps) String() string {
 func (*ReportApps) ProtoMessage() {}
 
 func (x *ReportApps) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6902,7 +7318,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6914,7 +7330,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6941,7 +7357,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6953,7 +7369,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6979,7 +7395,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6991,7 +7407,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7021,7 +7437,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7033,7 +7449,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7091,7 +7507,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7103,7 +7519,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7148,7 +7564,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7160,7 +7576,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7215,7 +7631,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7227,7 +7643,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7336,7 +7752,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7348,7 +7764,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7410,7 +7826,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7422,7 +7838,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7490,7 +7906,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7502,7 +7918,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7565,7 +7981,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7577,7 +7993,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7645,7 +8061,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7657,7 +8073,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7707,7 +8123,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7719,7 +8135,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7758,7 +8174,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7770,7 +8186,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7853,7 +8269,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7865,7 +8281,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7957,7 +8373,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7969,7 +8385,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8025,7 +8441,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8037,7 +8453,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8083,7 +8499,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8095,7 +8511,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8195,7 +8611,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8207,7 +8623,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8249,7 +8665,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8261,7 +8677,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8300,7 +8716,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8312,7 +8728,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8368,7 +8784,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8380,7 +8796,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8422,7 +8838,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8434,7 +8850,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8506,7 +8922,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8518,7 +8934,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8564,7 +8980,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8576,7 +8992,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8622,7 +9038,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8634,7 +9050,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8691,7 +9107,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8703,7 +9119,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8775,7 +9191,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8787,7 +9203,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8880,7 +9296,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8892,7 +9308,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8927,7 +9343,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8939,7 +9355,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8971,7 +9387,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8983,7 +9399,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9030,7 +9446,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9042,7 +9458,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9096,7 +9512,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9108,7 +9524,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9164,7 +9580,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9176,7 +9592,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9205,7 +9621,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9217,7 +9633,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9259,7 +9675,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9271,7 +9687,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9402,7 +9818,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9414,7 +9830,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9480,7 +9896,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9492,7 +9908,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9541,7 +9957,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9553,7 +9969,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9631,7 +10047,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9643,7 +10059,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9728,7 +10144,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9740,7 +10156,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9783,7 +10199,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9795,7 +10211,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9891,7 +10307,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9903,7 +10319,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10057,7 +10473,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10069,7 +10485,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10104,7 +10520,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10116,7 +10532,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10160,7 +10576,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10172,7 +10588,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10257,7 +10673,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10269,7 +10685,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10319,7 +10735,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10331,7 +10747,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10462,7 +10878,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10474,7 +10890,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10787,7 +11203,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10799,7 +11215,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10990,7 +11406,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11002,7 +11418,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11185,7 +11601,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11197,7 +11613,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11235,7 +11651,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11247,7 +11663,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11300,7 +11716,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11312,7 +11728,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11369,7 +11785,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11381,7 +11797,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11425,7 +11841,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11437,7 +11853,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11574,7 +11990,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11586,7 +12002,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11616,7 +12032,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11628,7 +12044,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11670,7 +12086,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11682,7 +12098,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11705,7 +12121,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11717,7 +12133,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11763,7 +12179,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11775,7 +12191,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11833,7 +12249,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11845,7 +12261,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11896,7 +12312,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11908,7 +12324,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11969,7 +12385,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11981,7 +12397,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12137,7 +12553,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12149,7 +12565,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12242,7 +12658,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12254,7 +12670,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12308,7 +12724,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12320,7 +12736,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12420,7 +12836,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12432,7 +12848,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12483,7 +12899,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12495,7 +12911,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12580,7 +12996,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12592,7 +13008,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12630,7 +13046,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12642,7 +13058,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12689,7 +13105,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12701,7 +13117,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12809,7 +13225,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12821,7 +13237,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12876,7 +13292,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12888,7 +13304,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12958,7 +13374,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12970,7 +13386,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13041,7 +13457,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13053,7 +13469,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13088,7 +13504,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13100,7 +13516,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13138,7 +13554,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13150,7 +13566,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13201,7 +13617,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13213,7 +13629,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13250,7 +13666,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13262,7 +13678,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13297,7 +13713,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13309,7 +13725,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13337,7 +13753,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13349,7 +13765,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13371,7 +13787,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13383,7 +13799,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13416,7 +13832,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13428,7 +13844,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13483,7 +13899,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13495,7 +13911,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13546,7 +13962,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13558,7 +13974,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13608,7 +14024,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13620,7 +14036,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13725,7 +14141,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13737,7 +14153,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13769,7 +14185,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13781,7 +14197,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13831,7 +14247,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13843,7 +14259,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13874,7 +14290,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13886,7 +14302,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13932,7 +14348,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13944,7 +14360,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13996,7 +14412,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14008,7 +14424,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14053,7 +14469,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14065,7 +14481,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14107,7 +14523,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14119,7 +14535,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14199,7 +14615,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14211,7 +14627,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14246,7 +14662,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14258,7 +14674,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14280,7 +14696,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14292,7 +14708,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14332,7 +14748,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xc7 \n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\x90\"\n" +
 	"\aCommand\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
 	"\x0fregister_worker\x18\x03 \x01(\v2\x1d.baton.wire.v1.RegisterWorkerH\x00R\x0eregisterWorker\x12?\n" +
@@ -14418,7 +14834,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"reportDisk\x12=\n" +
 	"\vreport_apps\x18\xdd\x04 \x01(\v2\x19.baton.wire.v1.ReportAppsH\x00R\n" +
 	"reportApps\x12C\n" +
-	"\rclose_unowned\x18\xde\x04 \x01(\v2\x1b.baton.wire.v1.CloseUnownedH\x00R\fcloseUnownedB\x06\n" +
+	"\rclose_unowned\x18\xde\x04 \x01(\v2\x1b.baton.wire.v1.CloseUnownedH\x00R\fcloseUnowned\x12C\n" +
+	"\rbegin_restore\x18\xec\x04 \x01(\v2\x1b.baton.wire.v1.BeginRestoreH\x00R\fbeginRestore\x12C\n" +
+	"\rstage_restore\x18\xed\x04 \x01(\v2\x1b.baton.wire.v1.StageRestoreH\x00R\fstageRestore\x12=\n" +
+	"\vend_restore\x18\xee\x04 \x01(\v2\x19.baton.wire.v1.EndRestoreH\x00R\n" +
+	"endRestoreB\x06\n" +
 	"\x04kind\"\xe2\x05\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
@@ -14810,7 +15230,48 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\">\n" +
 	"\fCloseUnowned\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"r\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x8b\x03\n" +
+	"\fBeginRestore\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
+	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x1c\n" +
+	"\toverwrite\x18\x03 \x01(\bR\toverwrite\x12\x17\n" +
+	"\adry_run\x18\x04 \x01(\bR\x06dryRun\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\x12\x1d\n" +
+	"\n" +
+	"item_bytes\x18\x06 \x01(\x04R\titemBytes\x12\x1f\n" +
+	"\vsecret_hash\x18\a \x01(\fR\n" +
+	"secretHash\x12\x15\n" +
+	"\x06ttl_us\x18\b \x01(\x04R\x05ttlUs\x12\x16\n" +
+	"\x06shared\x18\t \x01(\bR\x06shared\x12\x1e\n" +
+	"\n" +
+	"disposable\x18\n" +
+	" \x01(\bR\n" +
+	"disposable\x12\x1a\n" +
+	"\bidentity\x18\v \x01(\tR\bidentity\x12\x18\n" +
+	"\aaddress\x18\f \x01(\fR\aaddress\x12\x14\n" +
+	"\x05token\x18\r \x01(\tR\x05token\x12#\n" +
+	"\rstate_version\x18\x0e \x01(\rR\fstateVersion\"\xa0\x01\n" +
+	"\fStageRestore\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
+	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +
+	"\arestore\x18\x03 \x01(\x04R\arestore\x12\x16\n" +
+	"\x06number\x18\x04 \x01(\x04R\x06number\x12.\n" +
+	"\x04page\x18\x05 \x01(\v2\x1a.baton.wire.v1.RestorePageR\x04page\"\xad\x01\n" +
+	"\vRestorePage\x12)\n" +
+	"\x04keys\x18\x01 \x03(\v2\x15.baton.wire.v1.ChangeR\x04keys\x122\n" +
+	"\x06timers\x18\x02 \x03(\v2\x1a.baton.wire.v1.TimerChangeR\x06timers\x12?\n" +
+	"\n" +
+	"collection\x18\x03 \x01(\v2\x1f.baton.wire.v1.CollectionChangeR\n" +
+	"collection\"\xcf\x01\n" +
+	"\n" +
+	"EndRestore\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
+	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +
+	"\arestore\x18\x03 \x01(\x04R\arestore\x12\x14\n" +
+	"\x05pages\x18\x04 \x01(\x04R\x05pages\x12\x14\n" +
+	"\x05abort\x18\x05 \x01(\bR\x05abort\x12;\n" +
+	"\vrevocations\x18\x06 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\x12\x0e\n" +
+	"\x02by\x18\a \x01(\tR\x02by\"r\n" +
 	"\tBindClose\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x1f\n" +
 	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
@@ -15701,7 +16162,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 162)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 166)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
@@ -15768,119 +16229,123 @@ var file_wire_log_proto_goTypes = []any{
 	(*Ack)(nil),              // 62: baton.wire.v1.Ack
 	(*CloseSession)(nil),     // 63: baton.wire.v1.CloseSession
 	(*CloseUnowned)(nil),     // 64: baton.wire.v1.CloseUnowned
-	(*BindClose)(nil),        // 65: baton.wire.v1.BindClose
-	(*Assign)(nil),           // 66: baton.wire.v1.Assign
-	(*Expire)(nil),           // 67: baton.wire.v1.Expire
-	(*BeginMigration)(nil),   // 68: baton.wire.v1.BeginMigration
-	(*Label)(nil),            // 69: baton.wire.v1.Label
-	(*CommitPivot)(nil),      // 70: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),   // 71: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),     // 72: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),         // 73: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),            // 74: baton.wire.v1.Sleep
-	(*ReportDisk)(nil),       // 75: baton.wire.v1.ReportDisk
-	(*ReportApps)(nil),       // 76: baton.wire.v1.ReportApps
-	(*ReadMarker)(nil),       // 77: baton.wire.v1.ReadMarker
-	(*Locate)(nil),           // 78: baton.wire.v1.Locate
-	(*Tick)(nil),             // 79: baton.wire.v1.Tick
-	(*SyncTime)(nil),         // 80: baton.wire.v1.SyncTime
-	(*Pace)(nil),             // 81: baton.wire.v1.Pace
-	(*PlannedMove)(nil),      // 82: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),         // 83: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),        // 84: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),           // 85: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),       // 86: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),    // 87: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),     // 88: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),  // 89: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),         // 90: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),            // 91: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),         // 92: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),        // 93: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),           // 94: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),       // 95: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),       // 96: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),        // 97: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),      // 98: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),        // 99: baton.wire.v1.SetLimits
-	(*Quota)(nil),            // 100: baton.wire.v1.Quota
-	(*KeyQuota)(nil),         // 101: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),          // 102: baton.wire.v1.NoteAct
-	(*Revoke)(nil),           // 103: baton.wire.v1.Revoke
-	(*APIToken)(nil),         // 104: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),   // 105: baton.wire.v1.CreateAPIToken
-	(*RevokeAPIToken)(nil),   // 106: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),   // 107: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),    // 108: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),          // 109: baton.wire.v1.NoteRun
-	(*Suspects)(nil),         // 110: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),       // 111: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),       // 112: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),        // 113: baton.wire.v1.WallClock
-	(*TimeJump)(nil),         // 114: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),      // 115: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),        // 116: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),     // 117: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),    // 118: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),        // 119: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),       // 120: baton.wire.v1.Attachment
-	(*CachedReply)(nil),      // 121: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),     // 122: baton.wire.v1.ClientWindow
-	(*Push)(nil),             // 123: baton.wire.v1.Push
-	(*OwnerChange)(nil),      // 124: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),       // 125: baton.wire.v1.SessionRow
-	(*Migration)(nil),        // 126: baton.wire.v1.Migration
-	(*Job)(nil),              // 127: baton.wire.v1.Job
-	(*PauseBucket)(nil),      // 128: baton.wire.v1.PauseBucket
-	(*Closed)(nil),           // 129: baton.wire.v1.Closed
-	(*Revocation)(nil),       // 130: baton.wire.v1.Revocation
-	(*Row)(nil),              // 131: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),   // 132: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),    // 133: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),      // 134: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),       // 135: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),        // 136: baton.wire.v1.SlotRange
-	(*Handoff)(nil),          // 137: baton.wire.v1.Handoff
-	(*CellMember)(nil),       // 138: baton.wire.v1.CellMember
-	(*CellList)(nil),         // 139: baton.wire.v1.CellList
-	(*CellRecord)(nil),       // 140: baton.wire.v1.CellRecord
-	(*Settings)(nil),         // 141: baton.wire.v1.Settings
-	(*RevocationRange)(nil),  // 142: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),          // 143: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),     // 144: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),         // 145: baton.wire.v1.CellLink
-	(*MessageRef)(nil),       // 146: baton.wire.v1.MessageRef
-	(*Receipt)(nil),          // 147: baton.wire.v1.Receipt
-	(*Parcel)(nil),           // 148: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),       // 149: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),        // 150: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),        // 151: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),    // 152: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),      // 153: baton.wire.v1.CellVersion
-	(*NewCell)(nil),          // 154: baton.wire.v1.NewCell
-	(*AddCell)(nil),          // 155: baton.wire.v1.AddCell
-	(*SetCellState)(nil),     // 156: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),    // 157: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),       // 158: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),       // 159: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),       // 160: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),      // 161: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),       // 162: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),   // 163: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),        // 164: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),         // 165: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),      // 166: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil), // 167: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),  // 168: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),   // 169: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),        // 170: baton.wire.v1.FenceCell
-	(*CellReport)(nil),       // 171: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),    // 172: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),    // 173: baton.wire.v1.PurgeSessions
-	(*Suspects_Run)(nil),     // 174: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 175: baton.wire.v1.Code
-	(*Login)(nil),            // 176: baton.wire.v1.Login
-	(Permission)(0),          // 177: baton.wire.v1.Permission
+	(*BeginRestore)(nil),     // 65: baton.wire.v1.BeginRestore
+	(*StageRestore)(nil),     // 66: baton.wire.v1.StageRestore
+	(*RestorePage)(nil),      // 67: baton.wire.v1.RestorePage
+	(*EndRestore)(nil),       // 68: baton.wire.v1.EndRestore
+	(*BindClose)(nil),        // 69: baton.wire.v1.BindClose
+	(*Assign)(nil),           // 70: baton.wire.v1.Assign
+	(*Expire)(nil),           // 71: baton.wire.v1.Expire
+	(*BeginMigration)(nil),   // 72: baton.wire.v1.BeginMigration
+	(*Label)(nil),            // 73: baton.wire.v1.Label
+	(*CommitPivot)(nil),      // 74: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),   // 75: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),     // 76: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),         // 77: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),            // 78: baton.wire.v1.Sleep
+	(*ReportDisk)(nil),       // 79: baton.wire.v1.ReportDisk
+	(*ReportApps)(nil),       // 80: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),       // 81: baton.wire.v1.ReadMarker
+	(*Locate)(nil),           // 82: baton.wire.v1.Locate
+	(*Tick)(nil),             // 83: baton.wire.v1.Tick
+	(*SyncTime)(nil),         // 84: baton.wire.v1.SyncTime
+	(*Pace)(nil),             // 85: baton.wire.v1.Pace
+	(*PlannedMove)(nil),      // 86: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),         // 87: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),        // 88: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),           // 89: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),       // 90: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),    // 91: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),     // 92: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),  // 93: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),         // 94: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),            // 95: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),         // 96: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),        // 97: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),           // 98: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),       // 99: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),       // 100: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),        // 101: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),      // 102: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),        // 103: baton.wire.v1.SetLimits
+	(*Quota)(nil),            // 104: baton.wire.v1.Quota
+	(*KeyQuota)(nil),         // 105: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),          // 106: baton.wire.v1.NoteAct
+	(*Revoke)(nil),           // 107: baton.wire.v1.Revoke
+	(*APIToken)(nil),         // 108: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),   // 109: baton.wire.v1.CreateAPIToken
+	(*RevokeAPIToken)(nil),   // 110: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),   // 111: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),    // 112: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),          // 113: baton.wire.v1.NoteRun
+	(*Suspects)(nil),         // 114: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),       // 115: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),       // 116: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),        // 117: baton.wire.v1.WallClock
+	(*TimeJump)(nil),         // 118: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),      // 119: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),        // 120: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),     // 121: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),    // 122: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),        // 123: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),       // 124: baton.wire.v1.Attachment
+	(*CachedReply)(nil),      // 125: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),     // 126: baton.wire.v1.ClientWindow
+	(*Push)(nil),             // 127: baton.wire.v1.Push
+	(*OwnerChange)(nil),      // 128: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),       // 129: baton.wire.v1.SessionRow
+	(*Migration)(nil),        // 130: baton.wire.v1.Migration
+	(*Job)(nil),              // 131: baton.wire.v1.Job
+	(*PauseBucket)(nil),      // 132: baton.wire.v1.PauseBucket
+	(*Closed)(nil),           // 133: baton.wire.v1.Closed
+	(*Revocation)(nil),       // 134: baton.wire.v1.Revocation
+	(*Row)(nil),              // 135: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),   // 136: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),    // 137: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),      // 138: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),       // 139: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),        // 140: baton.wire.v1.SlotRange
+	(*Handoff)(nil),          // 141: baton.wire.v1.Handoff
+	(*CellMember)(nil),       // 142: baton.wire.v1.CellMember
+	(*CellList)(nil),         // 143: baton.wire.v1.CellList
+	(*CellRecord)(nil),       // 144: baton.wire.v1.CellRecord
+	(*Settings)(nil),         // 145: baton.wire.v1.Settings
+	(*RevocationRange)(nil),  // 146: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),          // 147: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),     // 148: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),         // 149: baton.wire.v1.CellLink
+	(*MessageRef)(nil),       // 150: baton.wire.v1.MessageRef
+	(*Receipt)(nil),          // 151: baton.wire.v1.Receipt
+	(*Parcel)(nil),           // 152: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),       // 153: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),        // 154: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),        // 155: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),    // 156: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),      // 157: baton.wire.v1.CellVersion
+	(*NewCell)(nil),          // 158: baton.wire.v1.NewCell
+	(*AddCell)(nil),          // 159: baton.wire.v1.AddCell
+	(*SetCellState)(nil),     // 160: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),    // 161: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),       // 162: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),       // 163: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),       // 164: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),      // 165: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),       // 166: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),   // 167: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),        // 168: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),         // 169: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),      // 170: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil), // 171: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),  // 172: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),   // 173: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),        // 174: baton.wire.v1.FenceCell
+	(*CellReport)(nil),       // 175: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),    // 176: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),    // 177: baton.wire.v1.PurgeSessions
+	(*Suspects_Run)(nil),     // 178: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 179: baton.wire.v1.Code
+	(*Login)(nil),            // 180: baton.wire.v1.Login
+	(Permission)(0),          // 181: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -15896,273 +16361,281 @@ var file_wire_log_proto_depIdxs = []int32{
 	61,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
 	62,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
 	63,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	66,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	67,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	68,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	70,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	71,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	72,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	77,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	78,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	79,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	83,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	84,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	85,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	86,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	70,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	71,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	72,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	74,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	75,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	76,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	81,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	82,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	83,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	87,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	88,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	89,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	90,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	21,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	26,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	87,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	88,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	89,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	90,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	99,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	102, // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	111, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	109, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	103, // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	107, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	108, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	73,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	80,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	105, // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	106, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	135, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	155, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	156, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	157, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	158, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	159, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	160, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	161, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	162, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	163, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	164, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	165, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	166, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	167, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	168, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	169, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	170, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	172, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	173, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	65,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	74,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	152, // 64: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	151, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	75,  // 66: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	76,  // 67: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	91,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	92,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	93,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	94,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	103, // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	106, // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	115, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	113, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	107, // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	111, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	112, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	77,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	84,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	109, // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	110, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	139, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	159, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	160, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	161, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	162, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	163, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	164, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	165, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	166, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	167, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	168, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	169, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	170, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	171, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	172, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	173, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	174, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	176, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	177, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	69,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	78,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	156, // 64: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	155, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	79,  // 66: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	80,  // 67: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
 	64,  // 68: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
-	175, // 69: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	38,  // 70: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	125, // 71: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	126, // 72: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	16,  // 73: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	127, // 74: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	93,  // 75: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	147, // 76: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	18,  // 77: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	19,  // 78: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	175, // 79: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	17,  // 80: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	154, // 81: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	19,  // 82: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	23,  // 83: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 84: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	18,  // 85: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	18,  // 86: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	176, // 87: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
-	18,  // 88: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	18,  // 89: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	34,  // 90: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	35,  // 91: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	54,  // 92: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	31,  // 93: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	32,  // 94: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	175, // 95: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	18,  // 96: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	41,  // 97: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	42,  // 98: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	43,  // 99: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	44,  // 100: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	45,  // 101: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	38,  // 102: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	31,  // 103: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	52,  // 104: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	46,  // 105: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	49,  // 106: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	33,  // 107: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	18,  // 108: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	39,  // 109: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	54,  // 110: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	50,  // 111: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	175, // 112: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	175, // 113: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	47,  // 114: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
-	48,  // 115: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 116: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	50,  // 117: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	55,  // 118: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	53,  // 119: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	50,  // 120: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	55,  // 121: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	53,  // 122: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	18,  // 123: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	50,  // 124: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	38,  // 125: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	57,  // 126: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	38,  // 127: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	56,  // 128: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	38,  // 129: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	50,  // 130: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 131: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	54,  // 132: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 133: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	56,  // 134: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	54,  // 135: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	18,  // 136: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 137: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 138: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	39,  // 139: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 140: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	18,  // 141: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 142: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 143: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	69,  // 144: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	18,  // 145: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	82,  // 146: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 147: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 148: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 149: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 150: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 151: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 152: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 153: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	82,  // 154: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 155: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	81,  // 156: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 157: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 158: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	81,  // 159: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 160: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	175, // 161: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	91,  // 162: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 163: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	175, // 164: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	92,  // 165: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	92,  // 166: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	96,  // 167: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	98,  // 168: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	93,  // 169: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	100, // 170: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	100, // 171: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	101, // 172: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 173: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	177, // 174: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	100, // 175: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	104, // 176: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	18,  // 177: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	174, // 178: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 179: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	118, // 180: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	115, // 181: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	100, // 182: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	100, // 183: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	113, // 184: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	114, // 185: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	117, // 186: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 187: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 188: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 189: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 190: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	121, // 191: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 192: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 193: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	120, // 194: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 195: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	122, // 196: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	123, // 197: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	124, // 198: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	51,  // 199: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	48,  // 200: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 201: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	32,  // 202: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 203: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 204: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 205: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 206: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	69,  // 207: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 208: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 209: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	81,  // 210: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 211: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	175, // 212: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	128, // 213: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	82,  // 214: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 215: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	175, // 216: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	133, // 217: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	131, // 218: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	101, // 219: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	97,  // 220: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	95,  // 221: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	94,  // 222: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	134, // 223: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 224: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	138, // 225: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	136, // 226: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	137, // 227: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	137, // 228: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	139, // 229: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	136, // 230: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	145, // 231: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	119, // 232: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	141, // 233: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	118, // 234: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	104, // 235: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	100, // 236: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	100, // 237: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	101, // 238: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	130, // 239: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	140, // 240: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	165, // 241: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	144, // 242: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	146, // 243: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	147, // 244: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	175, // 245: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	46,  // 246: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	46,  // 247: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	130, // 248: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 249: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	131, // 250: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	131, // 251: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	137, // 252: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	137, // 253: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 254: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	140, // 255: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	142, // 256: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	137, // 257: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	137, // 258: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	137, // 259: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	153, // 260: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	148, // 261: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	149, // 262: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	131, // 263: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	130, // 264: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	150, // 265: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	137, // 266: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	137, // 267: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	137, // 268: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	46,  // 269: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	147, // 270: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	140, // 271: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	145, // 272: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	171, // 273: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	140, // 274: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	275, // [275:275] is the sub-list for method output_type
-	275, // [275:275] is the sub-list for method input_type
-	275, // [275:275] is the sub-list for extension type_name
-	275, // [275:275] is the sub-list for extension extendee
-	0,   // [0:275] is the sub-list for field type_name
+	65,  // 69: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
+	66,  // 70: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
+	68,  // 71: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
+	179, // 72: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	38,  // 73: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	129, // 74: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	130, // 75: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	16,  // 76: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	131, // 77: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	97,  // 78: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	151, // 79: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	18,  // 80: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	19,  // 81: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	179, // 82: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	17,  // 83: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
+	158, // 84: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	19,  // 85: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	23,  // 86: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 87: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	18,  // 88: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	18,  // 89: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	180, // 90: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	18,  // 91: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	18,  // 92: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	34,  // 93: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	35,  // 94: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	54,  // 95: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 96: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	32,  // 97: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	179, // 98: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	18,  // 99: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	41,  // 100: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	42,  // 101: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	43,  // 102: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	44,  // 103: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	45,  // 104: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	38,  // 105: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	31,  // 106: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	52,  // 107: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	46,  // 108: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	49,  // 109: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	33,  // 110: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	18,  // 111: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	39,  // 112: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	54,  // 113: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	50,  // 114: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	179, // 115: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	179, // 116: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	47,  // 117: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	48,  // 118: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 119: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	50,  // 120: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	55,  // 121: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	53,  // 122: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	50,  // 123: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	55,  // 124: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	53,  // 125: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 126: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	50,  // 127: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 128: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	57,  // 129: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	38,  // 130: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	56,  // 131: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	38,  // 132: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	50,  // 133: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 134: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	54,  // 135: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 136: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	56,  // 137: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	54,  // 138: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	18,  // 139: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 140: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 141: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	67,  // 142: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 143: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	52,  // 144: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 145: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	134, // 146: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 147: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 148: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	18,  // 149: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 150: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 151: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	73,  // 152: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	18,  // 153: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	86,  // 154: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 155: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 156: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 157: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 158: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 159: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 160: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 161: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	86,  // 162: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 163: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	85,  // 164: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 165: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 166: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	85,  // 167: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 168: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	179, // 169: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	95,  // 170: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 171: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	179, // 172: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	96,  // 173: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	96,  // 174: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	100, // 175: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	102, // 176: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	97,  // 177: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	104, // 178: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	104, // 179: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	105, // 180: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 181: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	181, // 182: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	104, // 183: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	108, // 184: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	18,  // 185: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	178, // 186: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 187: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	122, // 188: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	119, // 189: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	104, // 190: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	104, // 191: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	117, // 192: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	118, // 193: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	121, // 194: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 195: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 196: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 197: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 198: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	125, // 199: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 200: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 201: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	124, // 202: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 203: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	126, // 204: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	127, // 205: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	128, // 206: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	51,  // 207: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	48,  // 208: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 209: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	32,  // 210: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 211: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 212: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 213: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 214: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	73,  // 215: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 216: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 217: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	85,  // 218: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 219: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	179, // 220: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	132, // 221: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	86,  // 222: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 223: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	179, // 224: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	137, // 225: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	135, // 226: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	105, // 227: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	101, // 228: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	99,  // 229: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	98,  // 230: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	138, // 231: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 232: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	142, // 233: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	140, // 234: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	141, // 235: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	141, // 236: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	143, // 237: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	140, // 238: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	149, // 239: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	123, // 240: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	145, // 241: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	122, // 242: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	108, // 243: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	104, // 244: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	104, // 245: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	105, // 246: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	134, // 247: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	144, // 248: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	169, // 249: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	148, // 250: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	150, // 251: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	151, // 252: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	179, // 253: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	46,  // 254: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	46,  // 255: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	134, // 256: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 257: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	135, // 258: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	135, // 259: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	141, // 260: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	141, // 261: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 262: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	144, // 263: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	146, // 264: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	141, // 265: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	141, // 266: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	141, // 267: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	157, // 268: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	152, // 269: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	153, // 270: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	135, // 271: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	134, // 272: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	154, // 273: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	141, // 274: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	141, // 275: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	141, // 276: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	46,  // 277: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	151, // 278: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	144, // 279: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	149, // 280: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	175, // 281: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	144, // 282: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	283, // [283:283] is the sub-list for method output_type
+	283, // [283:283] is the sub-list for method input_type
+	283, // [283:283] is the sub-list for extension type_name
+	283, // [283:283] is the sub-list for extension extendee
+	0,   // [0:283] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -16241,6 +16714,9 @@ func file_wire_log_proto_init() {
 		(*Command_ReportDisk)(nil),
 		(*Command_ReportApps)(nil),
 		(*Command_CloseUnowned)(nil),
+		(*Command_BeginRestore)(nil),
+		(*Command_StageRestore)(nil),
+		(*Command_EndRestore)(nil),
 	}
 	file_wire_log_proto_msgTypes[27].OneofWrappers = []any{
 		(*Write_Client)(nil),
@@ -16249,7 +16725,7 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[119].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[123].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -16264,7 +16740,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   162,
+			NumMessages:   166,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -21,6 +21,11 @@ func (id *TimerID) Equal(other *TimerID) bool { return id.Compare(other) == 0 }
 // IsTask reports whether the timer holds a task.
 func (id *TimerID) IsTask() bool { return id.GetKind() == TimerKind_TIMER_KIND_TASK }
 
+// IsWork reports whether the timer holds an alarm or a task.
+func (id *TimerID) IsWork() bool {
+	return id.GetKind() == TimerKind_TIMER_KIND_ALARM || id.GetKind() == TimerKind_TIMER_KIND_APP_ALARM || id.IsTask()
+}
+
 // BelongsToApp reports whether an app runs the timer's handlers.
 func (id *TimerID) BelongsToApp() bool {
 	return id.GetKind() == TimerKind_TIMER_KIND_APP_ALARM || id.IsTask() && IsAppTask(id.GetName())

@@ -433,6 +433,10 @@ func (w *Worker) fenceIfIncarnationEnded(n uint64) {
 	}
 }
 
+// Release stops serving a session if the local state machine shows that its epoch is over. Observe does that too, but
+// possibly later.
+func (w *Worker) Release(session string) { w.deactivateIfEpochOver(session) }
+
 // deactivateIfEpochOver drops an activation whose epoch is over in the local state
 // machine. The local state machine may lag behind the activation (results come
 // from the leader), so only a higher epoch counts, or an absence that is newer
@@ -467,7 +471,9 @@ func (w *Worker) deactivateIfEpochOver(id string) {
 	if s.act == nil || s.freeze != nil {
 		return
 	}
-	if found && sum.Epoch > s.act.epoch {
+	if found && sum.FirstEpoch > s.act.epoch {
+		s.deactivate(wire.Code_SESSION_CLOSED, "the session has ended, and another session has its id now")
+	} else if found && sum.Epoch > s.act.epoch {
 		s.deactivate(wire.Code_MOVED, "the session has another owner now")
 	} else if !found && s.act.first>>store.PositionBits <= index && s.act.change>>store.PositionBits <= index {
 		s.deactivate(gone, why)

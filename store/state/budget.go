@@ -9,13 +9,14 @@ import (
 )
 
 // The disk budget bounds all rows and the keyspace. The byte budget bounds the part of them that nodes may hold in
-// memory. The other bytes are cold: sleeping sessions, items, and what a handoff keeps or has staged.
+// memory. The other bytes are cold: sleeping sessions, items, and what a handoff or a restore keeps or has staged.
 
 var (
 	coldInSessions    = coldSum(100, (*Session).coldBytes)
 	coldInExported    = coldSum(101, func(e *exportedSession) int { return e.header.Bytes() })
 	coldInStaged      = coldSum(102, func(s *stagedSpace) int { return s.space.Bytes() })
 	coldInStagedItems = coldSum(106, (*stagedItems).bytes)
+	coldInRestores    = coldSum(131, (*Restore).bytes)
 )
 
 func coldSum[V any](id byte, bytes func(*V) int) *table.Sum[V] {
@@ -35,7 +36,7 @@ func (s *Session) coldBytes() int {
 }
 
 func (r *Reader) coldBytes() uint64 {
-	n := coldInSessions.Get(r, nil)[0]
+	n := coldInSessions.Get(r, nil)[0] + coldInRestores.Get(r, nil)[0]
 	if r.cell != nil {
 		n += coldInExported.Get(r, nil)[0] + coldInStaged.Get(r, nil)[0] + coldInStagedItems.Get(r, nil)[0]
 	}

@@ -140,6 +140,7 @@ func (r *Reader) RequestedMoveTime(id string) (wallUS int64, ok bool) {
 // Reasons in a session's history, besides those of ReasonLabel.
 const (
 	ReasonOpened    = "opened"
+	ReasonRestored  = "restored"
 	ReasonWoken     = "woken"
 	ReasonOtherCell = "moved from another cell"
 )

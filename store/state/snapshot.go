@@ -101,26 +101,35 @@ func NewOutline() *Machine {
 // newer build wrote the records.
 func (m *Machine) Load(next func() (*wire.SnapshotRecord, error)) error {
 	rows := table.NewLoader(m.tx.tables)
-	var begin *wire.SnapshotBegin
-	var end *wire.SnapshotEnd
+	begin, end, err := visitRecords(next, func(rec *wire.SnapshotRecord) error { return m.loadRecord(rows, rec) })
+	if err != nil {
+		return err
+	}
+	return m.finishLoad(rows, begin, end)
+}
+
+// visitRecords calls visit for each record of a Snapshot. It verifies the feature level and the number of records.
+func visitRecords(next func() (*wire.SnapshotRecord, error), visit func(*wire.SnapshotRecord) error) (begin *wire.SnapshotBegin, end *wire.SnapshotEnd, _ error) {
 	for n := uint64(0); ; n++ {
 		rec, err := next()
-		switch {
+		switch level := rec.GetBegin().GetFeatureLevel(); {
 		case errors.Is(err, io.EOF) && end == nil:
-			return fmt.Errorf("truncated: no end record after %d records", n)
+			return nil, nil, fmt.Errorf("truncated: no end record after %d records", n)
 		case errors.Is(err, io.EOF) && end.GetRecords() != n-1:
-			return fmt.Errorf("%d records, but the end record has %d", n-1, end.GetRecords())
+			return nil, nil, fmt.Errorf("%d records, but the end record has %d", n-1, end.GetRecords())
 		case errors.Is(err, io.EOF):
-			return m.finishLoad(rows, begin, end)
+			return begin, end, nil
 		case err != nil:
-			return err
+			return nil, nil, err
 		case end != nil || (n == 0) != (rec.GetBegin() != nil):
-			return fmt.Errorf("record %d is out of place", n)
+			return nil, nil, fmt.Errorf("record %d is out of place", n)
+		case level > wire.FeatureLevel:
+			return nil, nil, wire.Errorf(wire.Code_WRONG_VERSION, "the cluster has feature level %d, this build knows %d", level, wire.FeatureLevel)
 		case n == 0:
 			begin = rec.GetBegin()
 		}
-		if err := m.loadRecord(rows, rec); err != nil {
-			return fmt.Errorf("record %d: %w", n, err)
+		if err := visit(rec); err != nil {
+			return nil, nil, fmt.Errorf("record %d: %w", n, err)
 		}
 		end = rec.GetEnd()
 	}
@@ -128,17 +137,13 @@ func (m *Machine) Load(next func() (*wire.SnapshotRecord, error)) error {
 
 func (m *Machine) loadRecord(rows *table.Loader, rec *wire.SnapshotRecord) error {
 	switch k := rec.GetKind().(type) {
-	case *wire.SnapshotRecord_Begin:
-		if level := k.Begin.GetFeatureLevel(); level > wire.FeatureLevel {
-			return wire.Errorf(wire.Code_WRONG_VERSION, "the cluster has feature level %d, this build knows %d", level, wire.FeatureLevel)
-		}
 	case *wire.SnapshotRecord_Row:
 		err := rows.Add(table.Row{Key: k.Row.GetKey(), Value: k.Row.GetValue()})
 		if errors.Is(err, table.ErrUnknownTable) {
 			return wire.Errorf(wire.Code_WRONG_VERSION, "%v", err)
 		}
 		return err
-	case *wire.SnapshotRecord_End:
+	case *wire.SnapshotRecord_Begin, *wire.SnapshotRecord_End:
 	case nil:
 		return wire.Errorf(wire.Code_WRONG_VERSION, "unknown kind of record")
 	default:

@@ -46,6 +46,14 @@ func (r *Reader) Export(write func(Row) error) (err error) {
 	return err
 }
 
+// CutSpace splits a row of an Export into the number of its space, or 0 if it is in none, and the row within that space.
+func (row Row) CutSpace() (space uint64, rest Row) {
+	if len(row.Key) > 0 && row.Key[0] == spacesID {
+		space, row.Key = Key(row.Key[1:]).CutUint()
+	}
+	return space, row
+}
+
 // Loader fills an empty engine with the rows of an Export, and builds their indexes and sums.
 type Loader struct {
 	tx   *Tx

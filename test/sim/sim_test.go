@@ -46,7 +46,7 @@ func simulate(t *testing.T, g grade, seed uint64, d time.Duration) result {
 	w.openBallast(w.clients[0])
 	keys := w.loadKeys()
 	accounts, accountIDs := w.openBank(w.clients[0], accountsCount, accountPeriod)
-	ids := slices.Concat(slices.Sorted(maps.Keys(ledgers)), accountIDs, w.loadTallies(a), []string{w.loadDoor(), w.loadWhispers()})
+	ids := slices.Concat(slices.Sorted(maps.Keys(ledgers)), accountIDs, w.loadTallies(a), []string{w.loadDoor(), w.loadWhispers(), w.loadRestores(a)})
 
 	ctx, stop := context.WithCancel(context.Background())
 	var movers sync.WaitGroup

@@ -95,6 +95,7 @@ var importTable = map[string]string{
 	"internal/operator":                   "admin cluster internal/worker/backend internal/leader/cells internal/leader/director internal/env internal/observe/journal internal/raft/lease internal/net/peer internal/raft/raftlog internal/node/roster internal/wire internal/worker membership migrate rpcnet store store/state server/backup internal/worker/streams",
 	"server":                              "internal/worker/room internal/node/admission internal/node/departure internal/node/resources admin internal/leader/cells internal/observe/dashboard cluster fsm internal/env/gctune internal/env/livefile internal/worker/app internal/worker/backend internal/wire/codec internal/worker/task internal/wire/topic internal/gateway/httpapi internal/gateway/redis internal/gateway/web internal/leader/director internal/env internal/observe/journal internal/observe/meter internal/env/gopool internal/net/httphost internal/node/incarnation internal/node/keyring internal/gateway/redis/service internal/wire/kv internal/raft/lease internal/observe/monitor internal/worker/muxparts internal/operator internal/net/peer internal/raft/raftlog internal/node/roster internal/env/steady internal/node/supervise internal/observe/tracing internal/wire internal/worker membership pki rpcnet store internal/leader/autobackup server/backup internal/worker/handler internal/worker/locate",
 	"internal/gateway/redis":              "store/keyspace internal/gateway/redis/lua internal/wire",
+	"internal/operator/restore":           "admin fsm internal/env internal/wire server/backup store/state",
 	"server/backup":                       "internal/wire",
 	"server/backup/s3":                    "server/backup",
 	"internal/leader/autobackup":          "admin internal/env server/backup internal/wire",
@@ -109,7 +110,7 @@ var importTable = map[string]string{
 	"internal/lab/commands":               "internal/lab/cliext internal/lab/demo internal/lab/localcluster internal/lab/scaffold",
 	"internal/lab/scaffold":               "",
 	"internal/lab/demo":                   "admin internal/lab/checker internal/lab/localcluster internal/lab/workload",
-	"cli":                                 "admin internal/observe/dashboard internal/lab/cliext server/auth internal/lab/checker internal/lab/localcluster internal/lab/workload internal/gateway/redis internal/net/httphost internal/env/livefile internal/env/steady internal/node/supervise pki server server/backup server/backup/s3",
+	"cli":                                 "admin internal/operator/restore internal/observe/dashboard internal/lab/cliext server/auth internal/lab/checker internal/lab/localcluster internal/lab/workload internal/gateway/redis internal/net/httphost internal/env/livefile internal/env/steady internal/node/supervise pki server server/backup server/backup/s3",
 	"examples/tour":                       "admin cli internal/lab/checker internal/lab/localcluster internal/wire migrate store",
 	"examples":                            "cli pki server",
 }

@@ -56,6 +56,7 @@ backup:
   to: "" # s3://BUCKET/PREFIX, or a directory in extraVolumeMounts that all pods share
   every: 1h
   keep: 24
+  encryptTo: [] # public keys from `baton snapshot keygen`; they also encrypt `baton snapshot save`
   endpoint: "" # the URL of a store other than Amazon S3
   credentialsSecret: "" # a Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; or use serviceAccountName
 

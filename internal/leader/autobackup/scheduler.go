@@ -46,6 +46,7 @@ type Config struct {
 	Keep      int           // number of backups; negative: all
 	Timeout   time.Duration // of one attempt
 	ClusterID []byte
+	Encrypted bool // Spool encrypts; only for the status
 	// CatchUp returns the applied log index, once this node has applied all entries that were
 	// committed before the call. It fails without a majority.
 	CatchUp func(context.Context) (index uint64, err error)
@@ -78,7 +79,7 @@ type Scheduler struct {
 func New(cfg Config) *Scheduler {
 	return &Scheduler{
 		cfg: cfg, cluster: hex.EncodeToString(cfg.ClusterID), wake: make(chan struct{}, 1), busy: make(chan struct{}, 1),
-		status: admin.BackupStatus{Target: cfg.Target.String(), EveryUS: cfg.Every.Microseconds()},
+		status: admin.BackupStatus{Target: cfg.Target.String(), EveryUS: cfg.Every.Microseconds(), Encrypted: cfg.Encrypted},
 	}
 }
 

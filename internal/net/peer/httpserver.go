@@ -20,7 +20,7 @@ import (
 // Limits of the HTTP server. Its clients have been authenticated by Mgmt.
 const (
 	httpHeaderBytesMax  = 16 << 10
-	httpRequestBytesMax = 1 << 20
+	httpRequestBytesMax = 2 << 20 // fits the largest value of a session in base64
 	// httpReadTimeout bounds reading a request, and httpWriteTimeout each write of a response.
 	// Neither bounds the handler: a move can take minutes.
 	httpReadTimeout  = 10 * time.Second

@@ -84,6 +84,8 @@ func (l *Table) findEndReason(session string, h *holding) (why handler.EndReason
 		case found && sum.Asleep && sum.Epoch == h.epoch:
 			why = handler.EndAsleep
 		case found && sum.Epoch <= h.epoch, !found && h.first>>store.PositionBits > st.Index():
+		case found && sum.FirstEpoch > h.epoch: // another session has its id
+			why = handler.EndClosed
 		case found && store.IsWokenAfter(st.History(session), h.epoch):
 			why = handler.EndAsleep
 		case found && st.OwnedThroughMigration(session):

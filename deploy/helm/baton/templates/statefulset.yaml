@@ -95,6 +95,9 @@ spec:
             {{- end }}
             {{- end }}
             {{- with .Values.backup }}
+            {{- range .encryptTo }}
+            - {{ printf "--backup-encrypt-to=%s" . | quote }}
+            {{- end }}
             {{- if .to }}
             - {{ printf "--backup-to=%s" .to | quote }}
             - {{ printf "--backup-every=%v" .every | quote }}

@@ -1,0 +1,71 @@
+package admin
+
+import "context"
+
+// The methods in this file are the steps of `baton session restore`, which reads and decrypts the backup. All of them may
+// be repeated. They fail with RETRY while the session's slot moves to another cell.
+
+// RestoreRequest is the request of BeginRestore.
+type RestoreRequest struct {
+	ID        string `json:"id"`
+	Nonce     []byte `json:"nonce"`               // see NewNonce
+	Overwrite bool   `json:"overwrite,omitempty"` // replace the session that has the id now
+	DryRun    bool   `json:"dry_run,omitempty"`   // only check
+	// Bytes is the session's expected size, of which ItemBytes are in collections.
+	Bytes     uint64 `json:"bytes"`
+	ItemBytes uint64 `json:"item_bytes"`
+
+	// The remaining fields become the session's options.
+	SecretHash   []byte `json:"secret_hash"` // see HashSecret
+	TTLUS        uint64 `json:"ttl_us"`
+	Shared       bool   `json:"shared,omitempty"`
+	Disposable   bool   `json:"disposable,omitempty"`
+	Identity     string `json:"identity,omitempty"`
+	Address      []byte `json:"address,omitempty"`
+	TokenName    string `json:"token_name,omitempty"`
+	StateVersion uint32 `json:"state_version,omitempty"`
+}
+
+// RestoreRef names an unfinished restore.
+type RestoreRef struct {
+	ID     string `json:"id"`
+	Nonce  []byte `json:"nonce"`
+	Number uint64 `json:"number,string"`
+	// Replaces is set if the restore will end the session that has the id now.
+	Replaces bool `json:"replaces,omitempty"`
+}
+
+// RestorePage is the request of StageRestore.
+type RestorePage struct {
+	RestoreRef
+	Page    uint64 `json:"page"`    // from 0
+	Content []byte `json:"content"` // the protobuf message baton.wire.v1.RestorePage
+}
+
+// RestoreEnd is the request of EndRestore.
+type RestoreEnd struct {
+	RestoreRef
+	Pages uint64 `json:"pages"`
+	Abort bool   `json:"abort,omitempty"`
+	// Revocations are added to those of the id, whichever session they name; at most 4096.
+	Revocations []Revocation `json:"revocations,omitempty"`
+	By          string       `json:"by,omitempty"`
+}
+
+// BeginRestore begins to restore a session. The cluster drops a restore that gets no request for a minute.
+// Errors: SESSION_EXISTS, BUDGET_EXCEEDED, QUOTA_EXCEEDED, COLLECTIONS_FULL, STATE_TOO_NEW, TOO_MANY, BAD_REQUEST.
+func (a *Client) BeginRestore(ctx context.Context, req RestoreRequest) (RestoreRef, error) {
+	return call(ctx, a, MethodBeginRestore, req)
+}
+
+// StageRestore adds the next page, which no client can see yet. After CHANGE_MISMATCH, begin again.
+func (a *Client) StageRestore(ctx context.Context, req RestorePage) error {
+	_, err := call(ctx, a, MethodStageRestore, req)
+	return err
+}
+
+// EndRestore makes the session appear, or with Abort drops its pages. It reports whether the session has been restored,
+// by this request or an earlier one. No node serves the replaced session after that. It fails like the other steps.
+func (a *Client) EndRestore(ctx context.Context, req RestoreEnd) (restored bool, err error) {
+	return call(ctx, a, MethodEndRestore, req)
+}

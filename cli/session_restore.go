@@ -1,0 +1,195 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/operator/restore"
+)
+
+const (
+	// restoreTimeout is the default time for which one request of a restore is retried. It covers a handoff.
+	restoreTimeout = 2 * time.Minute
+	// restoreRateMin lets the largest value arrive before the cluster drops an idle restore.
+	restoreRateMin = 64 << 10
+)
+
+// sessionRestore is the command "session restore".
+type sessionRestore struct {
+	con              *console
+	cluster          clusterFlags
+	source           sourceFlags
+	options          restore.Options
+	from, prefix, as string
+}
+
+func newSessionRestoreCmd(con *console) *cobra.Command {
+	c := sessionRestore{con: con, options: restore.Options{Rate: restore.RateDefault}}
+	cmd := &cobra.Command{
+		Use:   "restore (ID | --prefix PREFIX) --from SOURCE",
+		Short: "Restore sessions from a backup into the running cluster",
+		Long: "Restores a session's keys and collections as a new session, and prints its new secret. Each session\n" +
+			"appears at once or not at all. Revocations stay. Waiting messages and pushes are not sent again.\n" +
+			"The whole backup is checked first, and the selected sessions are kept in TMPDIR, encrypted.\n\n" + snapshotSourceHelp,
+		Example: "  baton session restore cart-7 --from s3://backups/shop --backup-key-file backup.key --dry-run\n" +
+			"  baton session restore cart-7 --from sessions.snap --as cart-7-old\n" +
+			"  baton session restore --prefix cart- --from sessions.snap --json",
+		Args: cobra.MaximumNArgs(1),
+		RunE: con.wrapRun(c.run),
+	}
+	c.cluster.addFlags(cmd)
+	c.cluster.setDefaultTimeout(restoreTimeout)
+	f := cmd.Flags()
+	c.source.addFlags(f)
+	f.StringVar(&c.from, "from", "", "the backup")
+	f.StringVar(&c.prefix, "prefix", "", "restore all sessions whose ids begin with this, and skip those that exist")
+	f.StringVar(&c.as, "as", "", "restore under this id; with --prefix, replace the prefix by this")
+	f.BoolVar(&c.options.DryRun, "dry-run", false, "only check, and print what would be restored")
+	f.BoolVar(&c.options.Overwrite, "overwrite", false, "replace a session that exists: its present state is deleted")
+	f.BoolVar(&c.options.Timers, "run-alarms-and-tasks", false, "also restore alarms and tasks, with their former idempotency keys; overdue ones run at once")
+	f.Var((*sizeFlag)(&c.options.Rate), "rate", "send at most this many bytes a second, at least 64KiB")
+	_ = cmd.MarkFlagRequired("from")
+	return cmd
+}
+
+func (c *sessionRestore) validate(args []string) error {
+	switch {
+	case (len(args) == 0) == (c.prefix == ""):
+		return errors.New("name either a session or a --prefix")
+	case c.as != "" && c.options.Timers:
+		return errors.New("--run-alarms-and-tasks cannot be used with --as: idempotency keys depend on the session's id, so other systems would not recognize a repeat")
+	case c.options.Rate < restoreRateMin:
+		return errors.New("--rate must be at least 64KiB")
+	}
+	return nil
+}
+
+func (c *sessionRestore) run(ctx context.Context, args []string) error {
+	if err := c.validate(args); err != nil {
+		return usageError{err, "baton session restore"}
+	}
+	a, err := c.cluster.dialAdmin(ctx)
+	if err != nil {
+		return err
+	}
+	defer a.Close()
+	name, isPrefix := c.prefix, len(args) == 0
+	if !isPrefix {
+		name = args[0]
+	}
+	extract, err := c.source.extractSessions(ctx, c.con, c.from, name, isPrefix)
+	if err != nil {
+		return err
+	}
+	defer extract.Close()
+	c.options.Timeout = c.cluster.timeout
+	restorer := restore.NewRestorer(extract, a, c.options)
+	var restored, bytes uint64
+	var refusal error
+	for _, s := range extract.Sessions {
+		id := s.ID
+		if c.as != "" {
+			id = c.as + strings.TrimPrefix(id, name)
+		}
+		switch out, err := restorer.Restore(ctx, s, id); {
+		case err == nil:
+			restored, bytes = restored+1, bytes+out.Bytes
+			c.con.print(out, func(w io.Writer) { c.printOutcome(w, out) })
+		case isPrefix && baton.CodeOf(err) == baton.CodeSessionExists && !c.options.Overwrite:
+			c.con.logf("skipped %s, which exists", id)
+		case isPrefix && exitCode(err) == exitRefused && !isTransient(err):
+			c.con.logf("%s: %v", id, err)
+			refusal = err
+		default:
+			return err
+		}
+	}
+	if isPrefix {
+		c.con.logf("%s %d of %d sessions, %s", c.verb(), restored, len(extract.Sessions), formatSize(bytes))
+	}
+	return refusal
+}
+
+func (c *sessionRestore) verb() string {
+	if c.options.DryRun {
+		return "would restore"
+	}
+	return "restored"
+}
+
+func (c *sessionRestore) printOutcome(w io.Writer, out restore.Outcome) {
+	fmt.Fprintf(w, "%s %s", c.verb(), out.From)
+	if out.ID != out.From {
+		fmt.Fprintf(w, " as %s", out.ID)
+	}
+	if out.Replaced {
+		fmt.Fprint(w, " in place of the present session")
+	}
+	fmt.Fprintf(w, ": %d keys, %d items, %s", out.Keys, out.Items, formatSize(out.Bytes))
+	if c.options.Timers {
+		fmt.Fprintf(w, ", with %d alarms and tasks", out.Timers)
+	} else if out.Timers > 0 {
+		fmt.Fprintf(w, ", without its %d alarms and tasks", out.Timers)
+	}
+	if fmt.Fprintln(w); out.Secret != "" {
+		fmt.Fprintf(w, "secret %s\n", out.Secret)
+	}
+}
+
+// extractSessions reads the session with a name, or all with that prefix, from a backup. It fails if there is none.
+func (s *sourceFlags) extractSessions(ctx context.Context, con *console, source, name string, isPrefix bool) (extract *restore.Extract, err error) {
+	err = s.open(ctx, con, source, nil, func(b openedBackup) error {
+		extract, err = restore.Read(b, b.keys, func(id string) bool { return id == name || isPrefix && strings.HasPrefix(id, name) })
+		return err
+	})
+	if err == nil && len(extract.Sessions) == 0 {
+		extract.Close()
+		err = &baton.Error{Code: baton.CodeUnknownSession, Message: fmt.Sprintf(
+			"no session of this backup matches %q: name a file from a time when the session existed; `baton snapshot list` lists the files", name)}
+	}
+	return extract, err
+}
+
+func newSessionExportCmd(con *console) *cobra.Command {
+	var cluster clusterFlags
+	var source sourceFlags
+	var from string
+	cmd := &cobra.Command{
+		Use:   "export ID [--from SOURCE]",
+		Short: "Print a session's data as JSON",
+		Long: "Prints the keys, the items of all collections, and the inputs of alarms and tasks. It reads the running\n" +
+			"cluster, or with --from a backup.\n\n" + snapshotSourceHelp,
+		Example: "  baton session export cart-7 > cart-7.json\n  baton session export cart-7 --from sessions.snap",
+		Args:    cobra.ExactArgs(1),
+	}
+	cluster.addFlags(cmd)
+	cluster.setDefaultTimeout(snapshotTimeout)
+	source.addFlags(cmd.Flags())
+	cmd.Flags().StringVar(&from, "from", "", "read this backup instead of the cluster")
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		if from == "" {
+			return cluster.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
+				consistent, err := restore.ExportLive(ctx, con.Stdout, a, args[0])
+				if err == nil && !consistent {
+					con.logf("the session has changed during the export; for the state of one moment, repeat it or use --from")
+				}
+				return err
+			})
+		}
+		extract, err := source.extractSessions(ctx, con, from, args[0], false)
+		if err != nil {
+			return err
+		}
+		defer extract.Close()
+		return extract.Export(con.Stdout, extract.Sessions[0])
+	})
+	return cmd
+}

@@ -1,0 +1,83 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"os"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/server/backup"
+)
+
+// savedJSON is the output of "snapshot save". SnapshotInfo is nil if the nodes have encrypted the backup.
+type savedJSON struct {
+	*server.SnapshotInfo
+	Bytes     int64 `json:"bytes"`
+	Encrypted bool  `json:"encrypted"`
+}
+
+// download fetches a backup from a cluster.
+type download struct {
+	admin *admin.Client
+	keys  backup.PublicKeys // to which the command encrypts
+}
+
+// writeTo writes a verified backup to the empty file f.
+func (d download) writeTo(ctx context.Context, f *os.File) (saved savedJSON, err error) {
+	if len(d.keys) > 0 {
+		return d.encryptTo(ctx, f)
+	}
+	if saved.Bytes, err = d.admin.SaveSnapshot(ctx, f); err != nil {
+		return saved, err
+	}
+	info, err := server.InspectSnapshot(io.NewSectionReader(f, 0, saved.Bytes))
+	if saved.Encrypted = errors.Is(err, backup.ErrNoKey); saved.Encrypted {
+		return saved, checkEncryptedSet(io.NewSectionReader(f, 0, saved.Bytes))
+	}
+	info.Bytes, saved.SnapshotInfo = cmp.Or(info.Bytes, saved.Bytes), &info
+	return saved, err
+}
+
+// encryptTo verifies the backup while it arrives, because it cannot read f afterwards.
+func (d download) encryptTo(ctx context.Context, f *os.File) (savedJSON, error) {
+	var info server.SnapshotInfo
+	var inspection errgroup.Group
+	r, w := io.Pipe()
+	inspection.Go(func() (err error) {
+		info, err = server.InspectSnapshot(r)
+		_, _ = io.Copy(io.Discard, r) // so that an error of the download is always its own
+		return err
+	})
+	err := d.keys.Encrypt(f, func(plain io.Writer) error {
+		_, err := d.admin.SaveSnapshot(ctx, io.MultiWriter(plain, w))
+		return err
+	})
+	_ = w.Close()
+	if err = cmp.Or(err, inspection.Wait()); errors.Is(err, backup.ErrNoKey) {
+		err = usageError{errors.New("the nodes encrypt all backups to their own keys: leave out --encrypt-to"), "baton snapshot save"}
+	}
+	size, sizeErr := f.Seek(0, io.SeekEnd)
+	info.Bytes = cmp.Or(info.Bytes, size)
+	return savedJSON{&info, size, true}, cmp.Or(err, sizeErr)
+}
+
+// checkEncryptedSet checks what needs no key: that a backup has an encrypted file of each cell.
+func checkEncryptedSet(r io.Reader) error {
+	var set backup.Set
+	err := backup.ReadArchive(r, func(file backup.Info, r io.Reader) error {
+		if set = append(set, file); !backup.IsEncrypted(bufio.NewReader(r)) {
+			return errors.New("cell " + file.Cell + " does not encrypt its backups: start all nodes with --backup-encrypt-to")
+		}
+		return nil
+	})
+	if err == nil && !set.IsComplete() {
+		err = errors.New("the backup lacks a cell: retry")
+	}
+	return err
+}

@@ -1,0 +1,85 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/baton-cluster/baton/server"
+)
+
+// restoredJSON is the output of "snapshot restore".
+type restoredJSON struct {
+	server.SnapshotInfo
+	Next []nextStep `json:"next"`
+}
+
+// nextStep is a command that the operator runs after "snapshot restore". Words in capitals are placeholders.
+type nextStep struct {
+	What    string `json:"what"`
+	Command string `json:"command"`
+}
+
+var plainShellWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+
+// commandLine returns a call of this program, quoted for a shell.
+func commandLine(args ...string) string {
+	words := append([]string{filepath.Base(os.Args[0])}, args...)
+	for i, word := range words {
+		if !plainShellWord.MatchString(word) {
+			words[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+// nextSteps returns the commands that follow the restore of a cell. sourceOf returns the SOURCE of another cell in the
+// same backup.
+func (c *snapshotRestore) nextSteps(info server.SnapshotInfo, sourceOf func(cell string) string) []nextStep {
+	n := c.cluster
+	var cell []string
+	if info.Cell != "" && info.Cell != firstCell {
+		cell = []string{"--cell", info.Cell}
+	}
+	start := slices.Concat([]string{"start", "--name", n.Name, "--data", n.Data, "--pki", n.PKI, "--mgmt-addr", n.MgmtAddr}, cell)
+	switch join := append([]string{n.MgmtAddr}, c.join...); {
+	case n.InitPKI:
+		start = append(start, "--init")
+	case n.ClusterID != "" && len(c.join) == 0:
+		start = append(start, "--join", n.MgmtAddr+",NODE_OF_ANOTHER_CELL:PORT")
+	default:
+		start = append(start, "--join", strings.Join(join, ","))
+	}
+	steps := []nextStep{{"Start this node, and add your usual flags", commandLine(start...)}}
+
+	// With the CA's key the cluster issues certificates for tokens. Otherwise the operator brings them.
+	token, machine := "", []string{"--join", n.MgmtAddr, "--name", "NAME", "--data", "DIR", "--mgmt-addr", "HOST:PORT"}
+	if _, err := os.Stat(filepath.Join(n.PKI, "ca.key")); err == nil {
+		token = "BATON_JOIN_TOKEN=TOKEN "
+		steps = append(steps, nextStep{"On this machine, create a TOKEN for each further machine", commandLine("join-token", "create", "--addr", n.MgmtAddr, "--pki", n.PKI)})
+	} else {
+		machine = append(machine, "--pki", n.PKI)
+	}
+	for _, other := range info.Cells {
+		if other != info.Cell && n.ClusterID == "" {
+			args := slices.Concat([]string{"snapshot", "restore", sourceOf(other)}, c.source.args(), []string{"--cell", other, "--cluster-id", info.ClusterID}, machine)
+			steps = append(steps, nextStep{"Restore cell " + other + " on its first machine, and follow the steps that this prints", token + commandLine(args...)})
+		}
+	}
+	return append(steps, nextStep{"Start each further node with an empty directory", token + commandLine(slices.Concat([]string{"start"}, cell, machine)...)})
+}
+
+func printRestored(w io.Writer, r restoredJSON) {
+	printSnapshotText(w, r.SnapshotInfo)
+	fmt.Fprintln(w, "\nNext steps; replace the words in capitals:")
+	for i, step := range r.Next {
+		fmt.Fprintf(w, "\n%d. %s:\n   %s\n", i+1, step.What, step.Command)
+	}
+	if len(r.Cells) > 1 {
+		fmt.Fprintf(w, "\nThis cell serves once all cells run: %s.\n", strings.Join(r.Cells, ", "))
+	}
+}

@@ -1,0 +1,76 @@
+package restore
+
+import (
+	"bytes"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// backUp returns the backup of a cluster whose log began at a time, and whose session "s" has the content of pages.
+func backUp(t *testing.T, began time.Time, pages []*wire.RestorePage) []byte {
+	s, id := store.New(), []byte("id")
+	apply := func(c *wire.Command) *wire.Result {
+		res, _ := s.Apply(s.Index()+1, &wire.Entry{TimeUs: 1, Commands: []*wire.Command{c}})
+		if res[0].Code != wire.Code_OK {
+			t.Fatalf("%.200v: %v", c, res[0].Code)
+		}
+		return res[0]
+	}
+	apply(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: id, ByteBudget: 1 << 30, FeatureLevel: 1}}})
+	apply(&wire.Command{Kind: &wire.Command_SyncTime{SyncTime: &wire.SyncTime{OffsetUs: began.UnixMicro()}}})
+	n := apply(&wire.Command{Kind: &wire.Command_BeginRestore{BeginRestore: &wire.BeginRestore{Session: "s", Nonce: id, SecretHash: id, TtlUs: wire.TTLNeverUS}}}).Current
+	for i, page := range pages {
+		apply(&wire.Command{Kind: &wire.Command_StageRestore{StageRestore: &wire.StageRestore{Session: "s", Nonce: id, Restore: n, Number: uint64(i), Page: page}}})
+	}
+	apply(&wire.Command{Kind: &wire.Command_EndRestore{EndRestore: &wire.EndRestore{Session: "s", Nonce: id, Restore: n, Pages: uint64(len(pages))}}})
+	var file bytes.Buffer
+	must(t, fsm.WriteSnapshot(&file, s.Snapshot()))
+	return file.Bytes()
+}
+
+func TestPagesOfABackup(t *testing.T) {
+	const hourUS = uint64(time.Hour / time.Microsecond)
+	item := func(n uint64) *wire.CollectionChange {
+		return &wire.CollectionChange{Name: "b", List: true, Last: n, Items: []*wire.ItemChange{{Key: wire.ListKey(n), Value: make([]byte, wire.ValueBytesMax)}}}
+	}
+	want := []*wire.RestorePage{
+		{
+			Keys: []*wire.Change{{Key: "k"}}, Timers: []*wire.TimerChange{{Id: &wire.TimerID{Name: "t"}, DueUs: 3 * hourUS}},
+			Collection: &wire.CollectionChange{Name: "a", List: true, Last: 5},
+		},
+		{Collection: item(9)}, {Collection: item(10)},
+		{Collection: &wire.CollectionChange{Name: "c", Items: []*wire.ItemChange{{Key: "x"}, {Key: "y"}}}},
+		{Collection: &wire.CollectionChange{Name: "d", List: true, Last: 1}},
+	}
+	began, all := time.Unix(1e9, 0), func(string) bool { return true }
+	file := backUp(t, began, want)
+	x, err := Read(bytes.NewReader(file), nil, all)
+	must(t, err)
+	defer x.Close()
+	must(t, x.eachPage(x.Sessions[0], func(page *wire.RestorePage) error {
+		if len(want) == 0 || !proto.Equal(page, want[0]) {
+			t.Fatalf("unexpected page %.200v", page)
+		}
+		want = want[1:]
+		return nil
+	}))
+	if left := x.Sessions[0].saved.until(3*hourUS, began.Add(time.Hour)); len(want) > 0 || left != 2*hourUS {
+		t.Errorf("%d pages are missing; an hour later the alarm is due in %d µs", len(want), left)
+	}
+	if _, err := Read(bytes.NewReader(file[:len(file)-1]), nil, all); wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD {
+		t.Errorf("damage after the session: %v", err)
+	}
+}

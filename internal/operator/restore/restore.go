@@ -1,0 +1,207 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"slices"
+	"time"
+
+	"golang.org/x/time/rate"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+const (
+	// RateDefault is the default of Options.Rate.
+	RateDefault = 4 << 20
+	// requestBytesMin is the least that a request counts against the rate, because each costs a commit.
+	requestBytesMin = 4 << 10
+	// attemptTimeout bounds one attempt of a request, and retryPause is the time until the next.
+	attemptTimeout = 15 * time.Second
+	retryPause     = 250 * time.Millisecond
+	// beginningsMax bounds how often a session is sent, if the cluster keeps dropping its restore.
+	beginningsMax = 3
+)
+
+// Options configures a Restorer.
+type Options struct {
+	Overwrite bool // replace sessions that exist
+	DryRun    bool
+	Timers    bool          // also restore alarms and tasks
+	Rate      uint64        // bytes a second; 0: RateDefault
+	Timeout   time.Duration // for which one request is retried
+}
+
+// Outcome describes a session that was restored or, in a dry run, would be.
+type Outcome struct {
+	ID       string `json:"id"`
+	From     string `json:"from"`             // its id in the backup
+	Secret   string `json:"secret,omitempty"` // hexadecimal
+	Replaced bool   `json:"replaced"`
+	DryRun   bool   `json:"dry_run"`
+	// These describe the session in the backup.
+	Bytes  uint64 `json:"bytes"`
+	Keys   int    `json:"keys"`
+	Items  int    `json:"items"`
+	Timers int    `json:"alarms_and_tasks"`
+}
+
+// Restorer restores the sessions of an Extract, one at a time.
+type Restorer struct {
+	from    *Extract
+	to      *admin.Client
+	options Options
+	pace    *rate.Limiter
+}
+
+// NewRestorer returns a Restorer for a cluster, which need not be the backup's.
+func NewRestorer(from *Extract, to *admin.Client, o Options) *Restorer {
+	return &Restorer{from, to, o, rate.NewLimiter(rate.Limit(cmp.Or(o.Rate, RateDefault)), pageBytes)}
+}
+
+// Restore restores s under an id, with a new secret. After an error the cluster is unchanged, unless the error says that
+// the outcome is unknown. See admin.Client.BeginRestore for the errors.
+func (r *Restorer) Restore(ctx context.Context, s *Session, id string) (Outcome, error) {
+	out := Outcome{ID: id, From: s.ID, DryRun: r.options.DryRun, Bytes: s.Bytes, Keys: s.Keys, Items: s.Items, Timers: s.Timers}
+	secret, req := make([]byte, wire.SecretBytes), s.RestoreRequest
+	req.ID, req.Nonce, req.Overwrite, req.DryRun = id, make([]byte, wire.IDBytes), r.options.Overwrite, r.options.DryRun
+	rand.Read(secret)
+	rand.Read(req.Nonce)
+	req.SecretHash = admin.HashSecret(secret)
+	for beginnings := 1; ; beginnings++ {
+		var ref admin.RestoreRef
+		err := r.send(ctx, 0, func(ctx context.Context) (err error) {
+			ref, err = r.to.BeginRestore(ctx, req)
+			return err
+		})
+		if out.Replaced = ref.Replaces; err != nil || req.DryRun {
+			return out, err
+		}
+		if err = r.complete(ctx, s, ref); err == nil {
+			out.Secret = hex.EncodeToString(secret)
+		}
+		if wire.CodeOf(err) != wire.Code_CHANGE_MISMATCH || beginnings == beginningsMax {
+			return out, err
+		}
+	}
+}
+
+// complete sends the pages of a restore and ends it, or else aborts it.
+func (r *Restorer) complete(ctx context.Context, s *Session, ref admin.RestoreRef) (err error) {
+	end := admin.RestoreEnd{RestoreRef: ref}
+	if end.Pages, err = r.sendPages(ctx, s, ref); err == nil {
+		end.Revocations, err = r.findRevocations(ctx, s, ref.ID)
+	}
+	if err != nil {
+		_, _ = r.abort(ctx, ref) // otherwise it expires
+		return err
+	}
+	if err = r.send(ctx, 0, func(ctx context.Context) error {
+		_, err := r.to.EndRestore(ctx, end)
+		return err
+	}); err == nil {
+		return nil
+	}
+	// Another copy of that request may have succeeded, or be on its way. The abort decides.
+	switch restored, abortErr := r.abort(ctx, ref); {
+	case abortErr != nil:
+		return wire.Errorf(wire.Code_UNAVAILABLE, "it is unknown whether session %q was restored (%v): check with `baton session explain`, "+
+			"and get a secret with `baton session replace-secret`", ref.ID, err)
+	case restored:
+		return nil
+	}
+	return err
+}
+
+func (r *Restorer) abort(ctx context.Context, ref admin.RestoreRef) (restored bool, err error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), attemptTimeout)
+	defer cancel()
+	err = r.send(ctx, 0, func(ctx context.Context) (err error) {
+		restored, err = r.to.EndRestore(ctx, admin.RestoreEnd{RestoreRef: ref, Abort: true})
+		return err
+	})
+	return restored, err
+}
+
+func (r *Restorer) sendPages(ctx context.Context, s *Session, ref admin.RestoreRef) (pages uint64, err error) {
+	err = r.from.eachPage(s, func(page *wire.RestorePage) error {
+		r.convertTimers(page, s.saved)
+		content, err := proto.Marshal(page)
+		if err != nil || len(content) == 0 {
+			return err
+		}
+		req := admin.RestorePage{RestoreRef: ref, Page: pages, Content: content}
+		pages++
+		return r.send(ctx, len(content), func(ctx context.Context) error { return r.to.StageRestore(ctx, req) })
+	})
+	return pages, err
+}
+
+// convertTimers removes the timers that are not restored, with the output of their tasks. The others keep their time of
+// day and their cause, from which idempotency keys derive.
+func (r *Restorer) convertTimers(page *wire.RestorePage, saved *savedTime) {
+	if !r.options.Timers && wire.IsOutputList(page.GetCollection().GetName()) {
+		page.Collection = nil
+	}
+	page.Timers = slices.DeleteFunc(page.Timers, func(t *wire.TimerChange) bool { return !r.options.Timers || !t.GetId().IsWork() })
+	for _, t := range page.Timers {
+		t.AfterUs, t.DueUs = min(saved.until(t.DueUs, time.Now()), uint64(wire.AlarmDelayMax.Microseconds())), 0
+		if t.State != nil {
+			t.State.ScheduledUs = 0 // a time of the backup's log
+		}
+	}
+}
+
+// findRevocations returns the revocations of s in the backup that have not expired. If s gets another id, it adds those
+// that the cluster has for the former id.
+func (r *Restorer) findRevocations(ctx context.Context, s *Session, id string) (list []admin.Revocation, err error) {
+	for _, v := range r.from.revocations[s.ID] {
+		if left := v.saved.until(v.GetUntilUs(), time.Now()); left > 0 || v.GetUntilUs() == 0 {
+			list = append(list, admin.Revocation{RevocationKey: admin.RevocationKey{Identity: v.GetIdentity()}, At: time.UnixMicro(v.GetIssuedUs()), EndsInUS: int64(left), By: v.GetBy()})
+		}
+	}
+	// A listing begins after its key, so it starts at the id without its last character.
+	runes := []rune(s.ID)
+	for after := (admin.RevocationKey{Session: string(runes[:len(runes)-1])}); id != s.ID && after.Session <= s.ID; {
+		var page []admin.Revocation
+		err := r.send(ctx, 0, func(ctx context.Context) (err error) {
+			page, err = r.to.Revocations(ctx, after)
+			return err
+		})
+		if err != nil || len(page) == 0 {
+			return list, err
+		}
+		after = page[len(page)-1].RevocationKey
+		list = append(list, slices.DeleteFunc(page, func(v admin.Revocation) bool { return v.Session != s.ID })...)
+	}
+	return list, nil
+}
+
+// send waits until the rate allows a request of size bytes, and then repeats the request while the cluster is unavailable.
+func (r *Restorer) send(ctx context.Context, size int, request func(context.Context) error) error {
+	for left := max(size, requestBytesMin); left > 0; left -= pageBytes {
+		if err := r.pace.WaitN(ctx, min(left, pageBytes)); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.options.Timeout)
+	defer cancel()
+	for {
+		attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
+		err := request(attempt)
+		again := err != nil && (attempt.Err() != nil || isTransient(wire.CodeOf(err)))
+		if cancel(); !again || env.Sleep(ctx, env.OSClock{}, retryPause) != nil {
+			return err
+		}
+	}
+}
+
+// isTransient reports whether a refusal is likely to pass without an operator.
+func isTransient(code wire.Code) bool {
+	return code.Retryable() && code != wire.Code_BUDGET_EXCEEDED && code != wire.Code_TOO_MANY
+}

@@ -1,0 +1,237 @@
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/store/table"
+)
+
+func init() {
+	declare((*wire.Command).GetBeginRestore, applyBeginRestore, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetStageRestore, applyStageRestore, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetEndRestore, applyEndRestore, properties{1, afterInit, anyCell, waitsForRecovery, followersAwait})
+}
+
+// A session is restored from a backup in pages, and appears in one command (S15). The pages hold keys, timers and items,
+// not rows: they come from an operator's machine, so they pass the checks of a Write, and the store builds the header.
+//
+// The log numbers each restore. So a late BeginRestore can only begin an empty restore that no other command names, and
+// that expires. A restore does not follow its slot to another cell: it expires, and the operator's command begins again.
+
+// restoreBytesMax keeps sums of a restore's expected size from overflowing.
+const restoreBytesMax = 1 << 60
+
+func applyBeginRestore(tx *state.Tx, c *wire.BeginRestore, res *wire.Result) {
+	id := c.GetSession()
+	if res.Code = cmp.Or(state.CheckSessionID(id), checkSlotAtRest(tx, id)); res.Code != wire.Code_OK {
+		return
+	}
+	if v := tx.Restore(id, c.GetNonce()); v != nil {
+		res.Duplicate, res.Current, res.Epoch = true, v.Number, v.Replaces
+		return
+	}
+	v := &state.Restore{Number: wire.UniquePosition(tx.Cells().ID(), tx.Position()), Draft: state.Session{
+		ID: id, Nonce: c.GetNonce(), SecretHash: c.GetSecretHash(), TTLUS: c.GetTtlUs(), Shared: c.GetShared(), Disposable: c.GetDisposable(),
+		Identity: c.GetIdentity(), Address: c.GetAddress(), Token: c.GetToken(), StateVersion: c.GetStateVersion(),
+	}}
+	if old := tx.Header(id); old != nil && c.GetOverwrite() {
+		v.Replaces = old.FirstEpoch
+	}
+	size := max(int(min(c.GetBytes(), restoreBytesMax)), v.Draft.Bytes())
+	switch code := checkRestoredSession(tx, v, size); {
+	case !validLabel(c.GetNonce()), !validLabel(c.GetSecretHash()), !wire.IsValidTTL(c.GetTtlUs()),
+		len(c.GetIdentity()) > wire.IdentityBytesMax, len(c.GetAddress()) > wire.AddressBytesMax, len(c.GetToken()) > wire.AppCodeBytesMax:
+		res.Code = wire.Code_BAD_REQUEST
+	case code != wire.Code_OK:
+		res.Code = code
+	case c.GetItemBytes() > tx.ItemBytesMax():
+		res.Code = wire.Code_COLLECTIONS_FULL
+	case tx.WouldExceedBudgets(size, size):
+		res.Code = wire.Code_BUDGET_EXCEEDED
+	case c.GetDryRun():
+		res.Epoch = v.Replaces
+	case tx.Restores() >= wire.RestoresMax:
+		res.Code = wire.Code_TOO_MANY
+	default:
+		tx.PutRestore(v)
+		res.Current, res.Epoch = v.Number, v.Replaces
+	}
+}
+
+// checkSlotAtRest returns OK if this cell is the home of a session's slot, and no handoff is moving that slot.
+func checkSlotAtRest(tx *state.Tx, session string) wire.Code {
+	if own, slot := tx.Cells().Own(), wire.SlotOf(session); own.GetOutgoing().Contains(slot) || own.GetIncoming().Contains(slot) {
+		return wire.Code_RETRY
+	}
+	return tx.Cells().CheckHome(session)
+}
+
+// checkRestoredSession returns OK if the draft, at a size in bytes, may become the session of its id.
+func checkRestoredSession(tx *state.Tx, v *state.Restore, size int) wire.Code {
+	switch s, old := &v.Draft, tx.Header(v.Draft.ID); {
+	case old != nil && old.FirstEpoch != v.Replaces:
+		return wire.Code_SESSION_EXISTS
+	case old != nil && tx.IsValid(old.Owner) && !tx.CanRead(old.Owner, s):
+		return wire.Code_STATE_TOO_NEW
+	case exceedsQuotaInPlaceOf(tx, s, size, cmp.Or(old, &state.Session{})):
+		return wire.Code_QUOTA_EXCEEDED
+	}
+	return wire.Code_OK
+}
+
+// exceedsQuotaInPlaceOf reports whether a new session of size bytes exceeds a quota once old has ended.
+func exceedsQuotaInPlaceOf(tx *state.Tx, s *state.Session, size int, old *state.Session) bool {
+	exceeds := func(a state.Allowance, hasOld bool) bool {
+		switch {
+		case !hasOld:
+			return a.WouldBeExceeded(1, size, s.Shared)
+		case old.Shared != s.Shared:
+			return a.WouldBeExceeded(0, size, s.Shared)
+		}
+		return a.WouldBeExceeded(0, size-old.Bytes(), s.Shared)
+	}
+	ofIdentity, ofAddress := tx.Allowances(s.Identity, s.Address)
+	return exceeds(ofIdentity, old.Identity == s.Identity) || exceeds(ofAddress, bytes.Equal(old.Address, s.Address)) ||
+		exceeds(tx.TokenAllowance(s.Token), old.Token == s.Token)
+}
+
+// findRestore returns the restore that a command names, or nil.
+func findRestore(tx *state.Tx, session string, nonce []byte, number uint64) *state.Restore {
+	if v := tx.Restore(session, nonce); v != nil && v.Number == number {
+		return v
+	}
+	return nil
+}
+
+func applyStageRestore(tx *state.Tx, c *wire.StageRestore, res *wire.Result) {
+	if res.Code = checkSlotAtRest(tx, c.GetSession()); res.Code != wire.Code_OK {
+		return
+	}
+	switch v := findRestore(tx, c.GetSession(), c.GetNonce(), c.GetRestore()); {
+	case v == nil || c.GetNumber() > v.Pages:
+		res.Code = wire.Code_CHANGE_MISMATCH
+	case c.GetNumber() < v.Pages:
+		res.Duplicate = true
+	default:
+		if res.Code = cmp.Or(CheckRestorePage(c.GetPage()), checkPageFits(tx, v, c.GetPage())); res.Code == wire.Code_OK {
+			tx.StageRestorePage(v, c.GetPage())
+		}
+	}
+}
+
+// CheckRestorePage validates a page without reference to the state. Call it before the page is proposed: a page with
+// too many parts would make its entry unreadable.
+func CheckRestorePage(page *wire.RestorePage) wire.Code {
+	items := page.GetCollection().GetItems()
+	switch {
+	case len(page.GetKeys())+len(items) > wire.ItemChangesMax:
+		return wire.Code_TOO_MANY_ITEMS
+	case page.GetCollection().GetClear(), slices.ContainsFunc(page.GetKeys(), (*wire.Change).GetDelete),
+		slices.ContainsFunc(items, func(c *wire.ItemChange) bool { return c.GetReplaced() != nil }),
+		slices.ContainsFunc(page.GetTimers(), func(c *wire.TimerChange) bool {
+			return c.GetCancel() || c.GetAttempt() != nil || !c.GetId().IsWork()
+		}):
+		return wire.Code_BAD_REQUEST
+	}
+	return checkWrite(&wire.Write{Changes: page.GetKeys(), Timers: page.GetTimers()})
+}
+
+// checkPageFits returns OK if a page continues the draft, within the limits of a session and the disk budget.
+func checkPageFits(tx *state.Tx, v *state.Restore, page *wire.RestorePage) wire.Code {
+	var plan writePlan
+	if c := page.GetCollection(); c != nil {
+		if !v.Precedes(c) {
+			return wire.Code_BAD_REQUEST
+		}
+		if code := plan.planCollections(tx, &v.Draft, []*wire.CollectionChange{c}); code != wire.Code_OK {
+			return code
+		}
+	}
+	added, timers := 0, v.Draft.Timers()+len(page.GetTimers())
+	for _, c := range page.GetKeys() {
+		added += state.EntryBytes(c.GetKey(), c.GetValue())
+	}
+	for _, c := range page.GetTimers() {
+		added += state.TimerBytes(state.TimerAfter(c, nil, tx.TimeUS(), tx.Position()))
+	}
+	switch {
+	case timers > wire.AlarmsMax:
+		return wire.Code_TOO_MANY
+	case v.Draft.StateBytes()+added > wire.StateBytesMax+timers*state.TimerStateFreeBytes: // see recordsFailureOnly
+		return wire.Code_STATE_TOO_LARGE
+	case tx.WouldExceedBudgets(plan.grown+added, plan.grown+added):
+		return wire.Code_BUDGET_EXCEEDED
+	}
+	return wire.Code_OK
+}
+
+func applyEndRestore(tx *state.Tx, c *wire.EndRestore, res *wire.Result) {
+	id := c.GetSession()
+	_, restored := tx.LookupOpen(id, c.GetNonce())
+	switch v, code := findRestore(tx, id, c.GetNonce(), c.GetRestore()), checkSlotAtRest(tx, id); {
+	case restored:
+		res.Duplicate = true
+	case c.GetAbort() && v != nil:
+		tx.DropRestore(v)
+	case code != wire.Code_OK:
+		res.Code = code
+	case c.GetAbort():
+	case v == nil || c.GetPages() != v.Pages:
+		res.Code = wire.Code_CHANGE_MISMATCH
+	case tx.AwaitsFormerClusterLeases():
+		res.Code = wire.Code_RETRY
+	default:
+		if res.Code = cmp.Or(checkRestoredSession(tx, v, v.Draft.Bytes()), checkRestoredRevocations(tx, c.GetRevocations())); res.Code == wire.Code_OK {
+			addRestoredSession(tx, tx.TakeDraft(v), c)
+			applyNoteAct(tx, &wire.NoteAct{Session: id, Act: "restore", By: c.GetBy()}, res)
+		}
+	}
+	if res.Code == wire.Code_OK {
+		res.Location, res.RecordVersion = tx.Location(id), tx.Cells().Own().GetVersion()
+	}
+}
+
+func checkRestoredRevocations(tx *state.Tx, list []*wire.Revocation) wire.Code {
+	switch {
+	case slices.ContainsFunc(list, func(v *wire.Revocation) bool {
+		return len(v.GetIdentity()) > wire.IdentityBytesMax || v.GetIssuedUs() <= 0
+	}):
+		return wire.Code_BAD_REQUEST
+	case len(list) > min(wire.RestoreRevocationsMax, max(wire.RevocationsMax-tx.RevocationCount(), 0)):
+		return wire.Code_TOO_MANY
+	}
+	return wire.Code_OK
+}
+
+// addRestoredSession makes s a new life of its id, and ends the present life, if there is one.
+//
+// The owner of that life may answer queries under its lease until it applies this command. So it becomes the owner of s:
+// no other node can serve s before that owner has noticed, or is fenced (P1, P4). Otherwise s sleeps.
+func addRestoredSession(tx *state.Tx, s *state.Session, c *wire.EndRestore) {
+	var owner state.Owner
+	if old := tx.Edit(s.ID); old != nil {
+		ofAllClients := tx.Revocation(s.ID, "")
+		owner = old.Owner
+		if endSession(tx, old, wire.Code_SESSION_CLOSED, "session restored"); ofAllClients != nil {
+			tx.MergeRevocation(ofAllClients, ofAllClients.GetUntilUs())
+		}
+	}
+	s.ResetTTL(tx.TimeUS())
+	s.Opened = tx.SlotVersionForOpen(s.ID)
+	if tx.SkipToOwnFirstEpoch(); tx.IsValid(owner) {
+		tx.AssignOwner(s, owner, &wire.OwnerChange{Reason: state.ReasonRestored, By: truncateNote(c.GetBy())})
+	} else {
+		s.Epoch = tx.AllocateEpoch()
+		tx.Emit(Event{Kind: EventSession, Session: s.ID})
+	}
+	s.FirstEpoch, s.Recovery, s.Change = s.Epoch, currentRecovery(tx), tx.Position()
+	tx.AddSession(s)
+	for _, v := range c.GetRevocations() {
+		own := &wire.Revocation{Session: s.ID, Identity: v.GetIdentity(), IssuedUs: v.GetIssuedUs(), By: truncateNote(v.GetBy())}
+		tx.MergeRevocation(own, tx.ShiftFrom(0, 0).Apply(table.LogTime, v.GetUntilUs()))
+	}
+}

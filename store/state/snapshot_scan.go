@@ -1,0 +1,104 @@
+package state
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/table"
+)
+
+// SessionVisitor receives the sessions of a snapshot. Key, Timer and Item belong to the last call of Session, and
+// follow each other in that order. Items are sorted by collection and key.
+type SessionVisitor interface {
+	// Session reports whether the visitor wants the session's content. departed is set for the copy that a cell keeps
+	// of a session that is leaving for another cell.
+	Session(s *Session, departed bool) bool
+	Key(key string, value []byte)
+	Timer(t *wire.Timer)
+	Item(collection, key string, value []byte)
+	// Revocation may come before or after the session that it names.
+	Revocation(v *wire.Revocation)
+}
+
+// SnapshotTime is the moment of a snapshot.
+type SnapshotTime struct {
+	LogUS  uint64
+	UnixUS int64 // 0 if the log had not been compared with the wall clock yet
+}
+
+// ScanSessions passes the sessions in the records of a Snapshot to a visitor, in constant memory. Unlike Machine.Load it
+// does not verify the state hash, which needs all Redis keys in memory.
+func ScanSessions(next func() (*wire.SnapshotRecord, error), v SessionVisitor) (SnapshotTime, error) {
+	scan := sessionScan{visitor: v}
+	_, _, err := visitRecords(next, func(rec *wire.SnapshotRecord) error {
+		switch space, row := (table.Row{Key: rec.GetRow().GetKey(), Value: rec.GetRow().GetValue()}).CutSpace(); {
+		case len(row.Key) == 0:
+			return nil
+		case space == 0:
+			return scan.visitRow(row)
+		default:
+			return scan.visitContent(space, row)
+		}
+	})
+	at := SnapshotTime{LogUS: scan.timeUS}
+	if scan.clock != nil {
+		at.UnixUS = int64(scan.timeUS-scan.clock.GetJumpedUs()) + scan.clock.GetOffsetUs()
+	}
+	return at, err
+}
+
+type sessionScan struct {
+	visitor SessionVisitor
+	wanted  *Session // the holder of the next rows in spaces, or nil
+	timeUS  uint64
+	clock   *wire.WallClock
+}
+
+// visitIfIn decodes a row and calls visit, if the row belongs to t.
+func visitIfIn[V any](t *table.Table[V], row table.Row, visit func(*V)) error {
+	if row.Key[0] != t.ID {
+		return nil
+	}
+	v, err := t.Decode(row.Key[1:], row.Value)
+	if err == nil {
+		visit(v)
+	}
+	return err
+}
+
+func (c *sessionScan) visitRow(row table.Row) error {
+	c.wanted = nil
+	offer := func(s *Session, departed bool) {
+		if c.visitor.Session(s, departed) {
+			c.wanted = s
+		}
+	}
+	return errors.Join(
+		visitIfIn(progressTable, row, func(p *progress) { c.timeUS = p.timeUS }),
+		visitIfIn(clusterTable, row, func(r *wire.ClusterRow) { c.clock = r.GetWallClock() }),
+		visitIfIn(Revocations, row, c.visitor.Revocation),
+		visitIfIn(Sessions, row, func(s *Session) { offer(s, false) }),
+		visitIfIn(exported, row, func(e *exportedSession) {
+			offer(&e.header, true)
+			for _, v := range e.parcel.GetRevocations() {
+				c.visitor.Revocation(v)
+			}
+		}),
+	)
+}
+
+func (c *sessionScan) visitContent(space uint64, row table.Row) error {
+	s := c.wanted
+	if s == nil || space == s.Pushes.rows.Number() {
+		return nil
+	}
+	if space == s.Rows.Number() {
+		return errors.Join(visitIfIn(entries, row, func(e *entry) { c.visitor.Key(e.key, e.value) }), visitIfIn(timers, row, c.visitor.Timer))
+	}
+	i := slices.IndexFunc(s.collections, func(l collection) bool { return l.items.Number() == space })
+	if i < 0 {
+		return errors.New("the row does not follow the holder of its space")
+	}
+	return visitIfIn(items, row, func(e *entry) { c.visitor.Item(s.collections[i].name, e.key, e.value) })
+}
