@@ -22,6 +22,9 @@ import (
 // the cluster's whole state.
 const snapshotTimeout = 10 * time.Minute
 
+// enrolTimeout bounds the request for a certificate in "snapshot restore".
+const enrolTimeout = 30 * time.Second
+
 func newSnapshotCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot",
@@ -187,5 +190,10 @@ func (c *snapshotRestore) obtainCertificate(ctx context.Context, con *console, h
 	if node.pki = n.PKI; !enrols {
 		return nil
 	}
-	return enrolNode(ctx, con, node, con.newLog(slog.LevelWarn))
+	ctx, cancel := context.WithTimeout(ctx, enrolTimeout)
+	defer cancel()
+	if err := enrolNode(ctx, con, node, con.newLog(slog.LevelWarn)); err != nil {
+		return fmt.Errorf("%w; check that the first cell runs at --join; a cell that replaces a lost one needs a new --name", err)
+	}
+	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -58,7 +59,7 @@ func (c *snapshotRestore) nextSteps(info server.SnapshotInfo, sourceOf func(cell
 
 	// With the CA's key the cluster issues certificates for tokens. Otherwise the operator brings them.
 	token, machine := "", []string{"--join", n.MgmtAddr, "--name", "NAME", "--data", "DIR", "--mgmt-addr", "HOST:PORT"}
-	if _, err := os.Stat(filepath.Join(n.PKI, "ca.key")); err == nil {
+	if pki.CanSign(n.PKI) {
 		token = "BATON_JOIN_TOKEN=TOKEN "
 		steps = append(steps, nextStep{"On this machine, create a TOKEN for each further machine", commandLine("join-token", "create", "--addr", n.MgmtAddr, "--pki", n.PKI)})
 	} else {

@@ -79,7 +79,9 @@ func applyRevokeJoinToken(tx *state.Tx, c *wire.RevokeJoinToken, res *wire.Resul
 func isNameTaken(tx *state.Tx, t *wire.JoinToken, name string) bool {
 	workers := tx.Workers()
 	for _, r := range tx.Cells().Others() {
-		workers = append(workers, r.GetWorkers()...)
+		if !tx.Cells().Unreconciled() { // otherwise the roster is a backup's, and nobody could fence its workers
+			workers = append(workers, r.GetWorkers()...)
+		}
 	}
 	if !slices.ContainsFunc(workers, func(w *wire.WorkerRow) bool { return w.Name == name }) {
 		return slices.ContainsFunc(t.Uses, func(u *wire.JoinTokenUse) bool { return u.Name == name })
