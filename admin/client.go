@@ -222,9 +222,6 @@ func (a *Client) RotateKeys(ctx context.Context, req KeyRotation) (KeyRing, erro
 			return KeyRing{}, err
 		}
 	}
-	if req.By == "" {
-		req.By = "operator"
-	}
 	return call(ctx, a, MethodRotateKeys, req)
 }
 

@@ -53,8 +53,9 @@ type JoinTokenReq struct {
 
 // JoinTokenResp is the response to a JoinTokenReq.
 type JoinTokenResp struct {
-	Cluster []byte        `json:"cluster"`
-	Token   JoinTokenInfo `json:"token"`
+	Cluster   []byte        `json:"cluster"`
+	Authority []byte        `json:"authority"` // see pki.JoinToken
+	Token     JoinTokenInfo `json:"token"`
 }
 
 // CreateJoinToken creates a token with which new nodes obtain their certificates (see
@@ -71,9 +72,6 @@ func (a *Client) CreateJoinToken(ctx context.Context, req JoinTokenRequest) (tex
 	if req.Nodes < 0 || req.Nodes > JoinTokenNodesMax || req.Nodes > 1 && req.Name != "" {
 		return "", info, wire.Errorf(wire.Code_BAD_REQUEST, "a join token admits 1 to %d nodes, and only one if it has a name", JoinTokenNodesMax)
 	}
-	if req.By == "" {
-		req.By = "operator"
-	}
 	token := a.id.NewJoinToken()
 	resp, err := call(ctx, a, MethodCreateJoinToken, JoinTokenReq{
 		ID: token.ID[:], SecretHash: token.SecretHash(), LifeUS: uint64(req.Life.Microseconds()), Name: req.Name, Nodes: uint32(req.Nodes), By: req.By,
@@ -82,6 +80,7 @@ func (a *Client) CreateJoinToken(ctx context.Context, req JoinTokenRequest) (tex
 		return "", info, err
 	}
 	copy(token.Cluster[:], resp.Cluster)
+	copy(token.Authority[:], resp.Authority) // this operator's certificate may be older than a lock-out
 	return token.Text(), resp.Token, nil
 }
 

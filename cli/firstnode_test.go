@@ -103,6 +103,21 @@ func TestFirstCluster(t *testing.T) {
 		t.Fatalf("status after n3 was replaced: %+v", r)
 	}
 
+	viewer := filepath.Join(t.TempDir(), "viewer")
+	for _, c := range []struct {
+		on            machine
+		command, want string
+	}{
+		{second, "operator create viewer --out " + viewer, "read-only"},
+		{second, "operator list", "admin@n3"},
+		{first, "lock-out n3 --keep n2 --dry-run", "its key is on the locked-out machine"},
+		{first, "operator revoke viewer", "revoked"},
+	} {
+		if r := runBaton(c.on, "", strings.Fields(c.command)...); r.code != exitOK || !strings.Contains(r.stdout, c.want) {
+			t.Errorf("%s: %+v", c.command, r)
+		}
+	}
+
 	stopFirst()
 	if r := runBaton(second, "", "pki", "renew", filepath.Join(second["XDG_STATE_HOME"], "baton", "pki")); r.code != exitOK {
 		t.Errorf("pki renew: %+v", r)

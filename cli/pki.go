@@ -95,7 +95,8 @@ func newPkiReplaceCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "replace DIR",
 		Short: "Replace the CA and the cluster key of a running cluster",
-		Long: "Makes a new CA, which signs from now on, and a new cluster key. Until --finish, nodes that were started with\n" +
+		Long: "This is for certificates that you issue yourself. In a cluster that began with --init, use baton lock-out.\n" +
+			"Makes a new CA, which signs from now on, and a new cluster key. Until --finish, nodes that were started with\n" +
 			"the new ca.crt and cluster.key accept the former ones, too. The order, in which no session is interrupted:\n" +
 			"  1. baton pki replace DIR; copy ca.crt to all nodes, clients and operators, and cluster.key to the nodes;\n" +
 			"     restart them in turn\n" +
@@ -150,9 +151,9 @@ func printCerts(con *console, dir string) error {
 	con.print(certsJSON{dir, nonNil(certs)}, func(w io.Writer) {
 		var rows [][]string
 		for _, c := range certs {
-			rows = append(rows, []string{c.Name, string(c.Role), strings.Join(c.Hosts, ","), c.NotAfter.Format(time.DateOnly), c.Fingerprint})
+			rows = append(rows, []string{c.Name, string(c.Role), strings.Join(c.Hosts, ","), c.NotAfter.Format(time.DateOnly), c.Fingerprint, c.ID})
 		}
-		printTable(w, "NAME ROLE HOSTS NOT_AFTER FINGERPRINT", rows)
+		printTable(w, "NAME ROLE HOSTS NOT_AFTER FINGERPRINT ID", rows)
 		for _, c := range certs {
 			if c.Problem != "" {
 				fmt.Fprintf(w, "%s cannot be used: %s\n", c.Name, c.Problem)

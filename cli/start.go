@@ -28,6 +28,7 @@ type startFlags struct {
 	name, cell, data, userAddr, mgmtAddr         string
 	advertiseHost, advertiseUser, advertiseMgmt  string
 	http, pki, zone, profile, app, logLevel      string
+	auditLog                                     string
 	join, voterNames                             []string
 	init                                         bool
 	expect, targetVoters                         int
@@ -91,6 +92,7 @@ func (s *startFlags) addNodeFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.pki, "pki", "", "directory with the cluster's certificates (default: pki in --data, or ./pki if it has the node's)")
 	f.StringVar(&s.zone, "zone", "", "the machines that may fail together with this one, such as an availability zone; votes are spread over the zones")
 	f.Uint64Var(&s.capacity, "capacity", 0, "relative weight when sessions are placed (0 counts as 1)")
+	f.StringVar(&s.auditLog, "audit-log", "", "append the audit log of admin calls to this file, in JSON (default: the log output, at any level)")
 	f.StringVar(&s.logLevel, "log-level", "warn", "debug, info, warn or error; with --json the log is in JSON")
 }
 
@@ -374,6 +376,9 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 	}
 	if s.init {
 		config.Expect, config.ExpectedNodes = 1, cmp.Or(s.targetVoters, defaultVoters)
+	}
+	if config.Audit, err = newAuditLog(&p.console, s.auditLog, log); err != nil {
+		return config, err
 	}
 	if config.BackupKeys, err = s.backup.keys(); err != nil {
 		return config, err

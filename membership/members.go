@@ -30,6 +30,7 @@ type Members struct {
 	table     *table
 	transport *transport
 	keys      *memberlist.Keyring
+	keysMu    sync.Mutex // serializes RefreshKeys
 	ml        *memberlist.Memberlist
 	ctx       context.Context // ends at Close
 	cancel    context.CancelFunc

@@ -1,8 +1,10 @@
 package membership
 
 import (
+	"bytes"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 )
 
@@ -30,6 +32,23 @@ func (m *Members) RedialNow() {
 	}
 }
 
+// RefreshKeys makes gossip use exactly the keys that Config.Keys returns now.
+func (m *Members) RefreshKeys() {
+	m.keysMu.Lock()
+	defer m.keysMu.Unlock()
+	keys := m.cfg.Keys()
+	for _, key := range keys {
+		_ = m.keys.AddKey(key) // fails only for a wrong length
+	}
+	_ = m.keys.UseKey(keys[0])
+	// From the end, because RemoveKey shifts the later keys within a slice that other goroutines read.
+	for _, old := range slices.Backward(m.keys.GetKeys()) {
+		if !slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, old) }) {
+			_ = m.keys.RemoveKey(old)
+		}
+	}
+}
+
 // rejoinLoop periodically redials missing peers, and applies changes of this
 // node's gossip key and cluster id.
 func (m *Members) rejoinLoop() {
@@ -47,7 +66,7 @@ func (m *Members) rejoinLoop() {
 			}
 		case <-tick:
 		}
-		_ = m.keys.UseKey(m.cfg.Keys()[0]) // fails for a key that New did not get: the old key stays
+		m.RefreshKeys()
 		m.announceClusterID()
 		m.mu.Lock()
 		peers := m.peers

@@ -5,6 +5,7 @@
 //	ca.crt, ca.key        the authority; ca.key is needed only to issue. While a new authority
 //	                      replaces the former, ca.crt has both
 //	ca.shared             if it exists, nodes that join get ca.key; see InitShared
+//	ca.succession         the authorities that lock-outs have replaced; see Identity.Install
 //	cluster.key           32 random bytes in hex, from which keys are derived; a line for each
 //	                      authority that the cluster has had, the newest first
 //	NAME.crt, NAME.key    a node
@@ -17,11 +18,11 @@
 // key then never leaves the host (Request, Sign, Enrolled).
 //
 // A certificate's role is given by its URI name, baton://node/NAME or
-// baton://admin/NAME, and by its key usage. All server certificates also have
+// baton://ROLE/NAME, and by its key usage. All server certificates also have
 // the DNS name "baton", so TLS verification does not depend on the node or
 // address that a client dials. Certificates are renewed (Renew) and reloaded
-// without a restart (Identity.Refresh). They are not revoked, but the authority
-// and cluster.key can be replaced in a running cluster (Replace). Keys for
+// without a restart (Identity.Refresh). The authority and cluster.key can be replaced
+// in a running cluster, by a lock-out (Identity.Succeed) or by hand (Replace). Keys for
 // daily use are derived: see Ring.
 package pki
 
@@ -53,7 +54,7 @@ const (
 	// clusterKeyBytes is the size of a secret in cluster.key.
 	clusterKeyBytes = 32
 	// fileBytesMax bounds the size of any file that this package reads; a
-	// certificate has one or two kilobytes.
+	// certificate has one or two kilobytes, and ca.succession up to 50.
 	fileBytesMax = 64 << 10
 	// nameBytesMax bounds a node's name: it is a file's name, a label in logs
 	// and part of gossip's small messages.
@@ -66,6 +67,7 @@ const (
 	adminName      = "admin"
 	clusterKeyFile = "cluster.key"
 	sharedFile     = "ca.shared"
+	successionFile = "ca.succession"
 	certSuffix     = ".crt"
 	keySuffix      = ".key"
 )
@@ -74,9 +76,15 @@ const (
 type Role string
 
 const (
-	RoleNone  Role = ""
-	RoleNode  Role = "node"
-	RoleAdmin Role = "admin"
+	RoleNone Role = ""
+	RoleNode Role = "node"
+	// The roles of operators. admin.Access says what each may do.
+	RoleAdmin    Role = "admin"
+	RoleBackup   Role = "backup"
+	RoleReadOnly Role = "read-only"
 	// RoleCA is the authority itself; only Show reports it.
 	RoleCA Role = "ca"
 )
+
+// IsOperator reports whether r is one of the roles of operators.
+func (r Role) IsOperator() bool { return r == RoleAdmin || r == RoleBackup || r == RoleReadOnly }

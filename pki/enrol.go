@@ -143,13 +143,14 @@ func hostList(host string) []string {
 }
 
 // Secret returns the secrets of cluster.key, concatenated, for a joining node.
-func (id *Identity) Secret() []byte { return bytes.Join(id.secrets, nil) }
+func (id *Identity) Secret() []byte { return bytes.Join(id.current.Load().secrets, nil) }
 
 // Enrol verifies the cluster's response to a certificate request and writes the
 // node's files: ca.crt from the handshake cs, cluster.key, and last NAME.crt.
 // If the response has the authority's key, it writes the files of InitShared too.
 // Files that exist already must have the same content.
-func (t JoinToken) Enrol(dir, name string, cs tls.ConnectionState, certificate, secret, authorityKey []byte) error {
+func (t JoinToken) Enrol(dir, name string, cs tls.ConnectionState, resp *wire.EnrolResp) error {
+	certificate, secret, authorityKey := resp.GetCertificate(), resp.GetClusterKey(), resp.GetAuthorityKey()
 	ca, err := t.verifyServerCert(cs)
 	if err != nil {
 		return err
@@ -171,6 +172,15 @@ func (t JoinToken) Enrol(dir, name string, cs tls.ConnectionState, certificate, 
 	}
 	for _, f := range []newFile{{caName + certSuffix, encodeCert(ca.Raw), 0o644}, all.encodeAsFile()} {
 		if err := createIfMissing(dir, f); err != nil {
+			return err
+		}
+	}
+	if record := resp.GetSuccession(); record != nil {
+		s, err := parseSuccession(record)
+		if err == nil {
+			err = replaceFile(dir, s.encodeAsFile(""))
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -93,9 +94,11 @@ func IssueInto(dir, out, name string, hosts []string) error {
 	if err != nil {
 		return err
 	}
-	trusted := newFile{name: caName + certSuffix, mode: 0o644}
-	for _, ca := range signer.trusts {
-		trusted.data = append(trusted.data, encodeCert(ca.Raw)...)
+	common := []newFile{signer.trusts.encodeAsFile(), all.encodeAsFile()}
+	if s, err := readSuccession(dir); err != nil {
+		return err
+	} else if s != nil {
+		common = append(common, s.encodeAsFile(""))
 	}
 	operator, err := signer.issue(RoleAdmin, adminName, nil, now)
 	if err != nil {
@@ -108,14 +111,15 @@ func IssueInto(dir, out, name string, hosts []string) error {
 	if err := fileowner.MkdirAll(out, 0o700); err != nil {
 		return newError(Unreadable, out, "cannot create %s: %w", out, err)
 	}
-	return replaceFiles(out, slices.Concat([]newFile{trusted, all.encodeAsFile()}, operator, node))
+	return replaceFiles(out, slices.Concat(common, operator, node))
 }
 
 // authority is a certificate authority with its signing key.
 type authority struct {
 	cert   *x509.Certificate
 	key    *ecdsa.PrivateKey
-	trusts authorities // all authorities in ca.crt, including cert
+	trusts authorities   // all authorities in ca.crt, including cert
+	life   time.Duration // of the certificates that it signs; 0: leafLife
 }
 
 // newAuthority creates an authority and its secret for cluster.key. The
@@ -137,7 +141,7 @@ func newAuthority(now time.Time) (a *authority, secret []byte, err error) {
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 		BasicConstraintsValid: true,
 		IsCA:                  true,
-		MaxPathLenZero:        true,
+		MaxPathLen:            -1, // each lock-out adds a link to the chain
 	}
 	der, err := x509.CreateCertificate(rand.Reader, ca, ca, key.Public(), key)
 	if err != nil {
@@ -193,7 +197,7 @@ func (a *authority) issue(role Role, name string, hosts []string, now time.Time)
 
 // signCertificate signs a certificate for a public key.
 func (a *authority) signCertificate(role Role, name string, hosts []string, key *ecdsa.PublicKey, now time.Time) ([]byte, error) {
-	notAfter := now.Add(leafLife)
+	notAfter := now.Add(cmp.Or(a.life, leafLife))
 	if notAfter.After(a.cert.NotAfter) {
 		notAfter = a.cert.NotAfter
 	}

@@ -2,6 +2,8 @@ package pki
 
 import (
 	"bytes"
+	"cmp"
+	"crypto"
 	"crypto/hkdf"
 	"crypto/sha256"
 	"crypto/tls"
@@ -9,31 +11,37 @@ import (
 	"encoding/hex"
 	"net/url"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 )
 
 // Identity holds the credentials of a node or operator: the authorities that it
-// trusts, its own certificate, and the cluster's secrets. Only the certificate
-// changes, by Refresh.
+// trusts, its own certificate, and the cluster's secrets. Refresh changes the
+// certificate, and Install all three. It is safe for concurrent use.
 type Identity struct {
-	dir    string
-	name   string
-	role   Role
-	trusts authorities
-	cert   atomic.Pointer[issued]
+	dir     string
+	name    string
+	role    Role
+	mu      sync.Mutex // serializes changes of current and of the files
+	current atomic.Pointer[material]
+}
+
+// material is the content of an identity's files. It is immutable.
+type material struct {
+	*tls.Certificate
+	// issuer is cached because finding it costs a signature check. It is nil for an operator who has
+	// a newer ca.crt than certificate.
+	issuer     *x509.Certificate
+	trusts     authorities
+	succession *succession    // nil unless a lock-out has created one of trusts
+	roots      *x509.CertPool // trusts, and the authorities that lock-outs have replaced
 	// secrets has all secrets of cluster.key; keys has the secret of each
 	// authority in trusts. Both are empty for an operator.
 	secrets secrets
 	keys    secrets
-}
-
-// issued is a certificate with its key and its issuer. The issuer is cached
-// because finding it costs a signature check.
-type issued struct {
-	*tls.Certificate
-	issuer *x509.Certificate
 }
 
 // Load reads a node's identity from dir: ca.crt, cluster.key, NAME.crt and
@@ -45,26 +53,30 @@ func loadAt(dir, name string, now time.Time) (*Identity, error) {
 	if err := checkName(name); err != nil {
 		return nil, err
 	}
+	if err := finishInstall(dir, name, now); err != nil {
+		return nil, err
+	}
 	id, err := loadLeaf(dir, RoleNode, name, now)
 	if err != nil {
 		return nil, err
 	}
-	if id.secrets, err = readSecrets(dir); err != nil {
+	m := id.current.Load()
+	if m.secrets, err = readSecrets(dir); err != nil {
 		return nil, err
 	}
-	for _, ca := range id.trusts {
-		key := id.secrets.forAuthority(ca)
+	for _, ca := range m.trusts {
+		key := m.secrets.forAuthority(ca)
 		if key == nil {
 			path := filepath.Join(dir, clusterKeyFile)
 			return nil, newError(Mismatched, path, "%s does not belong to %s; copy both from where `baton pki init` or `baton pki replace` was run last", path, caName+certSuffix)
 		}
-		id.keys = append(id.keys, key)
+		m.keys = append(m.keys, key)
 	}
 	return id, nil
 }
 
 // LoadAdmin reads an operator's identity from dir: ca.crt, admin.crt and
-// admin.key. It has no ClusterKey.
+// admin.key, whatever the operator's name and role. It has no ClusterKey.
 func LoadAdmin(dir string) (*Identity, error) {
 	return loadLeaf(dir, RoleAdmin, adminName, time.Now())
 }
@@ -101,9 +113,27 @@ func loadLeaf(dir string, role Role, name string, now time.Time) (*Identity, err
 	if !key.PublicKey.Equal(cert.PublicKey) {
 		return nil, newError(Mismatched, keyPath, "%s is not the key of %s; %s", keyPath, certPath, hint)
 	}
-	id := &Identity{dir: dir, name: name, role: role, trusts: trusts}
-	id.cert.Store(&issued{&tls.Certificate{Certificate: [][]byte{cert.Raw}, PrivateKey: key, Leaf: cert}, trusts.issuer(cert)})
+	s, err := readSuccession(dir)
+	if err != nil {
+		return nil, err
+	}
+	m := material{trusts: trusts, roots: trusts.pool()}
+	if s != nil && trusts.contains(s.authorities[0]) {
+		m.succession, m.roots = s, slices.Concat(trusts, s.authorities).pool()
+	}
+	id := &Identity{dir: dir, name: name, role: role}
+	id.current.Store(m.withCertificate(cert, key))
 	return id, nil
+}
+
+// withCertificate returns a copy of m with another certificate.
+func (m material) withCertificate(cert *x509.Certificate, key crypto.PrivateKey) *material {
+	chain := [][]byte{cert.Raw}
+	if m.issuer = m.trusts.issuer(cert); m.succession != nil && m.succession.authorities[0].Equal(m.issuer) {
+		chain = append(chain, m.succession.record.GetLinks()...)
+	}
+	m.Certificate = &tls.Certificate{Certificate: chain, PrivateKey: key, Leaf: cert}
+	return &m
 }
 
 // authorities lists the authorities that a process trusts: one, or two during a
@@ -118,6 +148,17 @@ func (a authorities) issuer(cert *x509.Certificate) *x509.Certificate {
 		}
 	}
 	return nil
+}
+
+func (a authorities) contains(ca *x509.Certificate) bool { return slices.ContainsFunc(a, ca.Equal) }
+
+// encodeAsFile encodes the authorities as ca.crt.
+func (a authorities) encodeAsFile() newFile {
+	f := newFile{name: caName + certSuffix, mode: 0o644}
+	for _, ca := range a {
+		f.data = append(f.data, encodeCert(ca.Raw)...)
+	}
+	return f
 }
 
 func (a authorities) pool() *x509.CertPool {
@@ -161,6 +202,13 @@ func loadAuthorities(dir string, now time.Time) (authorities, error) {
 // checkLeaf verifies a node's or operator's certificate when it is loaded, to report a
 // specific problem where a handshake would only fail with a general TLS alert.
 func checkLeaf(path string, trusts authorities, cert *x509.Certificate, role Role, name string, now time.Time) error {
+	if h := HolderOf(cert); name == adminName && h.IsNamedOperator() {
+		// The issuer may be missing from ca.crt, because a lock-out keeps such certificates.
+		if now.After(cert.NotAfter) {
+			return newError(Expired, path, "%s expired on %s; ask for a new credential, which `baton operator create %s` makes", path, cert.NotAfter.UTC().Format(time.RFC3339), h.Name)
+		}
+		return checkValidityPeriod(path, cert, now)
+	}
 	if trusts.issuer(cert) == nil {
 		return newError(Foreign, path, "%s was not issued by the authority in %s; copy both again from where `baton pki init` was run", path, caName+certSuffix)
 	}
@@ -189,7 +237,8 @@ func checkValidityPeriod(path string, cert *x509.Certificate, now time.Time) err
 // Fingerprint returns the SHA-256 of the issuing authority's certificate. It
 // identifies the cluster until the cluster has an id.
 func (id *Identity) Fingerprint() []byte {
-	sum := sha256.Sum256(id.cert.Load().issuer.Raw)
+	m := id.current.Load()
+	sum := sha256.Sum256(cmp.Or(m.issuer, m.trusts[0]).Raw)
 	return sum[:]
 }
 
@@ -198,10 +247,11 @@ func (id *Identity) Fingerprint() []byte {
 // (see Replace) the key is derived from the former secret, which all nodes
 // have. ClusterKey returns nil for an operator, which has no secret.
 func (id *Identity) ClusterKey(purpose string) []byte {
-	if len(id.keys) == 0 {
+	keys := id.current.Load().keys
+	if len(keys) == 0 {
 		return nil
 	}
-	return clusterKey(id.keys[len(id.keys)-1], purpose)
+	return clusterKey(keys[len(keys)-1], purpose)
 }
 
 // ClusterKeys returns the current keys for a purpose: one, or two during a
@@ -209,8 +259,9 @@ func (id *Identity) ClusterKey(purpose string) []byte {
 // certificate. A node gets a certificate from the new authority only after all
 // nodes have both keys.
 func (id *Identity) ClusterKeys(purpose string) [][]byte {
-	keys := [][]byte{clusterKey(id.secrets.forAuthority(id.cert.Load().issuer), purpose)}
-	for _, secret := range id.keys {
+	m := id.current.Load()
+	keys := [][]byte{clusterKey(m.secrets.forAuthority(m.issuer), purpose)}
+	for _, secret := range m.keys {
 		if key := clusterKey(secret, purpose); !bytes.Equal(key, keys[0]) {
 			keys = append(keys, key)
 		}
@@ -221,7 +272,8 @@ func (id *Identity) ClusterKeys(purpose string) [][]byte {
 // FirstKey returns the key for a purpose that is derived from the cluster's
 // oldest secret. Use it to identify the cluster, not to protect data.
 func (id *Identity) FirstKey(purpose string) []byte {
-	return clusterKey(id.secrets[len(id.secrets)-1], purpose)
+	all := id.current.Load().secrets
+	return clusterKey(all[len(all)-1], purpose)
 }
 
 func clusterKey(secret []byte, purpose string) []byte {
@@ -277,12 +329,7 @@ func roleOfCert(cert *x509.Certificate) (Role, string) {
 		if role != RoleNone {
 			return RoleNone, ""
 		}
-		switch Role(u.Host) {
-		case RoleNode:
-			role = RoleNode
-		case RoleAdmin:
-			role = RoleAdmin
-		default:
+		if role = Role(u.Host); role != RoleNode && !role.IsOperator() {
 			return RoleNone, ""
 		}
 		name = strings.TrimPrefix(u.Path, "/")
@@ -294,7 +341,7 @@ func describeHolder(role Role, name string) string {
 	switch role {
 	case RoleNode:
 		return "node " + name
-	case RoleAdmin:
+	case RoleAdmin, RoleBackup, RoleReadOnly:
 		return "operator " + name
 	}
 	return "without a role"

@@ -83,6 +83,9 @@ func (r *Ring) ReadOpenToken(text string) (t OpenToken, err error) {
 	if end := r.replacedAt(t.Generation); end != 0 && t.ExpiresUS > end+uint64(OpenTokenLifeMax.Microseconds()) {
 		ok = false
 	}
+	if r.IsLockedOut(t.Generation) {
+		ok = false
+	}
 	given, err := base64.RawURLEncoding.DecodeString(sum)
 	if !ok || err != nil || !hmac.Equal(given, openTokenMAC(key, signed)) {
 		return OpenToken{Generation: t.Generation}, unknown

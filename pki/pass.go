@@ -35,7 +35,7 @@ func (id *Identity) SignPass(session string, instance []byte, grant *wire.Grant)
 }
 
 // ReadPass returns the grant in a pass, or nil unless SignPass made the pass for this session
-// and instance.
+// and instance, and the grant is not older than the last lock-out.
 func (id *Identity) ReadPass(pass []byte, session string, instance []byte) *wire.Grant {
 	if len(pass) == 0 || len(pass) < 1+int(pass[0])*sha256.Size {
 		return nil
@@ -44,12 +44,17 @@ func (id *Identity) ReadPass(pass []byte, session string, instance []byte) *wire
 	for _, key := range id.ClusterKeys("passes") {
 		want := signPass(key, session, instance, body)
 		for signature := range slices.Chunk(signatures, sha256.Size) {
-			if grant := new(wire.Grant); hmac.Equal(signature, want) && proto.Unmarshal(body, grant) == nil {
+			if grant := new(wire.Grant); hmac.Equal(signature, want) && proto.Unmarshal(body, grant) == nil && id.isCurrent(grant) {
 				return grant
 			}
 		}
 	}
 	return nil
+}
+
+func (id *Identity) isCurrent(grant *wire.Grant) bool {
+	tag := id.Succession().Tag()
+	return tag == nil || slices.Equal(tag, grant.GetLockOut())
 }
 
 func signPass(key []byte, session string, instance, body []byte) []byte {

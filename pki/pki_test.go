@@ -108,10 +108,10 @@ func TestLoad(t *testing.T) {
 	}
 	secret, err := os.ReadFile(filepath.Join(dir, "cluster.key"))
 	must(t, err)
-	if strings.Contains(n1.trusts[0].Subject.SerialNumber, string(secret[:16])) {
+	if strings.Contains(n1.current.Load().trusts[0].Subject.SerialNumber, string(secret[:16])) {
 		t.Error("the authority's certificate reveals the secret")
 	}
-	if _, err := hex.DecodeString(n1.trusts[0].Subject.SerialNumber); err != nil {
+	if _, err := hex.DecodeString(n1.current.Load().trusts[0].Subject.SerialNumber); err != nil {
 		t.Error(err)
 	}
 }

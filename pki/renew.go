@@ -2,8 +2,10 @@ package pki
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/tls"
+	"crypto/x509"
 	"os"
 	"path/filepath"
 	"slices"
@@ -71,10 +73,19 @@ func (a *authority) renewCertificate(dir, name string, now time.Time) error {
 	if err != nil {
 		return err
 	}
+	der, err := a.signAgain(path, old, name, now)
+	if err != nil {
+		return err
+	}
+	return replaceFile(dir, newFile{name + certSuffix, encodeCert(der), 0o644})
+}
+
+// signAgain returns a new certificate in place of old, which must have the given name. path is for errors.
+func (a *authority) signAgain(path string, old *x509.Certificate, name string, now time.Time) ([]byte, error) {
 	role, holder := roleOfCert(old)
 	key, ours := old.PublicKey.(*ecdsa.PublicKey)
 	if a.trusts.issuer(old) == nil || role == RoleNone || holder != name || !ours {
-		return newError(Foreign, path, "%s was not issued by the authority in %s for that name, so it cannot be renewed", path, dir)
+		return nil, newError(Foreign, path, "%s was not issued by this authority for that name, so it cannot be renewed", path)
 	}
 	var hosts []string
 	if role == RoleNode {
@@ -83,11 +94,54 @@ func (a *authority) renewCertificate(dir, name string, now time.Time) error {
 			hosts = append(hosts, ip.String())
 		}
 	}
-	der, err := a.signCertificate(role, name, hosts, key, now)
+	return a.signCertificate(role, name, hosts, key, now)
+}
+
+// SignAgain renews the certificate (DER) of node name for the same key and hosts. dir must hold ca.key.
+func SignAgain(dir, name string, certificate []byte) ([]byte, error) {
+	const what = "the certificate to renew"
+	now := time.Now()
+	signer, err := loadAuthority(dir, now)
+	if err != nil {
+		return nil, err
+	}
+	old, err := parseCert(what, encodeCert(certificate))
+	if err == nil {
+		err = checkLeaf(what, signer.trusts, old, RoleNode, name, now)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return signer.signAgain(what, old, name, now)
+}
+
+// Certificate returns the current certificate in DER.
+func (id *Identity) Certificate() []byte { return id.current.Load().Leaf.Raw }
+
+// SaveRenewed replaces the node's certificate on disk by the result of SignAgain, which Refresh then loads. If the
+// directory has ca.key and the built-in operator's certificate, it renews that too.
+func (id *Identity) SaveRenewed(certificate []byte) error {
+	const what = "the renewed certificate"
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	m := id.current.Load()
+	cert, err := parseCert(what, encodeCert(certificate))
+	if err == nil {
+		err = checkLeaf(what, m.trusts, cert, id.role, id.name, time.Now())
+	}
 	if err != nil {
 		return err
 	}
-	return replaceFile(dir, newFile{name + certSuffix, encodeCert(der), 0o644})
+	if HolderOf(cert).ID != HolderOf(m.Leaf).ID {
+		return newError(Mismatched, "", "%s is for another key", what)
+	}
+	if err := replaceFile(id.dir, newFile{id.name + certSuffix, encodeCert(certificate), 0o644}); err != nil {
+		return err
+	}
+	if _, ok := builtInOperator(id.dir); ok && CanSign(id.dir) {
+		return Renew(id.dir, adminName)
+	}
+	return nil
 }
 
 // Refresh loads a certificate that replaced the current one on disk and uses it
@@ -97,41 +151,43 @@ func (a *authority) renewCertificate(dir, name string, now time.Time) error {
 func (id *Identity) Refresh() (bool, error) { return id.refreshAt(time.Now()) }
 
 func (id *Identity) refreshAt(now time.Time) (bool, error) {
+	id.mu.Lock()
+	defer id.mu.Unlock()
 	path := filepath.Join(id.dir, id.name+certSuffix)
 	data, err := readFile(path, "the certificate loaded earlier stays in use; put a valid certificate there")
 	if err != nil {
 		return false, err
 	}
 	cert, err := parseCert(path, data)
-	if err != nil || bytes.Equal(cert.Raw, id.cert.Load().Leaf.Raw) {
+	if err != nil || bytes.Equal(cert.Raw, id.current.Load().Leaf.Raw) {
 		return false, err
 	}
 	fresh, err := loadLeaf(id.dir, id.role, id.name, now)
 	if err != nil {
 		return false, err
 	}
-	own := fresh.cert.Load().Certificate
-	by := id.trusts.issuer(own.Leaf)
-	if by == nil {
+	own := fresh.current.Load()
+	next := id.current.Load().withCertificate(own.Leaf, own.PrivateKey)
+	if next.issuer == nil {
 		return false, newError(Foreign, path, "%s was issued by an authority that was not in %s when this process started; restart the process", path, caName+certSuffix)
 	}
-	id.cert.Store(&issued{own, by})
+	id.current.Store(next)
 	return true, nil
 }
 
 // NotAfter returns the expiry times of the current certificate and of its
 // authority.
 func (id *Identity) NotAfter() (leaf, authority time.Time) {
-	own := id.cert.Load()
-	return own.Leaf.NotAfter, own.issuer.NotAfter
+	own := id.current.Load()
+	return own.Leaf.NotAfter, cmp.Or(own.issuer, own.trusts[0]).NotAfter
 }
 
 // serverCert and clientCert are called at each handshake, so that Refresh takes
 // effect.
 func (id *Identity) serverCert(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-	return id.cert.Load().Certificate, nil
+	return id.current.Load().Certificate, nil
 }
 
 func (id *Identity) clientCert(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-	return id.cert.Load().Certificate, nil
+	return id.current.Load().Certificate, nil
 }

@@ -123,7 +123,7 @@ func TestRefreshKeepsWhatWorks(t *testing.T) {
 	dir, other := newCluster(t), newCluster(t)
 	n1, err := Load(dir, "n1")
 	must(t, err)
-	in := n1.cert.Load()
+	in := n1.current.Load()
 	for name, spoil := range map[string]func(){
 		"another cluster's": func() { copyFile(t, other+"/n1.crt", dir+"/n1.crt") },
 		"half a copy":       func() { must(t, os.WriteFile(dir+"/n1.crt", []byte("-----BEGIN"), 0o644)) },
@@ -138,7 +138,7 @@ func TestRefreshKeepsWhatWorks(t *testing.T) {
 		if changed, err := n1.Refresh(); changed || KindOf(err) == 0 {
 			t.Errorf("%s: %v, %v", name, changed, err)
 		}
-		if n1.cert.Load() != in {
+		if n1.current.Load() != in {
 			t.Fatalf("%s: the certificate that worked was replaced", name)
 		}
 	}

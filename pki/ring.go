@@ -25,8 +25,9 @@ const purposeWrap = "key ring root"
 
 // Ring is the decrypted key ring. It is immutable.
 type Ring struct {
-	id   *Identity
-	gens []ringGeneration // sorted by generation number; never empty
+	id      *Identity
+	lockOut *wire.Succession // of id, when the ring was opened
+	gens    []ringGeneration // sorted by generation number; never empty
 }
 
 type ringGeneration struct {
@@ -44,7 +45,11 @@ func (id *Identity) NewRoot(clusterID []byte, generation uint64, rand io.Reader)
 	if err := id.checkSecret(); err != nil {
 		return nil, err
 	}
-	aead, err := newWrapCipher(id.ClusterKey(purposeWrap))
+	return newRoot(id.ClusterKey(purposeWrap), clusterID, generation, rand)
+}
+
+func newRoot(wrapKey, clusterID []byte, generation uint64, rand io.Reader) (wrapped []byte, err error) {
+	aead, err := newWrapCipher(wrapKey)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +65,7 @@ func (id *Identity) NewRoot(clusterID []byte, generation uint64, rand io.Reader)
 // KEYS_UNREADABLE if the ring was wrapped with another secret or for another
 // cluster.
 func (id *Identity) OpenRing(clusterID []byte, keys []*wire.KeyGeneration) (*Ring, error) {
-	r := &Ring{id: id}
+	r := &Ring{id: id, lockOut: id.Succession()}
 	if len(keys) == 0 {
 		r.addGeneration(ringGeneration{kinds: wire.KeyKindsAll})
 		return r, nil
@@ -88,7 +93,7 @@ func (r *Ring) addGeneration(g ringGeneration) {
 }
 
 func (id *Identity) checkSecret() error {
-	if len(id.secrets) > 0 {
+	if len(id.current.Load().secrets) > 0 {
 		return nil
 	}
 	return wire.Errorf(wire.Code_NOT_AUTHORISED, "%s has no %s: only nodes handle keys", describeHolder(id.role, id.name), clusterKeyFile)
@@ -100,13 +105,14 @@ func (id *Identity) unwrapRootKey(wrapped, data []byte) (root []byte, former boo
 	if len(wrapped) != wire.WrappedRootBytes {
 		return nil, false
 	}
-	for _, secret := range id.secrets {
+	m := id.current.Load()
+	for _, secret := range m.secrets {
 		aead, err := newWrapCipher(clusterKey(secret, purposeWrap))
 		if err != nil {
 			return nil, false
 		}
 		if root, err := aead.Open(nil, wrapped[:aead.NonceSize()], wrapped[aead.NonceSize():], data); err == nil {
-			return root, !slices.ContainsFunc(id.keys, func(key []byte) bool { return bytes.Equal(key, secret) })
+			return root, !slices.ContainsFunc(m.keys, func(key []byte) bool { return bytes.Equal(key, secret) })
 		}
 	}
 	return nil, false
@@ -201,6 +207,13 @@ func (r *Ring) SealOf(generation uint64) (key []byte, ok bool) {
 		}
 	}
 	return nil, false
+}
+
+// IsLockedOut reports whether a locked-out machine may know a generation. The ring has such generations only while the
+// ring or the replicated state is older than the node's files.
+func (r *Ring) IsLockedOut(generation uint64) bool {
+	s := r.id.Succession()
+	return s != r.lockOut || s != nil && slices.ContainsFunc(r.gens, func(g ringGeneration) bool { return g.number == generation && g.former })
 }
 
 // replacedAt returns the log time at which a generation was replaced, or 0 if

@@ -17,6 +17,8 @@ type CertInfo struct {
 	Hosts       []string  `json:"hosts"`
 	NotAfter    time.Time `json:"not_after"`
 	Fingerprint string    `json:"fingerprint"` // SHA-256, hex
+	// ID is Holder.ID; it is empty for the authority.
+	ID string `json:"id,omitempty"`
 	// Former is set for the authority that is being replaced, and for its
 	// certificates. See Replace.
 	Former bool `json:"former,omitempty"`
@@ -66,6 +68,8 @@ func listCertsAt(dir string, now time.Time) ([]CertInfo, error) {
 		info := describeCert(name, cert)
 		if err := checkLeaf(path, trusts, cert, info.Role, name, now); err != nil {
 			info.Problem = err.Error()
+		} else if h := HolderOf(cert); h.IsNamedOperator() {
+			info.Name = h.Name
 		} else {
 			info.Former = trusts.issuer(cert) != trusts[0]
 		}
@@ -77,7 +81,9 @@ func listCertsAt(dir string, now time.Time) ([]CertInfo, error) {
 func describeCert(name string, cert *x509.Certificate) CertInfo {
 	sum := sha256.Sum256(cert.Raw)
 	info := CertInfo{Name: name, Hosts: append([]string{}, cert.DNSNames...), NotAfter: cert.NotAfter.UTC(), Fingerprint: hex.EncodeToString(sum[:])}
-	info.Role, _ = roleOfCert(cert)
+	if h := HolderOf(cert); h.Role != RoleNone {
+		info.Role, info.ID = h.Role, h.ID
+	}
 	for _, ip := range cert.IPAddresses {
 		info.Hosts = append(info.Hosts, ip.String())
 	}

@@ -27,12 +27,12 @@ func (id *Identity) PeerServer(alpn ...string) *tls.Config {
 		MinVersion:     tls.VersionTLS13,
 		GetCertificate: id.serverCert,
 		ClientAuth:     tls.RequireAndVerifyClientCert,
-		ClientCAs:      id.trusts.pool(),
+		ClientCAs:      id.current.Load().roots,
 		NextProtos:     slices.Clone(alpn),
 		// These connections live for a long time, so resumption would save
 		// nothing.
 		SessionTicketsDisabled: true,
-		VerifyConnection:       verifyClient,
+		VerifyConnection:       id.withCheckPeer(verifyClient),
 	}
 }
 
@@ -44,7 +44,7 @@ func (id *Identity) MgmtServer(alpn ...string) *tls.Config {
 	enrol := &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-			own := id.cert.Load()
+			own := id.current.Load()
 			return &tls.Certificate{Certificate: [][]byte{own.Leaf.Raw, own.issuer.Raw}, PrivateKey: own.PrivateKey, Leaf: own.Leaf}, nil
 		},
 		NextProtos:             []string{alpnEnrol},
@@ -55,7 +55,7 @@ func (id *Identity) MgmtServer(alpn ...string) *tls.Config {
 		if slices.Contains(hello.SupportedProtos, alpnEnrol) {
 			return enrol, nil
 		}
-		return nil, nil
+		return id.PeerServer(alpn...), nil // a lock-out may have added an authority since
 	}
 	return conf
 }
@@ -66,10 +66,10 @@ func (id *Identity) PeerClient(alpn string) *tls.Config {
 	return &tls.Config{
 		MinVersion:           tls.VersionTLS13,
 		GetClientCertificate: id.clientCert,
-		RootCAs:              id.trusts.pool(),
+		RootCAs:              id.current.Load().roots,
 		ServerName:           ServerName,
 		NextProtos:           []string{alpn},
-		VerifyConnection:     verifyServer,
+		VerifyConnection:     id.withCheckPeer(verifyServer),
 	}
 }
 
@@ -128,6 +128,16 @@ func LoadClient(dir string) (*tls.Config, error) {
 	}, nil
 }
 
+// withCheckPeer returns a function that calls verify, and then CheckPeer.
+func (id *Identity) withCheckPeer(verify func(tls.ConnectionState) error) func(tls.ConnectionState) error {
+	return func(cs tls.ConnectionState) error {
+		if err := verify(cs); err != nil {
+			return err
+		}
+		return id.CheckPeer(cs)
+	}
+}
+
 // verifyClient runs after the chain was verified, on every connection.
 func verifyClient(cs tls.ConnectionState) error {
 	role, name := RoleOf(cs)
@@ -136,7 +146,7 @@ func verifyClient(cs tls.ConnectionState) error {
 		return wire.Errorf(wire.Code_WRONG_VERSION, "the client offers no supported protocol")
 	case role == RoleNode:
 		return nil
-	case role == RoleAdmin && cs.NegotiatedProtocol == alpnAdmin:
+	case role.IsOperator() && cs.NegotiatedProtocol == alpnAdmin:
 		return nil
 	}
 	return wire.Errorf(wire.Code_NOT_AUTHORISED, "%s may not use protocol %s", describeHolder(role, name), cs.NegotiatedProtocol)

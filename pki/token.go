@@ -122,5 +122,5 @@ func (t JoinToken) verifyServerCert(cs tls.ConnectionState) (*x509.Certificate, 
 		}
 		return ca, nil
 	}
-	return nil, wire.Errorf(wire.Code_WRONG_CLUSTER, "the server and the join token belong to different clusters: check --join, or create a token in that cluster")
+	return nil, wire.Errorf(wire.Code_WRONG_CLUSTER, "the server and the join token belong to different clusters, or the token is older than a lock-out: check --join, or create a token in that cluster")
 }

@@ -85,7 +85,7 @@ func TestEnrolHandshakes(t *testing.T) {
 	must(t, err)
 	shown, err := enrol.GetCertificate(nil)
 	must(t, err)
-	shown.Certificate = append(shown.Certificate, n1.trusts[0].Raw)
+	shown.Certificate = append(shown.Certificate, n1.current.Load().trusts[0].Raw)
 	enrol.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return shown, nil }
 	for _, tt := range []struct {
 		name   string
@@ -136,7 +136,7 @@ func enrolled(t *testing.T, cluster, dir, name string) error {
 	must(t, err)
 	cert, err := Sign(cluster, name, "127.0.0.1", request)
 	must(t, err)
-	return token.Enrol(dir, name, cs, cert, n1.Secret(), nil)
+	return token.Enrol(dir, name, cs, &wire.EnrolResp{Certificate: cert, ClusterKey: n1.Secret()})
 }
 
 func TestEnrolMakesANode(t *testing.T) {

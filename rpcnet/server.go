@@ -183,6 +183,15 @@ func (s *Server) serveStreams(c *serverConn, w writer) {
 	}
 }
 
+// CloseConns closes all inbound connections with UNAVAILABLE. Their clients connect again.
+func (s *Server) CloseConns(reason string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.conns {
+		s.workers.Go(func() { _ = c.qc.CloseWithError(quic.ApplicationErrorCode(wire.Code_UNAVAILABLE), reason) })
+	}
+}
+
 // closeConn closes a connection with SHUTTING_DOWN.
 func closeConn(mc MuxConn) {
 	_ = mc.CloseWithError(quic.ApplicationErrorCode(wire.Code_SHUTTING_DOWN), "shutting down")

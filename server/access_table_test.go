@@ -2,10 +2,10 @@ package server_test
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
-	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -24,6 +24,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -201,6 +203,10 @@ func (a *accessCluster) holders() map[string]holder {
 	must(a.t, err)
 	join, _, err := a.op.CreateJoinToken(a.ctx, admin.JoinTokenRequest{})
 	must(a.t, err)
+	revoked := a.newOperator(a.op, "mallory", pki.RoleAdmin)
+	_, err = a.op.RevokeOperator(a.ctx, "mallory")
+	must(a.t, err)
+	until(a.t.(*testing.T), "the revocation at the first node", func() bool { return a.tryAdmin(holder{certificates: revoked}) == "no" })
 	return map[string]holder{
 		"nothing":          {},
 		"an open token":    {credentials: a.openToken("ada", "")},
@@ -218,8 +224,12 @@ func (a *accessCluster) holders() map[string]holder {
 		"the opener's credentials, and a replaced secret":  {credentials: a.jwt("ada"), secret: replaced},
 		"a join token": {credentials: fixed(join)},
 		"the password of a [Redis user](guides/redis/users.md)": {credentials: fixed("for-shop"), redisUser: "shop"},
-		"the Redis password":         {credentials: fixed("for-all")},
-		"the operator's certificate": {certificates: a.pki},
+		"the Redis password":                {credentials: fixed("for-all")},
+		"a read-only operator's credential": {certificates: a.newOperator(a.op, "viewer", pki.RoleReadOnly)},
+		"a backup operator's credential":    {certificates: a.newOperator(a.op, "nightly", pki.RoleBackup)},
+		"an admin's credential":             {certificates: a.newOperator(a.op, "ann", pki.RoleAdmin)},
+		"a revoked admin's credential":      {certificates: revoked},
+		"the built-in `admin.crt`":          {certificates: a.pki},
 	}
 }
 
@@ -332,16 +342,20 @@ func (a *accessCluster) tryAdmin(h holder) string {
 	must(a.t, err)
 	conf := own.PeerClient(rpcnet.ALPNAdmin)
 	conf.InsecureSkipVerify, conf.VerifyConnection = true, nil // only the node's check counts
-	conn, err := tls.Dial("tcp", a.mgmt[0], conf)
-	if err != nil {
-		return "no"
+	client := peer.NewHTTPClient(env.OSNetwork{}, env.OSClock{}, conf)
+	defer client.Close()
+	var can []string
+	for _, m := range [][2]string{
+		{"status", admin.MethodStatus.Path}, {"backups", admin.MethodBackup.Path}, {"values", admin.MethodReadSession.Path}, {"changes", admin.MethodCreateOpenToken.Path},
+	} {
+		// A method that finds fault with the empty request was reached.
+		switch err := client.Post(a.ctx, a.mgmt[0], m[1], nil, io.Discard); {
+		case peer.WasNeverSent(err), wire.CodeOf(err) == wire.Code_NOT_AUTHORISED, wire.CodeOf(err) == wire.Code_PERMISSION_DENIED:
+		default:
+			can = append(can, m[0])
+		}
 	}
-	defer conn.Close()
-	// In TLS 1.3 the refusal of a certificate follows the handshake. A node ends the connection of
-	// an operator who sends nothing without an alert.
-	must(a.t, conn.CloseWrite())
-	_, err = io.Copy(io.Discard, conn)
-	return cell("", err == nil, err == nil)
+	return cmp.Or(strings.Join(can, ", "), "no")
 }
 
 // An opener opens a stream to a node.

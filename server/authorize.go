@@ -226,6 +226,7 @@ func (a *authorizer) renew(ctx context.Context, r AuthRequest, last *wire.Grant)
 	}
 	g.Requested, g.Address = wire.Permission(r.Permission), admission.Address(r.Remote)
 	g.FirstEpoch, g.SecretVersion, g.Login = last.GetFirstEpoch(), last.GetSecretVersion(), last.GetLogin()
+	g.LockOut = last.GetLockOut()
 	return g, nil
 }
 
@@ -252,13 +253,14 @@ func (a *authorizer) renewForMove(ctx context.Context, r AuthRequest, last *wire
 
 // checkCredentials verifies a client's credentials. All errors are *wire.Error.
 func (a *authorizer) checkCredentials(ctx context.Context, r AuthRequest) (who worker.Admission, err error) {
+	lockOut := a.identity.Succession().Tag()
 	if pki.IsOpenToken(r.Credentials) {
 		who, err = a.keys.RedeemOpenToken(r.Credentials, r.Session, r.Resume)
 	} else {
 		who.Grant, err = a.callAuthorize(ctx, r)
 	}
 	if err == nil {
-		who.Grant.Address = admission.Address(r.Remote)
+		who.Grant.Address, who.Grant.LockOut = admission.Address(r.Remote), lockOut
 	}
 	return who, err
 }

@@ -3,6 +3,7 @@ package server_test
 import (
 	"bytes"
 	"crypto/tls"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -57,6 +58,8 @@ func TestCertificateIsRenewedWithoutARestart(t *testing.T) {
 	certs := filepath.Join(dir, "pki")
 	must(t, pki.Init(certs))
 	must(t, pki.Issue(certs, "n1", []string{"127.0.0.1"}))
+	key, away := filepath.Join(certs, "ca.key"), filepath.Join(dir, "ca.key")
+	must(t, os.Rename(key, away)) // otherwise the node renews its certificate itself
 	addr := freeAddr(t)
 	n, err := server.Open(testContext(t), server.Config{
 		Name: "n1", Data: filepath.Join(dir, "n1"), PKI: certs, UserAddr: "127.0.0.1:0", MgmtAddr: addr, HTTPAddr: "127.0.0.1:0",
@@ -93,6 +96,7 @@ func TestCertificateIsRenewedWithoutARestart(t *testing.T) {
 	awaitHealth(t, n, "well", well)
 
 	former := shownCert(t, addr)
+	must(t, os.Rename(away, key))
 	must(t, pki.Renew(certs, "n1"))
 	until(t, "the renewed certificate", func() bool { return !bytes.Equal(shownCert(t, addr), former) })
 	until(t, "a log line about it", func() bool { // logged after the change is visible
@@ -100,6 +104,33 @@ func TestCertificateIsRenewedWithoutARestart(t *testing.T) {
 		must(t, err)
 		return strings.Contains(d.Log, "was renewed") && strings.Contains(d.Metrics, `baton_certificate_end_timestamp_seconds{of="node"}`)
 	})
+}
+
+// Only n1 has the authority's key.
+func TestCertificatesRenewThemselves(t *testing.T) {
+	t.Parallel()
+	clock, files := &renewalClock{}, ownFiles(t, true)
+	c := startClusterWith(t, func(i int, cfg *server.Config) {
+		files(i, cfg)
+		cfg.Clock = clock
+	})
+	former := [][]byte{shownCert(t, c.mgmt[0]), shownCert(t, c.mgmt[1])}
+	clock.ahead.Store(int64((4*365 + 1) * 24 * time.Hour))
+	for i := range former {
+		until(t, "a renewed certificate", func() bool { return !bytes.Equal(shownCert(t, c.mgmt[i]), former[i]) })
+	}
+	_, err := c.admin().Status(testContext(t))
+	must(t, err)
+}
+
+// renewalClock also shortens the pause between two attempts to renew.
+type renewalClock struct{ laterClock }
+
+func (c *renewalClock) AfterFunc(d time.Duration, f func()) env.Timer {
+	if d == time.Hour {
+		d = time.Second
+	}
+	return c.laterClock.AfterFunc(d, f)
 }
 
 func TestReloadUsesARenewedCertificate(t *testing.T) {

@@ -211,6 +211,9 @@ type Config struct {
 	// Log receives the node's log; nil discards it. If its handler blocks, the
 	// node drops records instead of waiting.
 	Log *slog.Logger
+	// Audit receives the audit log at level info: the admin calls to this node that change
+	// something, read users' data, or are refused. A call waits for its records. Nil means Log.
+	Audit *slog.Logger
 	// Network and Clock default to the operating system's.
 	Network baton.Network
 	Clock   baton.Clock
@@ -298,6 +301,11 @@ func (c *Config) setDefaults() {
 	}
 	c.tail = &monitor.LogTail{}
 	c.Log = slog.New(monitor.NewTailHandler(steady.Handler(c.Log.Handler()), c.tail)).With("node", c.Name)
+	if c.Audit == nil {
+		c.Audit = c.Log
+	} else {
+		c.Audit = c.Audit.With("node", c.Name)
+	}
 	if c.Network == nil {
 		c.Network = env.OSNetwork{LocalIP: localIP(c.MgmtAddr)}
 	}

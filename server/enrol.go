@@ -72,7 +72,7 @@ func Enrol(ctx context.Context, cfg EnrolConfig) error {
 		for _, addr := range cfg.Addrs {
 			resp, cs, callErr := peer.Enrol(ctx, cfg.Network, token.EnrolClient(), addr, req)
 			if callErr == nil {
-				return token.Enrol(cfg.PKI, cfg.Name, cs, resp.GetCertificate(), resp.GetClusterKey(), resp.GetAuthorityKey())
+				return token.Enrol(cfg.PKI, cfg.Name, cs, resp)
 			}
 			if err = callErr; !wire.CodeOf(err).Retryable() {
 				return err

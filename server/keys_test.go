@@ -93,7 +93,7 @@ func TestKeysRotateOnALiveCluster(t *testing.T) {
 	}
 	for range 2 { // repeated, it is the same one
 		rotate(admin.KeyRotation{Nonce: nonce, By: "the test"})
-		if g := ring.Generations[len(ring.Generations)-1]; g.Generation != 2 || g.By != "the test" || len(g.InUse) != 3 {
+		if g := ring.Generations[len(ring.Generations)-1]; g.Generation != 2 || g.By != "admin (the test)" || len(g.InUse) != 3 {
 			t.Fatalf("%+v", ring.Generations)
 		}
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/baton-cluster/baton/internal/node/incarnation"
 	"github.com/baton-cluster/baton/internal/node/keyring"
 	"github.com/baton-cluster/baton/internal/node/roster"
+	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/observe/journal"
 	"github.com/baton-cluster/baton/internal/observe/meter"
 	"github.com/baton-cluster/baton/internal/observe/monitor"
@@ -60,6 +61,7 @@ type Node struct {
 
 	// The parts, in the order of the start.
 	monitor    *monitor.Monitor
+	guard      *peer.Guard
 	mgmt       *peer.Mgmt
 	services   *peer.Services // the calls that other nodes can make
 	peers      *peer.Peers
@@ -70,6 +72,7 @@ type Node struct {
 	cluster    *cluster.Cluster
 	roster     *roster.Roster
 	cells      *cells.Client
+	trust      *trust.Registry
 	keys       *keyring.Keyring
 	meter      *meter.Meter
 	journal    *journal.Journal
@@ -183,7 +186,9 @@ func (n *Node) start(ctx context.Context) error {
 		n.openMembership,  // gossip, which Raft uses to find the other servers
 		n.openCluster,     // Raft, and with it the replicated state
 		n.openCellClient,  // it reads the roster in that state
+		n.openTrust,       // the credentials in that state
 		n.openKeyring,     // the keys in that state
+		n.fetchLockOuts,   // before the management port accepts a certificate
 		n.openGate,        // before the ports and the pool of apps
 		n.openJournal,     // before the parts that report to it
 		n.openWorker,      // it serves no session before it has registered
@@ -199,6 +204,7 @@ func (n *Node) start(ctx context.Context) error {
 		n.serveUserPort,   // needs the cluster's keys; clients dial it as soon as the worker registers
 		n.applyLimits,     // a conflicting limit ends the start before the worker registers
 		n.scheduleBackups, // needs the cluster's id
+		n.recordMachine,   // a lock-out must know the keys of each worker
 		n.register,        // obtain an incarnation: sessions are served from here on
 		n.watchResources,  // it reports under that incarnation
 		n.reportApps,      // likewise
@@ -246,8 +252,9 @@ func (n *Node) openIdentity(context.Context) (err error) {
 }
 
 func (n *Node) openManagement(context.Context) (err error) {
+	n.guard = peer.NewGuard(n.identity.CheckPeer)
 	n.mgmt, err = peer.ListenMgmt(peer.MgmtConfig{
-		Network: n.cfg.Network, Clock: n.cfg.Clock, Addr: n.cfg.MgmtAddr, Log: n.cfg.Log,
+		Network: n.cfg.Network, Clock: n.cfg.Clock, Addr: n.cfg.MgmtAddr, Guard: n.guard, Log: n.cfg.Log,
 		TLS: n.identity.MgmtServer(rpcnet.ALPNRaft, rpcnet.ALPNGossip, rpcnet.ALPNPeer, rpcnet.ALPNAdmin),
 	})
 	if err != nil {
@@ -257,7 +264,7 @@ func (n *Node) openManagement(context.Context) (err error) {
 	n.mgmtAddr = advertisedAddr(n.cfg.AdvertiseMgmt, n.cfg.AdvertiseHost, n.mgmt.Addr())
 	n.peers = peer.New(peer.Config{
 		Self: n.id, ClusterID: n.record.ClusterID, Cell: n.record.Cell(), LogID: n.record.LogID,
-		Services: n.services, Network: n.cfg.Network, Clock: n.cfg.Clock,
+		Services: n.services, Guard: n.guard, Network: n.cfg.Network, Clock: n.cfg.Clock,
 		TLS: n.identity.PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer, Identify: pki.Identify, Log: n.cfg.Log,
 	})
 	n.mgmt.Handle(rpcnet.ALPNPeer, n.peers.Serve)
@@ -305,7 +312,7 @@ func (n *Node) openMembership(context.Context) error {
 	n.members, err = membership.New(membership.Config{
 		ID: n.id, Name: n.cfg.Name, Network: n.cfg.Network, Clock: n.cfg.Clock, Packet: n.deaths.InterceptNotices(packet), Advertise: n.mgmtAddr,
 		Key:  n.identity.FirstKey(purposeGossip),
-		Keys: func() [][]byte { return n.identity.ClusterKeys(purposeGossip) }, Dial: tlsDialer(n.cfg.Network, n.identity, rpcnet.ALPNGossip),
+		Keys: func() [][]byte { return n.identity.ClusterKeys(purposeGossip) }, Dial: tlsDialer(n.cfg.Network, n.guard, n.identity, rpcnet.ALPNGossip),
 		ClusterID: n.record.GroupID, Cell: n.record.Cell(), Profile: timings, Log: n.cfg.Log, OnChange: n.liveness.notify,
 	})
 	if err != nil {
@@ -319,14 +326,18 @@ func (n *Node) openMembership(context.Context) error {
 }
 
 // tlsDialer returns a function that connects to the management port of a node, for one protocol.
-func tlsDialer(network env.Network, id *pki.Identity, alpn string) func(ctx context.Context, addr string) (net.Conn, error) {
+func tlsDialer(network env.Network, guard *peer.Guard, id *pki.Identity, alpn string) func(ctx context.Context, addr string) (net.Conn, error) {
 	return func(ctx context.Context, addr string) (net.Conn, error) {
 		raw, err := network.Dial(ctx, addr)
 		if err != nil {
 			return nil, err
 		}
+		raw = guard.Wrap(raw)
 		c := rpcnet.CarrierOf(network).SecureClient(raw, id.PeerClient(alpn))
-		if err := c.HandshakeContext(ctx); err != nil {
+		if err = c.HandshakeContext(ctx); err == nil {
+			err = guard.Admit(c)
+		}
+		if err != nil {
 			_ = raw.Close()
 			return nil, err
 		}
@@ -339,7 +350,7 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 		ID: n.id, Name: n.cfg.Name, Dir: n.cfg.Data, Record: n.record, Advertise: n.mgmtAddr, Expect: n.cfg.Expect, Join: n.cfg.Join,
 		TargetVoters: n.cfg.TargetVoters, ReplaceAfter: n.cfg.ReplaceDeadAfter,
 		Voter: !n.cfg.NonVoter, Profile: cluster.Profile(n.cfg.profile()), Network: n.cfg.Network, Clock: n.cfg.Clock,
-		Mgmt: n.mgmt, Peers: n.peers, Services: n.services, RaftDial: tlsDialer(n.cfg.Network, n.identity, rpcnet.ALPNRaft),
+		Mgmt: n.mgmt, Peers: n.peers, Services: n.services, RaftDial: tlsDialer(n.cfg.Network, n.guard, n.identity, rpcnet.ALPNRaft),
 		Alive: n.members.Alive, Where: n.members.AddrIfAlive,
 		Disk: n.cfg.Disk, CacheBytes: n.cfg.memory().CacheBytes(),
 		ByteBudget: cmp.Or(n.cfg.ByteBudget, n.cfg.memory().ByteBudget()), DiskBudget: cmp.Or(n.cfg.DiskBudget, n.cfg.disk().Budget()),
@@ -361,7 +372,7 @@ func (n *Node) openKeyring(context.Context) (err error) {
 	n.keys, err = keyring.Open(keyring.Config{
 		Identity: n.identity, PKI: n.cfg.PKI, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View,
 		ChooseID: func(ctx context.Context, id string) string { return n.worker.Router().ChooseID(ctx, id, false) },
-		Roster:   n.roster, Cells: n.cells, Ready: n.serves.Load, Clock: n.cfg.Clock, Wall: n.wall, Logger: n.cfg.Log,
+		Roster:   n.roster, Cells: n.cells, Trust: n.trust, Ready: n.serves.Load, Clock: n.cfg.Clock, Wall: n.wall, Logger: n.cfg.Log,
 	})
 	if err != nil {
 		return err
@@ -539,6 +550,7 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 		defer cancel()
 		_ = n.server.Close(ctx)
 	})
+	n.keys.OnLockOut(func() { n.server.CloseConns("the cluster's keys were replaced") }) // any client may have had a forged token
 	if err := n.web.serve(n.server); err != nil {
 		return err
 	}
@@ -575,6 +587,7 @@ func (n *Node) register(ctx context.Context) error {
 		return err
 	}
 	n.spawn(func() { n.fail(n.keeper.Run(n.ctx)) })
+	n.spawn(func() { n.keys.KeepCertificateRenewed(n.ctx, n.cfg.Name) })
 	n.journal.Start()
 	n.spawn(func() { n.journal.Run(n.ctx) })
 	n.serves.Store(true)

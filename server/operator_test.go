@@ -67,7 +67,7 @@ func TestOperatorWithoutASecret(t *testing.T) {
 	for _, a := range e.Acts {
 		acts = append(acts, fmt.Sprint(a.Act, " by ", a.By))
 	}
-	if !slices.Equal(acts, []string{"read by operator", "disconnect by operator", "disconnect by operator", "close by ann"}) || e.Gone != "session_closed" {
+	if !slices.Equal(acts, []string{"read by admin", "disconnect by admin", "disconnect by admin", "close by admin (ann)"}) || e.Gone != "session_closed" {
 		t.Fatalf("acts %q, gone %q", acts, e.Gone)
 	}
 }

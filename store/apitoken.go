@@ -17,6 +17,8 @@ func applyCreateAPIToken(tx *state.Tx, c *wire.CreateAPIToken, res *wire.Result)
 	switch old := tx.APITokenByHash(t.GetHash()); {
 	case t.Check() != nil:
 		res.Code = wire.Code_BAD_REQUEST
+	case isMakerOutdated(tx, c.GetMaker()):
+		res.Code = wire.Code_RETRY
 	case old != nil && old.Name == t.Name && old.Role == t.Role && old.Prefix == t.Prefix && old.Permission == t.Permission &&
 		old.Rate == t.Rate && proto.Equal(old.Quota, t.Quota):
 		res.Duplicate = true
@@ -26,6 +28,7 @@ func applyCreateAPIToken(tx *state.Tx, c *wire.CreateAPIToken, res *wire.Result)
 		res.Code = wire.Code_TOO_MANY
 	default:
 		t = &wire.APIToken{Name: t.Name, Hash: t.Hash, Role: t.Role, Prefix: t.Prefix, Permission: t.Permission, WallUs: tx.WallUS(), By: truncateNote(t.By), Rate: t.Rate}
+		t.MadeBy = truncateNote(c.GetMaker().GetId())
 		if q := c.GetToken().GetQuota(); q != nil {
 			t.Quota = &wire.Quota{Sessions: q.Sessions, Bytes: q.Bytes}
 		}

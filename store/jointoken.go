@@ -22,6 +22,8 @@ func applyMakeJoinToken(tx *state.Tx, c *wire.MakeJoinToken, res *wire.Result) {
 	case len(c.GetId()) != wire.IDBytes || len(c.GetSecretHash()) != wire.HashBytes || len(c.GetName()) > labelBytesMax ||
 		c.GetLifeUs() == 0 || c.GetLifeUs() > wire.JoinTokenLifeUSMax || !state.AreValidJoinNodes(c.GetNodes(), c.GetName()):
 		res.Code = wire.Code_BAD_REQUEST
+	case isMakerOutdated(tx, c.GetMaker()):
+		res.Code = wire.Code_RETRY
 	case old != nil && bytes.Equal(old.GetSecretHash(), c.GetSecretHash()):
 		res.Duplicate = true
 	case old != nil:
@@ -30,7 +32,7 @@ func applyMakeJoinToken(tx *state.Tx, c *wire.MakeJoinToken, res *wire.Result) {
 		res.Code = wire.Code_TOO_MANY
 	default:
 		state.JoinTokens.Put(tx, &wire.JoinToken{
-			Id: c.GetId(), SecretHash: c.GetSecretHash(), ExpiresUs: state.SaturatingAdd(tx.TimeUS(), c.GetLifeUs()),
+			MadeBy: truncateNote(c.GetMaker().GetId()), Id: c.GetId(), SecretHash: c.GetSecretHash(), ExpiresUs: state.SaturatingAdd(tx.TimeUS(), c.GetLifeUs()),
 			Name: c.GetName(), By: truncateNote(c.GetBy()), WallUs: tx.WallUS(), Nodes: c.GetNodes(),
 		})
 	}

@@ -195,7 +195,7 @@ func (g *generator) command() *wire.Command {
 	client := []byte(g.pick("client", "c1", "c1", "c2", "c3"))
 	worker := g.pick("worker", "w1", "w2", "w3")
 	kind := g.pick("kind", "open", "attach", "attach", "detach", "claim", "write", "write", "write", "write", "cancel", "ack",
-		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "bind close", "api token", "lift", "secret", "idle", "idle", "sleep", "sleep", "sync", "sync", "apps", "close unowned")
+		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "trust", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "bind close", "api token", "lift", "secret", "idle", "idle", "sleep", "sleep", "sync", "sync", "apps", "close unowned")
 	switch kind {
 	case "open":
 		return &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
@@ -286,6 +286,12 @@ func (g *generator) command() *wire.Command {
 	case "bind close":
 		key := wire.NewKeyedClose(id, nil, g.pick("idempotency key", "k", "l"))
 		return &wire.Command{Kind: &wire.Command_BindClose{BindClose: &wire.BindClose{Session: id, FirstEpoch: g.s.Location(id).FirstEpoch, Key: key}}}
+	case "trust":
+		version := g.s.Trust().GetVersion() + g.number("version", 2)
+		if g.number("lock out", 1) == 0 {
+			return setTrustCmd(version)
+		}
+		return lockOutCmd(version, g.s.NextKeyringGeneration()+g.number("generation", 1), byte(g.number("hash", 2)))
 	case "api token":
 		hash := byte(g.number("hash", 2))
 		if g.number("revoke", 2) == 0 {

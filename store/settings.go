@@ -29,9 +29,17 @@ func adoptSettings(tx *state.Tx, r *wire.CellRecord) {
 		}
 		return state.SaturatingAdd(us, uint64(shift))
 	}
+	adoptTrust(tx, p.GetTrust())
 	adoptKeys(tx, p.GetKeys(), localTime)
 	adoptAPITokens(tx, p.GetApiTokens(), localTime)
 	adoptLimits(tx, p)
+}
+
+func adoptTrust(tx *state.Tx, t *wire.Trust) {
+	if t != nil && !proto.Equal(t, tx.Trust()) {
+		tx.SetTrust(t)
+		tx.EmitCopied(Event{Kind: EventKeys})
+	}
 }
 
 func adoptKeys(tx *state.Tx, keys []*wire.KeyGeneration, localTime func(uint64) uint64) {

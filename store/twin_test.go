@@ -42,6 +42,7 @@ type twinCluster struct {
 	*wire.ClusterRow
 	Position, TimeUs, Epochs, BytesUsed, ColdBytes uint64
 	JoinTokens                                     []*wire.JoinToken
+	Trust                                          *wire.Trust
 	ApiTokens                                      []*wire.APIToken
 }
 
@@ -128,7 +129,7 @@ func (w *twin) account() {
 func (w *twin) dump() *storetest.Tables {
 	c := w.cluster
 	t := &storetest.Tables{
-		Position: c.Position, TimeUS: c.TimeUs, Epochs: c.Epochs, Bytes: c.BytesUsed, Cluster: c.ClusterRow, JoinTokens: c.JoinTokens, APITokens: c.ApiTokens,
+		Position: c.Position, TimeUS: c.TimeUs, Epochs: c.Epochs, Bytes: c.BytesUsed, Cluster: c.ClusterRow, JoinTokens: c.JoinTokens, APITokens: c.ApiTokens, Trust: c.Trust,
 		Sessions: slices.Collect(maps.Values(w.sessions)), Migrations: slices.Collect(maps.Values(w.migrations)), Jobs: slices.Collect(maps.Values(w.jobs)),
 		Closed: slices.Collect(maps.Values(w.closed)), Revocations: slices.Collect(maps.Values(w.revocations)), Messages: w.messages, Records: w.records,
 	}
@@ -241,6 +242,8 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 		return w.endJob(k.EndJob)
 	case *wire.Command_RotateKeys:
 		return w.rotateKeys(k.RotateKeys)
+	case *wire.Command_SetTrust:
+		return w.setTrust(k.SetTrust)
 	case *wire.Command_MakeJoinToken:
 		return w.makeJoinToken(k.MakeJoinToken)
 	case *wire.Command_UseJoinToken:

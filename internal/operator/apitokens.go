@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/node/roster"
+	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -45,7 +46,8 @@ func (a apiTokens) create(ctx context.Context, req admin.APITokenReq) (out admin
 		return out, err
 	}
 	var lagging []string
-	out.Unreachable, lagging, err = a.commit(ctx, &wire.Command{Kind: &wire.Command_CreateApiToken{CreateApiToken: &wire.CreateAPIToken{Token: t, LifeUs: req.LifeUS}}})
+	create := &wire.CreateAPIToken{Token: t, LifeUs: req.LifeUS, Maker: trust.CallerOf(ctx).Maker()}
+	out.Unreachable, lagging, err = a.commit(ctx, &wire.Command{Kind: &wire.Command_CreateApiToken{CreateApiToken: create}})
 	if err != nil {
 		return out, err
 	}
@@ -86,6 +88,8 @@ func (a apiTokens) commit(ctx context.Context, cmd *wire.Command) (unreachable, 
 	}
 	switch code := res[0].GetCode(); code {
 	case wire.Code_OK:
+	case wire.Code_RETRY:
+		return nil, nil, wire.Errorf(code, "a lock-out or a recovery is in progress: retry")
 	case wire.Code_TOO_MANY:
 		return nil, nil, wire.Errorf(code, "the cluster has %d API tokens, which is the most: revoke some", wire.APITokensMax)
 	default:

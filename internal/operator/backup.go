@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
@@ -31,7 +30,7 @@ const (
 // serveBackup sends a backup with all writes that were acknowledged before the request.
 func (o *Operator) serveBackup(w http.ResponseWriter, r *http.Request) error {
 	var req backupRequest
-	if err := peer.ReadJSON(w, r, &req); err != nil {
+	if err := readRequest(w, r, &req); err != nil {
 		return err
 	}
 	if err := o.cfg.Local.Ready(); err != nil {

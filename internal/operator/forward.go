@@ -1,12 +1,14 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -22,9 +24,28 @@ const (
 // errNoLeader is the error of an attempt that has found no leader.
 var errNoLeader = wire.Errorf(wire.Code_NOT_LEADER, "no leader is known")
 
+// Forwarded is a request that a node has admitted, with its sender.
+type Forwarded[Req any] struct {
+	Caller  trust.Caller `json:"caller,omitzero"`
+	Request Req          `json:"request"`
+}
+
 // ForwardingMethod returns the call between nodes that makes the receiver execute m itself.
-func ForwardingMethod[Req, Resp any](m admin.Method[Req, Resp]) peer.Method[Req, Resp] {
-	return peer.Method[Req, Resp]{Name: "admin.forward" + m.Path, ServedBy: peer.AnyNode}
+func ForwardingMethod[Req, Resp any](m admin.Method[Req, Resp]) peer.Method[Forwarded[Req], Resp] {
+	return peer.Method[Forwarded[Req], Resp]{Name: "admin.forward" + m.Path, ServedBy: peer.AnyNode}
+}
+
+// serveForwarded makes fn the handler of the requests for m that other nodes forward. It checks the caller again,
+// because the other node may have missed a revocation.
+func serveForwarded[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp]) {
+	ForwardingMethod(m).Register(o.cfg.Services, func(ctx context.Context, f Forwarded[Req]) (resp Resp, err error) {
+		if f.Caller != (trust.Caller{}) {
+			if err := cmp.Or(o.cfg.Trust.Check(f.Caller), checkRole(f.Caller, m.Access, m.Path)); err != nil {
+				return resp, err
+			}
+		}
+		return fn(trust.WithCaller(ctx, f.Caller), f.Request)
+	})
 }
 
 // viaLeader returns a handler that calls local if this node leads, and otherwise forwards the
@@ -46,7 +67,7 @@ func viaLeader[Req, Resp any](o *Operator, m admin.Method[Req, Resp], local hand
 
 // forward makes the node at addr execute m. It returns NOT_LEADER if the request could not be sent.
 func forward[Req, Resp any](ctx context.Context, peers *peer.Peers, addr string, m admin.Method[Req, Resp], req Req) (Resp, error) {
-	resp, err := ForwardingMethod(m).Call(ctx, peers, addr, req)
+	resp, err := ForwardingMethod(m).Call(ctx, peers, addr, Forwarded[Req]{trust.CallerOf(ctx), req})
 	if peer.WasNeverSent(err) && wire.CodeOf(err) == wire.Code_UNAVAILABLE {
 		err = wire.Errorf(wire.Code_NOT_LEADER, "cannot reach the last known leader: %v", err)
 	}

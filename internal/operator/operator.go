@@ -2,8 +2,8 @@
 // routes.go binds each method to its handler. Any node accepts any request, and forwards it to
 // the leader, or to another cell (routing.go), if the method requires that.
 //
-// It does not authenticate: the management port admits only the certificates of operators and
-// nodes, and both may call every method.
+// The node that receives a request checks the caller's credential and role, and writes the audit
+// log (auditlog.go). It does not verify certificates: the management port does.
 package operator
 
 import (
@@ -19,6 +19,7 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/roster"
+	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/observe/journal"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
@@ -115,6 +116,7 @@ type Config struct {
 	CatchUp  func(context.Context) error
 	Director Director
 	Keys     Keys
+	Trust    *trust.Registry
 	Levels   Levels
 	Access   Access
 	Failures Failures
@@ -137,13 +139,15 @@ type Config struct {
 	Services *peer.Services
 	Clock    env.Clock
 	Log      *slog.Logger
+	// Audit receives the audit log, at level info.
+	Audit *slog.Logger
 }
 
 // Operator is the http.Handler of the admin API on one node. It is safe for concurrent use.
 type Operator struct {
 	cfg      Config
-	routes   map[string]route // by path
-	handlers map[string]any   // by path: the typed handlers of addRoute, for Viewer
+	routes   map[string]guardedRoute // by path
+	handlers map[string]any          // by path: the typed handlers of addRoute, for Viewer
 	// cellHandlers holds, by path, the typed handlers that cover this node's cell.
 	cellHandlers map[string]any
 	cells        cellDirectory
@@ -152,7 +156,7 @@ type Operator struct {
 
 // New returns an Operator, and registers its calls in cfg.Services. It starts no goroutine.
 func New(cfg Config) *Operator {
-	o := &Operator{cfg: cfg, routes: map[string]route{}, handlers: map[string]any{}, cellHandlers: map[string]any{}, backups: make(chan struct{}, backupsMax)}
+	o := &Operator{cfg: cfg, routes: map[string]guardedRoute{}, handlers: map[string]any{}, cellHandlers: map[string]any{}, backups: make(chan struct{}, backupsMax)}
 	o.cells = cellDirectory{&o.cfg}
 	o.addRoutes()
 	o.registerPeerCalls()

@@ -22,6 +22,7 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/roster"
+	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/store"
@@ -112,6 +113,7 @@ func startOperators(t *testing.T, edit func(*testLog, *Config)) (*testLog, *admi
 			Roster: &roster.Roster{Self: id, View: log.View, Servers: group.Servers, Peers: peers},
 			Alive:  func(string) (alive, known bool) { return true, true }, Services: services, Clock: env.OSClock{}, Log: quiet,
 		}
+		cfg.Audit, cfg.Trust = quiet, trust.New(trust.Config{Identity: identity, View: log.View, CatchUp: cfg.CatchUp, Clock: cfg.Clock})
 		if edit != nil {
 			edit(log, &cfg)
 		}
@@ -152,7 +154,7 @@ func TestDrainIsForwarded(t *testing.T) {
 	log, client := startOperators(t, nil)
 	job, err := client.StartDrain(t.Context(), "n2", admin.DrainOptions{By: "ann"})
 	must(t, err)
-	if job.Kind != "drain" || job.Node != "n2" || job.By != "ann" {
+	if job.Kind != "drain" || job.Node != "n2" || job.By != "admin (ann)" {
 		t.Errorf("started %+v", job)
 	}
 	log.View(func(st *store.Reader) {
@@ -211,7 +213,10 @@ func TestEveryMethodIsServed(t *testing.T) {
 		if m[1] == admin.MethodDebug.Path {
 			want = http.StatusOK
 		}
-		if o.ServeHTTP(w, httptest.NewRequest(http.MethodPost, m[1], nil)); w.Code != want {
+		if err := o.routes[m[1]].route(w, httptest.NewRequest(http.MethodPost, m[1], nil)); err != nil {
+			peer.WriteError(w, err)
+		}
+		if w.Code != want {
 			t.Errorf("%s: status %d, want %d", m[1], w.Code, want)
 		}
 	}

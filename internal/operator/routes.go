@@ -1,19 +1,21 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"strings"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
 
 // addRoutes binds each method of the admin API to its handler.
 func (o *Operator) addRoutes() {
-	keys, access := o.cfg.Keys, o.cfg.Access
+	access := o.cfg.Access
 
 	all := allCells{o}
 	addCellMethod(o, methodClaims, all.readClaims)
@@ -29,8 +31,8 @@ func (o *Operator) addRoutes() {
 	addFirstCellRoute(o, admin.MethodSetLimits, whenServing(o, o.setLimits))
 	addUpgradeRoutes(o)
 	addClusterRoute(o, admin.MethodDecideTimeJump, o.decideTimeJump, requireCell(o, admin.MethodDecideTimeJump))
-	o.routes[admin.MethodDebug.Path] = jsonRoute(o.cfg.Local.Debug) // also while the node is starting
-	o.routes[admin.MethodBackup.Path] = o.serveBackup
+	addLocalRoute(o, admin.MethodDebug, jsonRoute(o.cfg.Local.Debug)) // also while the node is starting
+	addLocalRoute(o, admin.MethodBackup, o.serveBackup)
 
 	addClusterRoute(o, admin.MethodSessions, whenServing(o, o.listSessions), all.listSessions(admin.MethodSessions))
 	addClusterRoute(o, admin.MethodUnownedSessions, o.listUnowned, all.listSessions(admin.MethodUnownedSessions))
@@ -63,13 +65,24 @@ func (o *Operator) addRoutes() {
 	addClusterRoute(o, admin.MethodUpdateJob, o.updateJob, requireCell(o, admin.MethodUpdateJob))
 
 	addNodeRoute(o, admin.MethodFence, o.fenceNode, nodeOfRef)
-	o.routes[admin.MethodKill.Path] = jsonRoute(whenReady(o, o.killNode)) // forwarding could choose the victim
+	addLocalRoute(o, admin.MethodKill, jsonRoute(whenReady(o, o.killNode))) // forwarding could choose the victim
 	addNodeRoute(o, admin.MethodLeave, o.makeNodeLeave, nodeOfRef)
 	addClusterRoute(o, admin.MethodTransferLeader, o.transferLeader, requireCell(o, admin.MethodTransferLeader))
 	addNodeRoute(o, admin.MethodPromote, o.promoteServer, nodeOfRef)
 	addNodeRoute(o, admin.MethodReplace, o.replaceVoter, func(r admin.ReplaceRequest) string { return r.Node })
 	addNodeRoute(o, admin.MethodRemoveServer, o.removeServer, func(r admin.RemoveRequest) string { return r.Node })
 
+	o.addCredentialRoutes()
+}
+
+// addCredentialRoutes binds the methods for keys, tokens, operators and machines.
+func (o *Operator) addCredentialRoutes() {
+	addRoute(o, admin.MethodOperators, o.cfg.Trust.Operators)
+	addFirstCellRoute(o, admin.MethodCreateOperator, whenServing(o, o.cfg.Trust.CreateOperator))
+	addFirstCellRoute(o, admin.MethodRevokeOperator, whenServing(o, o.cfg.Trust.RevokeOperator))
+	addFirstCellRoute(o, admin.MethodLockOut, whenServing(o, o.lockOut))
+
+	keys := o.cfg.Keys
 	addRoute(o, admin.MethodKeys, asHandler(keys.Describe))
 	addFirstCellRoute(o, admin.MethodRotateKeys, keys.Rotate)
 	addRoute(o, admin.MethodCreateOpenToken, whenServing(o, keys.CreateOpenToken))
@@ -123,7 +136,8 @@ func (o *Operator) registerPeerCalls() {
 	})
 }
 
-// A route writes the response to a request, or returns an error before it has written anything.
+// A route writes the response to a request, or returns an error before it has written anything. It decodes the
+// request with readRequest.
 type route func(http.ResponseWriter, *http.Request) error
 
 // A handler executes one method.
@@ -138,23 +152,65 @@ func (o *Operator) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	var err error
 	switch serve := o.routes[path]; {
-	case serve == nil:
+	case serve.route == nil:
 		err = wire.Errorf(wire.Code_UNKNOWN_METHOD, "the admin API of this node has no method %q", r.URL.Path)
 	case r.Method != http.MethodPost:
 		err = wire.Errorf(wire.Code_BAD_REQUEST, "use POST, not %s", r.Method)
 	default:
-		err = serve(w, r)
+		err = o.serveGuarded(w, r, serve)
 	}
 	if err != nil {
 		peer.WriteError(w, err)
 	}
 }
 
+// guardedRoute is a route with the Access of its method.
+type guardedRoute struct {
+	access admin.Access
+	route  route
+}
+
+// serveGuarded checks the caller's credential and role, serves the request, and records its outcome.
+func (o *Operator) serveGuarded(w http.ResponseWriter, r *http.Request, g guardedRoute) error {
+	who, err := o.cfg.Trust.Authenticate(r.Context(), *r.TLS)
+	if err = cmp.Or(err, checkRole(who, g.access, r.URL.Path)); err != nil {
+		newAuditedCall(o.cfg.Audit, r, who).end(err)
+		return err
+	}
+	ctx := trust.WithCaller(r.Context(), who)
+	if !g.access.IsAudited() {
+		return g.route(w, r.WithContext(ctx))
+	}
+	call := newAuditedCall(o.cfg.Audit, r, who)
+	err = g.route(w, r.WithContext(context.WithValue(ctx, auditedCallKey{}, call)))
+	call.end(err)
+	return err
+}
+
+func checkRole(who trust.Caller, access admin.Access, path string) error {
+	if !access.Allows(who.Role) {
+		return wire.Errorf(wire.Code_PERMISSION_DENIED, "operator %s has the role %s, which may not call %s: use an admin's credential", who.Name, who.Role, path)
+	}
+	return nil
+}
+
+// readRequest decodes the body of r into *req, and begins the record of an audited call.
+func readRequest(w http.ResponseWriter, r *http.Request, req any) error {
+	if err := peer.ReadJSON(w, r, req); err != nil {
+		return err
+	}
+	if call, ok := r.Context().Value(auditedCallKey{}).(*auditedCall); ok {
+		setRequester(req, trust.CallerOf(r.Context()).Name)
+		call.begin(req)
+	}
+	return nil
+}
+
 // jsonRoute returns a route that decodes the request, calls fn and encodes its response.
 func jsonRoute[Req, Resp any](fn handler[Req, Resp]) route {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		var req Req
-		if err := peer.ReadJSON(w, r, &req); err != nil {
+		if err := readRequest(w, r, &req); err != nil {
 			return err
 		}
 		resp, err := fn(r.Context(), req)

@@ -71,17 +71,23 @@ func addRouteVia[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn, via 
 		}
 		return inCell(ctx, req)
 	})
-	o.routes[m.Path], o.handlers[m.Path] = jsonRoute(serve), serve
+	addLocalRoute(o, m, jsonRoute(serve))
+	o.handlers[m.Path] = serve
+}
+
+// addLocalRoute makes the node that receives a request for m serve it.
+func addLocalRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], serve route) {
+	o.routes[m.Path] = guardedRoute{m.Access, serve}
 }
 
 // addCellMethod makes fn the handler of m for callCell, without adding a route. It returns the function that
 // executes m in this node's cell.
 func addCellMethod[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp]) handler[Req, Resp] {
 	if m.Leader {
-		ForwardingMethod(m).Register(o.cfg.Services, fn)
+		serveForwarded(o, m, fn)
 		fn = viaLeader(o, m, fn)
 	} else {
-		ForwardingMethod(m).Register(o.cfg.Services, whenReady(o, fn))
+		serveForwarded(o, m, whenReady(o, fn))
 	}
 	o.cellHandlers[m.Path] = fn
 	return fn
@@ -138,7 +144,7 @@ func callNodeCell[Req, Resp any](ctx context.Context, o *Operator, node string, 
 }
 
 // methodNextCell returns the cell to try next for a session, after a cell has responded with OTHER_CELL.
-var methodNextCell = admin.Method[admin.SessionRef, uint32]{Path: "/next-cell"}
+var methodNextCell = admin.Method[admin.SessionRef, uint32]{Path: "/next-cell", Access: admin.Inspects}
 
 // callSessionCell executes m in the cell that answers for a session. m must have been added with addSessionRoute.
 func callSessionCell[Req, Resp any](ctx context.Context, o *Operator, session string, m admin.Method[Req, Resp], req Req) (resp Resp, err error) {

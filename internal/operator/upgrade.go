@@ -14,7 +14,7 @@ type Levels interface {
 }
 
 // methodCheckUpgrade returns the result that MethodFinalizeUpgrade would have in a cell, and changes nothing.
-var methodCheckUpgrade = admin.Method[struct{}, admin.Upgrade]{Path: "/check-upgrade", Leader: true}
+var methodCheckUpgrade = admin.Method[struct{}, admin.Upgrade]{Path: "/check-upgrade", Access: admin.Inspects, Leader: true}
 
 func addUpgradeRoutes(o *Operator) {
 	serve := func(step func(context.Context) (from, to uint32, err error)) handler[struct{}, admin.Upgrade] {

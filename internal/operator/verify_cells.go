@@ -46,7 +46,7 @@ type slotClaims struct {
 	Ceded  bool             `json:"ceded"` // the cell no longer serves the slots of Record.Outgoing
 }
 
-var methodClaims = admin.Method[struct{}, slotClaims]{Path: "/slot-claims"}
+var methodClaims = admin.Method[struct{}, slotClaims]{Path: "/slot-claims", Access: admin.Inspects}
 
 func (a allCells) readClaims(ctx context.Context, _ struct{}) (c slotClaims, err error) {
 	err = a.o.cfg.CatchUp(ctx)

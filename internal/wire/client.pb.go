@@ -1286,6 +1286,9 @@ type Grant struct {
 	FirstEpoch    uint64 `protobuf:"varint,8,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
 	SecretVersion uint64 `protobuf:"varint,9,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"`
 	Login         *Login `protobuf:"bytes,15,opt,name=login,proto3" json:"login,omitempty"` // set if the client has no secret
+	// Succession.Tag from before the credentials were checked. It keeps a token that was forged before a lock-out from
+	// obtaining a pass that is valid after it.
+	LockOut       []byte `protobuf:"bytes,16,opt,name=lock_out,json=lockOut,proto3" json:"lock_out,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1381,6 +1384,13 @@ func (x *Grant) GetSecretVersion() uint64 {
 func (x *Grant) GetLogin() *Login {
 	if x != nil {
 		return x.Login
+	}
+	return nil
+}
+
+func (x *Grant) GetLockOut() []byte {
+	if x != nil {
+		return x.LockOut
 	}
 	return nil
 }
@@ -3374,7 +3384,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x12\n" +
 	"\x04pass\x18> \x01(\fR\x04pass\x12*\n" +
 	"\x05grant\x18? \x01(\v2\x14.baton.wire.v1.GrantR\x05grant\x12\x1a\n" +
-	"\brecovery\x18\x10 \x01(\rR\brecoveryJ\x04\b=\x10>\"\xf6\x02\n" +
+	"\brecovery\x18\x10 \x01(\rR\brecoveryJ\x04\b=\x10>\"\x91\x03\n" +
 	"\x05Grant\x12\x1a\n" +
 	"\bidentity\x18\x01 \x01(\tR\bidentity\x123\n" +
 	"\aallowed\x18\x02 \x01(\x0e2\x19.baton.wire.v1.PermissionR\aallowed\x127\n" +
@@ -3387,7 +3397,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\vfirst_epoch\x18\b \x01(\x04R\n" +
 	"firstEpoch\x12%\n" +
 	"\x0esecret_version\x18\t \x01(\x04R\rsecretVersion\x12*\n" +
-	"\x05login\x18\x0f \x01(\v2\x14.baton.wire.v1.LoginR\x05login\"~\n" +
+	"\x05login\x18\x0f \x01(\v2\x14.baton.wire.v1.LoginR\x05login\x12\x19\n" +
+	"\block_out\x18\x10 \x01(\fR\alockOut\"~\n" +
 	"\x05Login\x129\n" +
 	"\n" +
 	"permission\x18\x01 \x01(\x0e2\x19.baton.wire.v1.PermissionR\n" +

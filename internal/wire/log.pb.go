@@ -906,6 +906,7 @@ type Command struct {
 	//	*Command_BeginRestore
 	//	*Command_StageRestore
 	//	*Command_EndRestore
+	//	*Command_SetTrust
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1582,6 +1583,15 @@ func (x *Command) GetEndRestore() *EndRestore {
 	return nil
 }
 
+func (x *Command) GetSetTrust() *SetTrust {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetTrust); ok {
+			return x.SetTrust
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1870,6 +1880,10 @@ type Command_EndRestore struct {
 	EndRestore *EndRestore `protobuf:"bytes,622,opt,name=end_restore,json=endRestore,proto3,oneof"`
 }
 
+type Command_SetTrust struct {
+	SetTrust *SetTrust `protobuf:"bytes,623,opt,name=set_trust,json=setTrust,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -2011,6 +2025,8 @@ func (*Command_BeginRestore) isCommand_Kind() {}
 func (*Command_StageRestore) isCommand_Kind() {}
 
 func (*Command_EndRestore) isCommand_Kind() {}
+
+func (*Command_SetTrust) isCommand_Kind() {}
 
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
@@ -7975,6 +7991,7 @@ type MakeJoinToken struct {
 	Name          string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`                               // of the only node that may use it; empty: any
 	By            string                 `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
 	Nodes         uint32                 `protobuf:"varint,6,opt,name=nodes,proto3" json:"nodes,omitempty"` // how many nodes may use it, 1 to JoinTokenNodesMax; 1 if it has a name
+	Maker         *Maker                 `protobuf:"bytes,20,opt,name=maker,proto3" json:"maker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8044,6 +8061,13 @@ func (x *MakeJoinToken) GetNodes() uint32 {
 		return x.Nodes
 	}
 	return 0
+}
+
+func (x *MakeJoinToken) GetMaker() *Maker {
+	if x != nil {
+		return x.Maker
+	}
+	return nil
 }
 
 // UseJoinToken records a token's use for a node's name and public key. A repeat with the
@@ -9183,8 +9207,9 @@ type APIToken struct {
 	ExpiresUs     uint64                 `protobuf:"varint,6,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`                // log time; 0: never
 	WallUs        int64                  `protobuf:"varint,7,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"`                         // when it was created; only displayed, like by
 	By            string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`
-	Quota         *Quota                 `protobuf:"bytes,19,opt,name=quota,proto3" json:"quota,omitempty"` // of the sessions that a back end or an app opens with it. opens is 0
-	Rate          uint64                 `protobuf:"varint,20,opt,name=rate,proto3" json:"rate,omitempty"`  // the work that a back end may cause at a node, in bytes a second; 0: no limit
+	MadeBy        string                 `protobuf:"bytes,9,opt,name=made_by,json=madeBy,proto3" json:"made_by,omitempty"` // as in Credential
+	Quota         *Quota                 `protobuf:"bytes,19,opt,name=quota,proto3" json:"quota,omitempty"`                // of the sessions that a back end or an app opens with it. opens is 0
+	Rate          uint64                 `protobuf:"varint,20,opt,name=rate,proto3" json:"rate,omitempty"`                 // the work that a back end may cause at a node, in bytes a second; 0: no limit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9270,6 +9295,13 @@ func (x *APIToken) GetBy() string {
 	return ""
 }
 
+func (x *APIToken) GetMadeBy() string {
+	if x != nil {
+		return x.MadeBy
+	}
+	return ""
+}
+
 func (x *APIToken) GetQuota() *Quota {
 	if x != nil {
 		return x.Quota
@@ -9288,7 +9320,8 @@ func (x *APIToken) GetRate() uint64 {
 // Refusals: BAD_REQUEST, NAME_IN_USE if another token has the name or the hash, TOO_MANY.
 type CreateAPIToken struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Token         *APIToken              `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`                  // expires_us and wall_us are ignored
+	Token         *APIToken              `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"` // expires_us, wall_us and made_by are ignored
+	Maker         *Maker                 `protobuf:"bytes,3,opt,name=maker,proto3" json:"maker,omitempty"`
 	LifeUs        uint64                 `protobuf:"varint,2,opt,name=life_us,json=lifeUs,proto3" json:"life_us,omitempty"` // 0: it never expires
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9326,11 +9359,478 @@ func (x *CreateAPIToken) GetToken() *APIToken {
 	return nil
 }
 
+func (x *CreateAPIToken) GetMaker() *Maker {
+	if x != nil {
+		return x.Maker
+	}
+	return nil
+}
+
 func (x *CreateAPIToken) GetLifeUs() uint64 {
 	if x != nil {
 		return x.LifeUs
 	}
 	return 0
+}
+
+// Maker is the operator or node that creates a token. The command is refused with RETRY if a lock-out has replaced
+// the authority, because the lock-out may have excluded the maker.
+type Maker struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`               // of its Credential, which need not be on record
+	Authority     string                 `protobuf:"bytes,2,opt,name=authority,proto3" json:"authority,omitempty"` // the Fingerprint of the authority that the node had when it admitted the maker
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Maker) Reset() {
+	*x = Maker{}
+	mi := &file_wire_log_proto_msgTypes[97]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Maker) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Maker) ProtoMessage() {}
+
+func (x *Maker) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[97]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Maker) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Maker) GetAuthority() string {
+	if x != nil {
+		return x.Authority
+	}
+	return ""
+}
+
+// Trust records the credentials of operators and machines, and the last lock-out. See pki/DESIGN.md.
+type Trust struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	Credentials   []*Credential          `protobuf:"bytes,2,rep,name=credentials,proto3" json:"credentials,omitempty"` // oldest first; at most CredentialsMax
+	Succession    *Succession            `protobuf:"bytes,3,opt,name=succession,proto3" json:"succession,omitempty"`   // absent before the first lock-out
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Trust) Reset() {
+	*x = Trust{}
+	mi := &file_wire_log_proto_msgTypes[98]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Trust) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Trust) ProtoMessage() {}
+
+func (x *Trust) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[98]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Trust) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *Trust) GetCredentials() []*Credential {
+	if x != nil {
+		return x.Credentials
+	}
+	return nil
+}
+
+func (x *Trust) GetSuccession() *Succession {
+	if x != nil {
+		return x.Succession
+	}
+	return nil
+}
+
+// Credential is the record of a key with its name and role. Renewing its certificate does not change its id.
+type Credential struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Id        string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name      string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Role      string                 `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`           // a pki.Role
+	Authority string                 `protobuf:"bytes,4,opt,name=authority,proto3" json:"authority,omitempty"` // the Fingerprint of the certificate's issuer
+	// The id of the credential that made it. Empty: it founded the cluster. It never changes.
+	MadeBy      string `protobuf:"bytes,5,opt,name=made_by,json=madeBy,proto3" json:"made_by,omitempty"`
+	MadeUnix    int64  `protobuf:"varint,6,opt,name=made_unix,json=madeUnix,proto3" json:"made_unix,omitempty"`          // seconds
+	ExpiresUnix int64  `protobuf:"varint,7,opt,name=expires_unix,json=expiresUnix,proto3" json:"expires_unix,omitempty"` // seconds
+	Revoked     bool   `protobuf:"varint,8,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	LockedOut   bool   `protobuf:"varint,9,opt,name=locked_out,json=lockedOut,proto3" json:"locked_out,omitempty"` // a lock-out has named it; it is revoked, too
+	BuiltIn     bool   `protobuf:"varint,10,opt,name=built_in,json=builtIn,proto3" json:"built_in,omitempty"`      // an operator's certificate without a name of its own, which is also valid without a record
+	// The other fields describe a node's machine.
+	PublicKey     []byte   `protobuf:"bytes,11,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"` // an uncompressed point of P-256
+	Worker        string   `protobuf:"bytes,12,opt,name=worker,proto3" json:"worker,omitempty"`                        // the node's id; empty until it has started
+	JoinToken     []byte   `protobuf:"bytes,13,opt,name=join_token,json=joinToken,proto3" json:"join_token,omitempty"` // the id of the token with which it has joined
+	Held          []string `protobuf:"bytes,14,rep,name=held,proto3" json:"held,omitempty"`                            // the ids of the other credentials whose keys were in its PKI directory
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Credential) Reset() {
+	*x = Credential{}
+	mi := &file_wire_log_proto_msgTypes[99]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Credential) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Credential) ProtoMessage() {}
+
+func (x *Credential) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[99]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Credential) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Credential) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Credential) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *Credential) GetAuthority() string {
+	if x != nil {
+		return x.Authority
+	}
+	return ""
+}
+
+func (x *Credential) GetMadeBy() string {
+	if x != nil {
+		return x.MadeBy
+	}
+	return ""
+}
+
+func (x *Credential) GetMadeUnix() int64 {
+	if x != nil {
+		return x.MadeUnix
+	}
+	return 0
+}
+
+func (x *Credential) GetExpiresUnix() int64 {
+	if x != nil {
+		return x.ExpiresUnix
+	}
+	return 0
+}
+
+func (x *Credential) GetRevoked() bool {
+	if x != nil {
+		return x.Revoked
+	}
+	return false
+}
+
+func (x *Credential) GetLockedOut() bool {
+	if x != nil {
+		return x.LockedOut
+	}
+	return false
+}
+
+func (x *Credential) GetBuiltIn() bool {
+	if x != nil {
+		return x.BuiltIn
+	}
+	return false
+}
+
+func (x *Credential) GetPublicKey() []byte {
+	if x != nil {
+		return x.PublicKey
+	}
+	return nil
+}
+
+func (x *Credential) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
+func (x *Credential) GetJoinToken() []byte {
+	if x != nil {
+		return x.JoinToken
+	}
+	return nil
+}
+
+func (x *Credential) GetHeld() []string {
+	if x != nil {
+		return x.Held
+	}
+	return nil
+}
+
+// Succession describes the authority that a lock-out has created. It contains no readable secret.
+type Succession struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Authorities   [][]byte               `protobuf:"bytes,1,rep,name=authorities,proto3" json:"authorities,omitempty"` // certificates in DER: the new authority, and then those that lock-outs have replaced
+	Links         [][]byte               `protobuf:"bytes,2,rep,name=links,proto3" json:"links,omitempty"`             // links[i] is a certificate for the key of authorities[i], signed by authorities[i+1]
+	Kept          []string               `protobuf:"bytes,3,rep,name=kept,proto3" json:"kept,omitempty"`               // the ids of the credentials whose certificates of replaced authorities stay valid
+	Sealed        []*SealedKeys          `protobuf:"bytes,4,rep,name=sealed,proto3" json:"sealed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Succession) Reset() {
+	*x = Succession{}
+	mi := &file_wire_log_proto_msgTypes[100]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Succession) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Succession) ProtoMessage() {}
+
+func (x *Succession) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[100]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Succession) GetAuthorities() [][]byte {
+	if x != nil {
+		return x.Authorities
+	}
+	return nil
+}
+
+func (x *Succession) GetLinks() [][]byte {
+	if x != nil {
+		return x.Links
+	}
+	return nil
+}
+
+func (x *Succession) GetKept() []string {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
+func (x *Succession) GetSealed() []*SealedKeys {
+	if x != nil {
+		return x.Sealed
+	}
+	return nil
+}
+
+// SealedKeys holds the new authority's key and the cluster's secrets, encrypted to the key of one node.
+type SealedKeys struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Credential    string                 `protobuf:"bytes,1,opt,name=credential,proto3" json:"credential,omitempty"`
+	Ciphertext    []byte                 `protobuf:"bytes,2,opt,name=ciphertext,proto3" json:"ciphertext,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SealedKeys) Reset() {
+	*x = SealedKeys{}
+	mi := &file_wire_log_proto_msgTypes[101]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SealedKeys) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SealedKeys) ProtoMessage() {}
+
+func (x *SealedKeys) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[101]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SealedKeys) GetCredential() string {
+	if x != nil {
+		return x.Credential
+	}
+	return ""
+}
+
+func (x *SealedKeys) GetCiphertext() []byte {
+	if x != nil {
+		return x.Ciphertext
+	}
+	return nil
+}
+
+// SetTrust replaces the Trust. It is refused with RETRY unless the new version is the next one.
+type SetTrust struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Trust         *Trust                 `protobuf:"bytes,1,opt,name=trust,proto3" json:"trust,omitempty"`
+	LockOut       *LockOut               `protobuf:"bytes,2,opt,name=lock_out,json=lockOut,proto3" json:"lock_out,omitempty"` // optional
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetTrust) Reset() {
+	*x = SetTrust{}
+	mi := &file_wire_log_proto_msgTypes[102]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetTrust) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetTrust) ProtoMessage() {}
+
+func (x *SetTrust) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[102]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SetTrust) GetTrust() *Trust {
+	if x != nil {
+		return x.Trust
+	}
+	return nil
+}
+
+func (x *SetTrust) GetLockOut() *LockOut {
+	if x != nil {
+		return x.LockOut
+	}
+	return nil
+}
+
+// LockOut is the rest of the change that a lock-out makes. It removes all join tokens, the API tokens that it does not
+// list, and all generations of the keyring. It is refused with RETRY unless its generation is the next one.
+type LockOut struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keys          *RotateKeys            `protobuf:"bytes,1,opt,name=keys,proto3" json:"keys,omitempty"`                               // kinds is ignored
+	KeptTokens    [][]byte               `protobuf:"bytes,2,rep,name=kept_tokens,json=keptTokens,proto3" json:"kept_tokens,omitempty"` // hashes of API tokens
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LockOut) Reset() {
+	*x = LockOut{}
+	mi := &file_wire_log_proto_msgTypes[103]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LockOut) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LockOut) ProtoMessage() {}
+
+func (x *LockOut) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[103]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *LockOut) GetKeys() *RotateKeys {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *LockOut) GetKeptTokens() [][]byte {
+	if x != nil {
+		return x.KeptTokens
+	}
+	return nil
 }
 
 // RevokeAPIToken removes a token. It is a duplicate if no token has the hash.
@@ -9343,7 +9843,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9355,7 +9855,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9387,7 +9887,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9399,7 +9899,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9446,7 +9946,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9458,7 +9958,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9512,7 +10012,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9524,7 +10024,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9580,7 +10080,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9592,7 +10092,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9621,7 +10121,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9633,7 +10133,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9675,7 +10175,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9687,7 +10187,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9818,7 +10318,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9830,7 +10330,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9896,7 +10396,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9908,7 +10408,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9957,7 +10457,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9969,7 +10469,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10041,13 +10541,14 @@ type JoinToken struct {
 	Revoked       bool                   `protobuf:"varint,7,opt,name=revoked,proto3" json:"revoked,omitempty"`
 	Nodes         uint32                 `protobuf:"varint,11,opt,name=nodes,proto3" json:"nodes,omitempty"` // how many nodes may use it
 	Uses          []*JoinTokenUse        `protobuf:"bytes,12,rep,name=uses,proto3" json:"uses,omitempty"`
+	MadeBy        string                 `protobuf:"bytes,20,opt,name=made_by,json=madeBy,proto3" json:"made_by,omitempty"` // as in Credential
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10059,7 +10560,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10133,6 +10634,13 @@ func (x *JoinToken) GetUses() []*JoinTokenUse {
 	return nil
 }
 
+func (x *JoinToken) GetMadeBy() string {
+	if x != nil {
+		return x.MadeBy
+	}
+	return ""
+}
+
 // JoinTokenUse is the record of a node that has used a join token.
 type JoinTokenUse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10144,7 +10652,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10156,7 +10664,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10199,7 +10707,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10211,7 +10719,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10307,7 +10815,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10319,7 +10827,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10473,7 +10981,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10485,7 +10993,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10520,7 +11028,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10532,7 +11040,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10576,7 +11084,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10588,7 +11096,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10673,7 +11181,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10685,7 +11193,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10735,7 +11243,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10747,7 +11255,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10878,7 +11386,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10890,7 +11398,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11203,7 +11711,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11215,7 +11723,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11406,7 +11914,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11418,7 +11926,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11601,7 +12109,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11613,7 +12121,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11651,7 +12159,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11663,7 +12171,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11716,7 +12224,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11728,7 +12236,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11785,7 +12293,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11797,7 +12305,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11841,7 +12349,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11853,7 +12361,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11990,7 +12498,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12002,7 +12510,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12032,7 +12540,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12044,7 +12552,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12086,7 +12594,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12098,7 +12606,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12121,7 +12629,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12133,7 +12641,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12179,7 +12687,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12191,7 +12699,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12249,7 +12757,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12261,7 +12769,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12312,7 +12820,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12324,7 +12832,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12385,7 +12893,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12397,7 +12905,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12539,6 +13047,7 @@ type Settings struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Keys           []*KeyGeneration       `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
 	ApiTokens      []*APIToken            `protobuf:"bytes,2,rep,name=api_tokens,json=apiTokens,proto3" json:"api_tokens,omitempty"`
+	Trust          *Trust                 `protobuf:"bytes,10,opt,name=trust,proto3" json:"trust,omitempty"`
 	ByteBudget     uint64                 `protobuf:"varint,3,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"`
 	LeaseUs        uint64                 `protobuf:"varint,4,opt,name=lease_us,json=leaseUs,proto3" json:"lease_us,omitempty"`
 	IdentityQuota  *Quota                 `protobuf:"bytes,5,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
@@ -12553,7 +13062,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12565,7 +13074,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12586,6 +13095,13 @@ func (x *Settings) GetKeys() []*KeyGeneration {
 func (x *Settings) GetApiTokens() []*APIToken {
 	if x != nil {
 		return x.ApiTokens
+	}
+	return nil
+}
+
+func (x *Settings) GetTrust() *Trust {
+	if x != nil {
+		return x.Trust
 	}
 	return nil
 }
@@ -12658,7 +13174,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12670,7 +13186,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12724,7 +13240,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12736,7 +13252,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12836,7 +13352,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12848,7 +13364,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12899,7 +13415,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12911,7 +13427,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12996,7 +13512,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13008,7 +13524,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13046,7 +13562,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13058,7 +13574,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13105,7 +13621,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13117,7 +13633,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13225,7 +13741,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13237,7 +13753,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13292,7 +13808,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13304,7 +13820,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13374,7 +13890,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13386,7 +13902,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13457,7 +13973,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13469,7 +13985,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13504,7 +14020,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13516,7 +14032,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13554,7 +14070,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13566,7 +14082,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13617,7 +14133,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13629,7 +14145,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13666,7 +14182,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13678,7 +14194,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13713,7 +14229,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13725,7 +14241,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13753,7 +14269,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13765,7 +14281,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13787,7 +14303,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13799,7 +14315,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13832,7 +14348,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13844,7 +14360,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13899,7 +14415,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13911,7 +14427,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13962,7 +14478,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13974,7 +14490,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14024,7 +14540,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14036,7 +14552,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14141,7 +14657,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14153,7 +14669,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14185,7 +14701,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14197,7 +14713,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14247,7 +14763,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14259,7 +14775,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14290,7 +14806,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14302,7 +14818,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14348,7 +14864,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14360,7 +14876,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14412,7 +14928,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14424,7 +14940,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14469,7 +14985,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14481,7 +14997,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14523,7 +15039,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14535,7 +15051,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14615,7 +15131,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14627,7 +15143,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14662,7 +15178,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14674,7 +15190,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14696,7 +15212,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14708,7 +15224,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14748,7 +15264,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\x90\"\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xc9\"\n" +
 	"\aCommand\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
 	"\x0fregister_worker\x18\x03 \x01(\v2\x1d.baton.wire.v1.RegisterWorkerH\x00R\x0eregisterWorker\x12?\n" +
@@ -14838,7 +15354,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rbegin_restore\x18\xec\x04 \x01(\v2\x1b.baton.wire.v1.BeginRestoreH\x00R\fbeginRestore\x12C\n" +
 	"\rstage_restore\x18\xed\x04 \x01(\v2\x1b.baton.wire.v1.StageRestoreH\x00R\fstageRestore\x12=\n" +
 	"\vend_restore\x18\xee\x04 \x01(\v2\x19.baton.wire.v1.EndRestoreH\x00R\n" +
-	"endRestoreB\x06\n" +
+	"endRestore\x127\n" +
+	"\tset_trust\x18\xef\x04 \x01(\v2\x17.baton.wire.v1.SetTrustH\x00R\bsetTrustB\x06\n" +
 	"\x04kind\"\xe2\x05\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
@@ -15401,7 +15918,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"generation\x12\x12\n" +
 	"\x04root\x18\x03 \x01(\fR\x04root\x12\x14\n" +
 	"\x05kinds\x18\x04 \x01(\rR\x05kinds\x12\x0e\n" +
-	"\x02by\x18\x05 \x01(\tR\x02by\"\x93\x01\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\"\xbf\x01\n" +
 	"\rMakeJoinToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -15409,7 +15926,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\alife_us\x18\x03 \x01(\x04R\x06lifeUs\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02by\x18\x05 \x01(\tR\x02by\x12\x14\n" +
-	"\x05nodes\x18\x06 \x01(\rR\x05nodes\"n\n" +
+	"\x05nodes\x18\x06 \x01(\rR\x05nodes\x12*\n" +
+	"\x05maker\x18\x14 \x01(\v2\x14.baton.wire.v1.MakerR\x05maker\"n\n" +
 	"\fUseJoinToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -15509,7 +16027,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\alife_us\x18\x04 \x01(\x04R\x06lifeUs\x12\x0e\n" +
 	"\x02by\x18\x05 \x01(\tR\x02by\x12 \n" +
 	"\vfirst_epoch\x18\xd8\x04 \x01(\x04R\n" +
-	"firstEpoch\"\xbb\x02\n" +
+	"firstEpoch\"\xd4\x02\n" +
 	"\bAPIToken\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\fR\x04hash\x12,\n" +
@@ -15521,12 +16039,64 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"expires_us\x18\x06 \x01(\x04R\texpiresUs\x12\x17\n" +
 	"\awall_us\x18\a \x01(\x03R\x06wallUs\x12\x0e\n" +
-	"\x02by\x18\b \x01(\tR\x02by\x12*\n" +
+	"\x02by\x18\b \x01(\tR\x02by\x12\x17\n" +
+	"\amade_by\x18\t \x01(\tR\x06madeBy\x12*\n" +
 	"\x05quota\x18\x13 \x01(\v2\x14.baton.wire.v1.QuotaR\x05quota\x12\x12\n" +
-	"\x04rate\x18\x14 \x01(\x04R\x04rate\"X\n" +
+	"\x04rate\x18\x14 \x01(\x04R\x04rate\"\x84\x01\n" +
 	"\x0eCreateAPIToken\x12-\n" +
-	"\x05token\x18\x01 \x01(\v2\x17.baton.wire.v1.APITokenR\x05token\x12\x17\n" +
-	"\alife_us\x18\x02 \x01(\x04R\x06lifeUs\"$\n" +
+	"\x05token\x18\x01 \x01(\v2\x17.baton.wire.v1.APITokenR\x05token\x12*\n" +
+	"\x05maker\x18\x03 \x01(\v2\x14.baton.wire.v1.MakerR\x05maker\x12\x17\n" +
+	"\alife_us\x18\x02 \x01(\x04R\x06lifeUs\"5\n" +
+	"\x05Maker\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
+	"\tauthority\x18\x02 \x01(\tR\tauthority\"\x99\x01\n" +
+	"\x05Trust\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x12;\n" +
+	"\vcredentials\x18\x02 \x03(\v2\x19.baton.wire.v1.CredentialR\vcredentials\x129\n" +
+	"\n" +
+	"succession\x18\x03 \x01(\v2\x19.baton.wire.v1.SuccessionR\n" +
+	"succession\"\xf9\x02\n" +
+	"\n" +
+	"Credential\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
+	"\x04role\x18\x03 \x01(\tR\x04role\x12\x1c\n" +
+	"\tauthority\x18\x04 \x01(\tR\tauthority\x12\x17\n" +
+	"\amade_by\x18\x05 \x01(\tR\x06madeBy\x12\x1b\n" +
+	"\tmade_unix\x18\x06 \x01(\x03R\bmadeUnix\x12!\n" +
+	"\fexpires_unix\x18\a \x01(\x03R\vexpiresUnix\x12\x18\n" +
+	"\arevoked\x18\b \x01(\bR\arevoked\x12\x1d\n" +
+	"\n" +
+	"locked_out\x18\t \x01(\bR\tlockedOut\x12\x19\n" +
+	"\bbuilt_in\x18\n" +
+	" \x01(\bR\abuiltIn\x12\x1d\n" +
+	"\n" +
+	"public_key\x18\v \x01(\fR\tpublicKey\x12\x16\n" +
+	"\x06worker\x18\f \x01(\tR\x06worker\x12\x1d\n" +
+	"\n" +
+	"join_token\x18\r \x01(\fR\tjoinToken\x12\x12\n" +
+	"\x04held\x18\x0e \x03(\tR\x04held\"\x8b\x01\n" +
+	"\n" +
+	"Succession\x12 \n" +
+	"\vauthorities\x18\x01 \x03(\fR\vauthorities\x12\x14\n" +
+	"\x05links\x18\x02 \x03(\fR\x05links\x12\x12\n" +
+	"\x04kept\x18\x03 \x03(\tR\x04kept\x121\n" +
+	"\x06sealed\x18\x04 \x03(\v2\x19.baton.wire.v1.SealedKeysR\x06sealed\"L\n" +
+	"\n" +
+	"SealedKeys\x12\x1e\n" +
+	"\n" +
+	"credential\x18\x01 \x01(\tR\n" +
+	"credential\x12\x1e\n" +
+	"\n" +
+	"ciphertext\x18\x02 \x01(\fR\n" +
+	"ciphertext\"i\n" +
+	"\bSetTrust\x12*\n" +
+	"\x05trust\x18\x01 \x01(\v2\x14.baton.wire.v1.TrustR\x05trust\x121\n" +
+	"\block_out\x18\x02 \x01(\v2\x16.baton.wire.v1.LockOutR\alockOut\"Y\n" +
+	"\aLockOut\x12-\n" +
+	"\x04keys\x18\x01 \x01(\v2\x19.baton.wire.v1.RotateKeysR\x04keys\x12\x1f\n" +
+	"\vkept_tokens\x18\x02 \x03(\fR\n" +
+	"keptTokens\"$\n" +
 	"\x0eRevokeAPIToken\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\"c\n" +
 	"\x0eLiftRevocation\x12\x18\n" +
@@ -15596,7 +16166,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12\x17\n" +
 	"\awall_us\x18\x05 \x01(\x03R\x06wallUs\x12\x14\n" +
 	"\x05index\x18\x06 \x01(\x04R\x05index\x12\x14\n" +
-	"\x05times\x18\a \x01(\x04R\x05times\"\xff\x01\n" +
+	"\x05times\x18\a \x01(\x04R\x05times\"\x98\x02\n" +
 	"\tJoinToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -15608,7 +16178,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\awall_us\x18\x06 \x01(\x03R\x06wallUs\x12\x18\n" +
 	"\arevoked\x18\a \x01(\bR\arevoked\x12\x14\n" +
 	"\x05nodes\x18\v \x01(\rR\x05nodes\x12/\n" +
-	"\x04uses\x18\f \x03(\v2\x1b.baton.wire.v1.JoinTokenUseR\x04usesJ\x04\b\b\x10\v\"=\n" +
+	"\x04uses\x18\f \x03(\v2\x1b.baton.wire.v1.JoinTokenUseR\x04uses\x12\x17\n" +
+	"\amade_by\x18\x14 \x01(\tR\x06madeByJ\x04\b\b\x10\v\"=\n" +
 	"\fJoinTokenUse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bkey_hash\x18\x02 \x01(\fR\akeyHash\"\xd2\x01\n" +
@@ -15870,11 +16441,13 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rfeature_level\x18\x15 \x01(\rR\ffeatureLevel\x12\x1e\n" +
 	"\breleased\x18\x16 \x03(\rB\x02\x10\x00R\breleased\x12\x16\n" +
 	"\x06epochs\x18\x17 \x01(\x04R\x06epochs\x124\n" +
-	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\xd0\x03\n" +
+	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\xfc\x03\n" +
 	"\bSettings\x120\n" +
 	"\x04keys\x18\x01 \x03(\v2\x1c.baton.wire.v1.KeyGenerationR\x04keys\x126\n" +
 	"\n" +
-	"api_tokens\x18\x02 \x03(\v2\x17.baton.wire.v1.APITokenR\tapiTokens\x12\x1f\n" +
+	"api_tokens\x18\x02 \x03(\v2\x17.baton.wire.v1.APITokenR\tapiTokens\x12*\n" +
+	"\x05trust\x18\n" +
+	" \x01(\v2\x14.baton.wire.v1.TrustR\x05trust\x12\x1f\n" +
 	"\vbyte_budget\x18\x03 \x01(\x04R\n" +
 	"byteBudget\x12\x19\n" +
 	"\blease_us\x18\x04 \x01(\x04R\aleaseUs\x12;\n" +
@@ -16162,7 +16735,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 166)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 173)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
@@ -16274,78 +16847,85 @@ var file_wire_log_proto_goTypes = []any{
 	(*Revoke)(nil),           // 107: baton.wire.v1.Revoke
 	(*APIToken)(nil),         // 108: baton.wire.v1.APIToken
 	(*CreateAPIToken)(nil),   // 109: baton.wire.v1.CreateAPIToken
-	(*RevokeAPIToken)(nil),   // 110: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),   // 111: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),    // 112: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),          // 113: baton.wire.v1.NoteRun
-	(*Suspects)(nil),         // 114: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),       // 115: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),       // 116: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),        // 117: baton.wire.v1.WallClock
-	(*TimeJump)(nil),         // 118: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),      // 119: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),        // 120: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),     // 121: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),    // 122: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),        // 123: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),       // 124: baton.wire.v1.Attachment
-	(*CachedReply)(nil),      // 125: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),     // 126: baton.wire.v1.ClientWindow
-	(*Push)(nil),             // 127: baton.wire.v1.Push
-	(*OwnerChange)(nil),      // 128: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),       // 129: baton.wire.v1.SessionRow
-	(*Migration)(nil),        // 130: baton.wire.v1.Migration
-	(*Job)(nil),              // 131: baton.wire.v1.Job
-	(*PauseBucket)(nil),      // 132: baton.wire.v1.PauseBucket
-	(*Closed)(nil),           // 133: baton.wire.v1.Closed
-	(*Revocation)(nil),       // 134: baton.wire.v1.Revocation
-	(*Row)(nil),              // 135: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),   // 136: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),    // 137: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),      // 138: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),       // 139: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),        // 140: baton.wire.v1.SlotRange
-	(*Handoff)(nil),          // 141: baton.wire.v1.Handoff
-	(*CellMember)(nil),       // 142: baton.wire.v1.CellMember
-	(*CellList)(nil),         // 143: baton.wire.v1.CellList
-	(*CellRecord)(nil),       // 144: baton.wire.v1.CellRecord
-	(*Settings)(nil),         // 145: baton.wire.v1.Settings
-	(*RevocationRange)(nil),  // 146: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),          // 147: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),     // 148: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),         // 149: baton.wire.v1.CellLink
-	(*MessageRef)(nil),       // 150: baton.wire.v1.MessageRef
-	(*Receipt)(nil),          // 151: baton.wire.v1.Receipt
-	(*Parcel)(nil),           // 152: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),       // 153: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),        // 154: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),        // 155: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),    // 156: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),      // 157: baton.wire.v1.CellVersion
-	(*NewCell)(nil),          // 158: baton.wire.v1.NewCell
-	(*AddCell)(nil),          // 159: baton.wire.v1.AddCell
-	(*SetCellState)(nil),     // 160: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),    // 161: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),       // 162: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),       // 163: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),       // 164: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),      // 165: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),       // 166: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),   // 167: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),        // 168: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),         // 169: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),      // 170: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil), // 171: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),  // 172: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),   // 173: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),        // 174: baton.wire.v1.FenceCell
-	(*CellReport)(nil),       // 175: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),    // 176: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),    // 177: baton.wire.v1.PurgeSessions
-	(*Suspects_Run)(nil),     // 178: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 179: baton.wire.v1.Code
-	(*Login)(nil),            // 180: baton.wire.v1.Login
-	(Permission)(0),          // 181: baton.wire.v1.Permission
+	(*Maker)(nil),            // 110: baton.wire.v1.Maker
+	(*Trust)(nil),            // 111: baton.wire.v1.Trust
+	(*Credential)(nil),       // 112: baton.wire.v1.Credential
+	(*Succession)(nil),       // 113: baton.wire.v1.Succession
+	(*SealedKeys)(nil),       // 114: baton.wire.v1.SealedKeys
+	(*SetTrust)(nil),         // 115: baton.wire.v1.SetTrust
+	(*LockOut)(nil),          // 116: baton.wire.v1.LockOut
+	(*RevokeAPIToken)(nil),   // 117: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),   // 118: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),    // 119: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),          // 120: baton.wire.v1.NoteRun
+	(*Suspects)(nil),         // 121: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),       // 122: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),       // 123: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),        // 124: baton.wire.v1.WallClock
+	(*TimeJump)(nil),         // 125: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),      // 126: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),        // 127: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),     // 128: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),    // 129: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),        // 130: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),       // 131: baton.wire.v1.Attachment
+	(*CachedReply)(nil),      // 132: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),     // 133: baton.wire.v1.ClientWindow
+	(*Push)(nil),             // 134: baton.wire.v1.Push
+	(*OwnerChange)(nil),      // 135: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),       // 136: baton.wire.v1.SessionRow
+	(*Migration)(nil),        // 137: baton.wire.v1.Migration
+	(*Job)(nil),              // 138: baton.wire.v1.Job
+	(*PauseBucket)(nil),      // 139: baton.wire.v1.PauseBucket
+	(*Closed)(nil),           // 140: baton.wire.v1.Closed
+	(*Revocation)(nil),       // 141: baton.wire.v1.Revocation
+	(*Row)(nil),              // 142: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),   // 143: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),    // 144: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),      // 145: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),       // 146: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),        // 147: baton.wire.v1.SlotRange
+	(*Handoff)(nil),          // 148: baton.wire.v1.Handoff
+	(*CellMember)(nil),       // 149: baton.wire.v1.CellMember
+	(*CellList)(nil),         // 150: baton.wire.v1.CellList
+	(*CellRecord)(nil),       // 151: baton.wire.v1.CellRecord
+	(*Settings)(nil),         // 152: baton.wire.v1.Settings
+	(*RevocationRange)(nil),  // 153: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),          // 154: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),     // 155: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),         // 156: baton.wire.v1.CellLink
+	(*MessageRef)(nil),       // 157: baton.wire.v1.MessageRef
+	(*Receipt)(nil),          // 158: baton.wire.v1.Receipt
+	(*Parcel)(nil),           // 159: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),       // 160: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),        // 161: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),        // 162: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),    // 163: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),      // 164: baton.wire.v1.CellVersion
+	(*NewCell)(nil),          // 165: baton.wire.v1.NewCell
+	(*AddCell)(nil),          // 166: baton.wire.v1.AddCell
+	(*SetCellState)(nil),     // 167: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),    // 168: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),       // 169: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),       // 170: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),       // 171: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),      // 172: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),       // 173: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),   // 174: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),        // 175: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),         // 176: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),      // 177: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil), // 178: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),  // 179: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),   // 180: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),        // 181: baton.wire.v1.FenceCell
+	(*CellReport)(nil),       // 182: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),    // 183: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),    // 184: baton.wire.v1.PurgeSessions
+	(*Suspects_Run)(nil),     // 185: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 186: baton.wire.v1.Code
+	(*Login)(nil),            // 187: baton.wire.v1.Login
+	(Permission)(0),          // 188: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -16382,260 +16962,270 @@ var file_wire_log_proto_depIdxs = []int32{
 	94,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
 	103, // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
 	106, // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	115, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	113, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	122, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	120, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
 	107, // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	111, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	112, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	118, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	119, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
 	77,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
 	84,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
 	109, // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	110, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	139, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	159, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	160, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	161, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	162, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	163, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	164, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	165, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	166, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	167, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	168, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	169, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	170, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	171, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	172, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	173, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	174, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	176, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	177, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	117, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	146, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	166, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	167, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	168, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	169, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	170, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	171, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	172, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	173, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	174, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	175, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	176, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	177, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	178, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	179, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	180, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	181, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	183, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	184, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
 	69,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
 	78,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	156, // 64: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	155, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	163, // 64: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	162, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
 	79,  // 66: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
 	80,  // 67: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
 	64,  // 68: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
 	65,  // 69: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
 	66,  // 70: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
 	68,  // 71: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	179, // 72: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	38,  // 73: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	129, // 74: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	130, // 75: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	16,  // 76: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	131, // 77: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	97,  // 78: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	151, // 79: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	18,  // 80: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	19,  // 81: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	179, // 82: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	17,  // 83: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	158, // 84: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	19,  // 85: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	23,  // 86: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 87: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	18,  // 88: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	18,  // 89: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	180, // 90: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
-	18,  // 91: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	18,  // 92: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	34,  // 93: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	35,  // 94: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	54,  // 95: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	31,  // 96: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	32,  // 97: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	179, // 98: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	18,  // 99: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	41,  // 100: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	42,  // 101: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	43,  // 102: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	44,  // 103: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	45,  // 104: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	38,  // 105: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	31,  // 106: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	52,  // 107: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	46,  // 108: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	49,  // 109: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	33,  // 110: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	18,  // 111: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	39,  // 112: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	54,  // 113: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	50,  // 114: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	179, // 115: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	179, // 116: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	47,  // 117: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
-	48,  // 118: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 119: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	50,  // 120: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	55,  // 121: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	53,  // 122: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	50,  // 123: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	55,  // 124: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	53,  // 125: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	18,  // 126: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	50,  // 127: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	38,  // 128: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	57,  // 129: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	38,  // 130: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	56,  // 131: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	38,  // 132: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	50,  // 133: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 134: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	54,  // 135: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 136: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	56,  // 137: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	54,  // 138: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	18,  // 139: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 140: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 141: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	67,  // 142: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	31,  // 143: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	52,  // 144: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	33,  // 145: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	134, // 146: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	39,  // 147: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 148: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	18,  // 149: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 150: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 151: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	73,  // 152: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	18,  // 153: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	86,  // 154: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 155: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 156: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 157: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 158: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 159: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 160: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 161: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	86,  // 162: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 163: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	85,  // 164: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 165: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 166: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	85,  // 167: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 168: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	179, // 169: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	95,  // 170: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 171: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	179, // 172: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	96,  // 173: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	96,  // 174: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	100, // 175: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	102, // 176: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	97,  // 177: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	104, // 178: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	104, // 179: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	105, // 180: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 181: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	181, // 182: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	104, // 183: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	108, // 184: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	18,  // 185: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	178, // 186: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 187: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	122, // 188: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	119, // 189: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	104, // 190: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	104, // 191: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	117, // 192: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	118, // 193: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	121, // 194: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 195: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 196: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 197: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 198: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	125, // 199: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 200: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 201: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	124, // 202: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 203: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	126, // 204: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	127, // 205: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	128, // 206: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	51,  // 207: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	48,  // 208: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 209: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	32,  // 210: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 211: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 212: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 213: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 214: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	73,  // 215: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 216: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 217: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	85,  // 218: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 219: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	179, // 220: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	132, // 221: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	86,  // 222: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 223: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	179, // 224: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	137, // 225: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	135, // 226: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	105, // 227: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	101, // 228: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	99,  // 229: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	98,  // 230: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	138, // 231: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 232: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	142, // 233: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	140, // 234: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	141, // 235: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	141, // 236: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	143, // 237: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	140, // 238: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	149, // 239: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	123, // 240: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	145, // 241: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	122, // 242: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	108, // 243: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	104, // 244: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	104, // 245: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	105, // 246: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	134, // 247: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	144, // 248: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	169, // 249: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	148, // 250: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	150, // 251: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	151, // 252: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	179, // 253: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	46,  // 254: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	46,  // 255: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	134, // 256: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 257: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	135, // 258: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	135, // 259: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	141, // 260: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	141, // 261: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 262: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	144, // 263: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	146, // 264: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	141, // 265: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	141, // 266: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	141, // 267: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	157, // 268: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	152, // 269: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	153, // 270: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	135, // 271: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	134, // 272: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	154, // 273: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	141, // 274: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	141, // 275: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	141, // 276: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	46,  // 277: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	151, // 278: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	144, // 279: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	149, // 280: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	175, // 281: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	144, // 282: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	283, // [283:283] is the sub-list for method output_type
-	283, // [283:283] is the sub-list for method input_type
-	283, // [283:283] is the sub-list for extension type_name
-	283, // [283:283] is the sub-list for extension extendee
-	0,   // [0:283] is the sub-list for field type_name
+	115, // 72: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	186, // 73: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	38,  // 74: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	136, // 75: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	137, // 76: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	16,  // 77: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	138, // 78: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	97,  // 79: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	158, // 80: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	18,  // 81: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	19,  // 82: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	186, // 83: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	17,  // 84: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
+	165, // 85: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	19,  // 86: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	23,  // 87: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 88: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	18,  // 89: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	18,  // 90: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	187, // 91: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	18,  // 92: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	18,  // 93: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	34,  // 94: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	35,  // 95: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	54,  // 96: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 97: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	32,  // 98: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	186, // 99: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	18,  // 100: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	41,  // 101: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	42,  // 102: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	43,  // 103: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	44,  // 104: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	45,  // 105: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	38,  // 106: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	31,  // 107: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	52,  // 108: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	46,  // 109: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	49,  // 110: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	33,  // 111: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	18,  // 112: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	39,  // 113: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	54,  // 114: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	50,  // 115: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	186, // 116: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	186, // 117: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	47,  // 118: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	48,  // 119: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 120: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	50,  // 121: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	55,  // 122: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	53,  // 123: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	50,  // 124: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	55,  // 125: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	53,  // 126: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 127: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	50,  // 128: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 129: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	57,  // 130: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	38,  // 131: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	56,  // 132: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	38,  // 133: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	50,  // 134: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 135: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	54,  // 136: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 137: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	56,  // 138: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	54,  // 139: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	18,  // 140: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 141: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 142: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	67,  // 143: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 144: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	52,  // 145: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 146: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	141, // 147: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 148: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 149: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	18,  // 150: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 151: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 152: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	73,  // 153: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	18,  // 154: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	86,  // 155: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 156: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 157: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 158: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 159: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 160: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 161: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 162: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	86,  // 163: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 164: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	85,  // 165: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 166: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 167: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	85,  // 168: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 169: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	186, // 170: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	110, // 171: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	95,  // 172: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 173: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	186, // 174: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	96,  // 175: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	96,  // 176: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	100, // 177: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	102, // 178: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	97,  // 179: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	104, // 180: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	104, // 181: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	105, // 182: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 183: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	188, // 184: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	104, // 185: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	108, // 186: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	110, // 187: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	112, // 188: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	113, // 189: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	114, // 190: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	111, // 191: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	116, // 192: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	90,  // 193: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	18,  // 194: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	185, // 195: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 196: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	129, // 197: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	126, // 198: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	104, // 199: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	104, // 200: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	124, // 201: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	125, // 202: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	128, // 203: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 204: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 205: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 206: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 207: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	132, // 208: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 209: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 210: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	131, // 211: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 212: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	133, // 213: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	134, // 214: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	135, // 215: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	51,  // 216: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	48,  // 217: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 218: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	32,  // 219: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 220: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 221: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 222: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 223: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	73,  // 224: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 225: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 226: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	85,  // 227: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 228: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	186, // 229: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	139, // 230: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	86,  // 231: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 232: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	186, // 233: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	144, // 234: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	142, // 235: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	105, // 236: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	101, // 237: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	99,  // 238: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	98,  // 239: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	145, // 240: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 241: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	149, // 242: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	147, // 243: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	148, // 244: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	148, // 245: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	150, // 246: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	147, // 247: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	156, // 248: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	130, // 249: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	152, // 250: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	129, // 251: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	108, // 252: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	111, // 253: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	104, // 254: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	104, // 255: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	105, // 256: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	141, // 257: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	151, // 258: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	176, // 259: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	155, // 260: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	157, // 261: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	158, // 262: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	186, // 263: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	46,  // 264: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	46,  // 265: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	141, // 266: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 267: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	142, // 268: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	142, // 269: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	148, // 270: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	148, // 271: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 272: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	151, // 273: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	153, // 274: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	148, // 275: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	148, // 276: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	148, // 277: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	164, // 278: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	159, // 279: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	160, // 280: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	142, // 281: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	141, // 282: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	161, // 283: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	148, // 284: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	148, // 285: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	148, // 286: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	46,  // 287: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	158, // 288: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	151, // 289: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	156, // 290: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	182, // 291: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	151, // 292: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	293, // [293:293] is the sub-list for method output_type
+	293, // [293:293] is the sub-list for method input_type
+	293, // [293:293] is the sub-list for extension type_name
+	293, // [293:293] is the sub-list for extension extendee
+	0,   // [0:293] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -16717,6 +17307,7 @@ func file_wire_log_proto_init() {
 		(*Command_BeginRestore)(nil),
 		(*Command_StageRestore)(nil),
 		(*Command_EndRestore)(nil),
+		(*Command_SetTrust)(nil),
 	}
 	file_wire_log_proto_msgTypes[27].OneofWrappers = []any{
 		(*Write_Client)(nil),
@@ -16725,7 +17316,7 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[123].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[130].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -16740,7 +17331,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   166,
+			NumMessages:   173,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

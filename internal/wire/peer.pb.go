@@ -3703,6 +3703,7 @@ type EnrolResp struct {
 	Certificate   []byte                 `protobuf:"bytes,3,opt,name=certificate,proto3" json:"certificate,omitempty"` // DER
 	ClusterKey    []byte                 `protobuf:"bytes,4,opt,name=cluster_key,json=clusterKey,proto3" json:"cluster_key,omitempty"`
 	AuthorityKey  []byte                 `protobuf:"bytes,5,opt,name=authority_key,json=authorityKey,proto3" json:"authority_key,omitempty"` // PKCS #8, PEM; empty unless the signing node shares it
+	Succession    *Succession            `protobuf:"bytes,6,opt,name=succession,proto3" json:"succession,omitempty"`                         // absent before the first lock-out
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3763,6 +3764,13 @@ func (x *EnrolResp) GetClusterKey() []byte {
 func (x *EnrolResp) GetAuthorityKey() []byte {
 	if x != nil {
 		return x.AuthorityKey
+	}
+	return nil
+}
+
+func (x *EnrolResp) GetSuccession() *Succession {
+	if x != nil {
+		return x.Succession
 	}
 	return nil
 }
@@ -4969,14 +4977,17 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x06secret\x18\x03 \x01(\fR\x06secret\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x12\n" +
 	"\x04host\x18\x05 \x01(\tR\x04host\x12\x18\n" +
-	"\arequest\x18\x06 \x01(\fR\arequest\"\xb6\x01\n" +
+	"\arequest\x18\x06 \x01(\fR\arequest\"\xf1\x01\n" +
 	"\tEnrolResp\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12 \n" +
 	"\vcertificate\x18\x03 \x01(\fR\vcertificate\x12\x1f\n" +
 	"\vcluster_key\x18\x04 \x01(\fR\n" +
 	"clusterKey\x12#\n" +
-	"\rauthority_key\x18\x05 \x01(\fR\fauthorityKey\"R\n" +
+	"\rauthority_key\x18\x05 \x01(\fR\fauthorityKey\x129\n" +
+	"\n" +
+	"succession\x18\x06 \x01(\v2\x19.baton.wire.v1.SuccessionR\n" +
+	"succession\"R\n" +
 	"\tMarkerReq\x121\n" +
 	"\x06marker\x18\x01 \x01(\v2\x19.baton.wire.v1.ReadMarkerR\x06marker\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\"7\n" +
@@ -5143,11 +5154,12 @@ var file_wire_peer_proto_goTypes = []any{
 	(*Login)(nil),           // 83: baton.wire.v1.Login
 	(*Owner)(nil),           // 84: baton.wire.v1.Owner
 	(Reason)(0),             // 85: baton.wire.v1.Reason
-	(*ReadMarker)(nil),      // 86: baton.wire.v1.ReadMarker
-	(*KeyOp)(nil),           // 87: baton.wire.v1.KeyOp
-	(*KeyAnswer)(nil),       // 88: baton.wire.v1.KeyAnswer
-	(*Grant)(nil),           // 89: baton.wire.v1.Grant
-	(*Reply)(nil),           // 90: baton.wire.v1.Reply
+	(*Succession)(nil),      // 86: baton.wire.v1.Succession
+	(*ReadMarker)(nil),      // 87: baton.wire.v1.ReadMarker
+	(*KeyOp)(nil),           // 88: baton.wire.v1.KeyOp
+	(*KeyAnswer)(nil),       // 89: baton.wire.v1.KeyAnswer
+	(*Grant)(nil),           // 90: baton.wire.v1.Grant
+	(*Reply)(nil),           // 91: baton.wire.v1.Reply
 }
 var file_wire_peer_proto_depIdxs = []int32{
 	74, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
@@ -5185,23 +5197,24 @@ var file_wire_peer_proto_depIdxs = []int32{
 	46, // 32: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
 	74, // 33: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
 	74, // 34: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
-	86, // 35: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
-	76, // 36: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
-	65, // 37: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
-	87, // 38: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
-	88, // 39: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
-	88, // 40: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
-	71, // 41: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
-	71, // 42: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
-	72, // 43: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
-	89, // 44: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
-	90, // 45: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
-	90, // 46: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
-	47, // [47:47] is the sub-list for method output_type
-	47, // [47:47] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	86, // 35: baton.wire.v1.EnrolResp.succession:type_name -> baton.wire.v1.Succession
+	87, // 36: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
+	76, // 37: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
+	65, // 38: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
+	88, // 39: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
+	89, // 40: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
+	89, // 41: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
+	71, // 42: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
+	71, // 43: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
+	72, // 44: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
+	90, // 45: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
+	91, // 46: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	91, // 47: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	48, // [48:48] is the sub-list for method output_type
+	48, // [48:48] is the sub-list for method input_type
+	48, // [48:48] is the sub-list for extension type_name
+	48, // [48:48] is the sub-list for extension extendee
+	0,  // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_wire_peer_proto_init() }

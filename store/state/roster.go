@@ -183,5 +183,6 @@ func IsValidRecord(r *wire.CellRecord) bool {
 	settings := r.GetSettings()
 	return !slices.ContainsFunc(slices.Concat(r.GetSlots(), r.GetGiven()), func(run *wire.SlotRange) bool { return !isValidRun(run.GetFirst(), run.GetCount()) }) &&
 		(r.GetOutgoing() == nil || IsValidHandoff(r.GetOutgoing())) && (r.GetIncoming() == nil || IsValidHandoff(r.GetIncoming())) &&
-		(settings == nil || IsValidKeyring(settings.GetKeys()) && AreValidAPITokens(settings.GetApiTokens()) && settings.GetByteBudget() != 0 && settings.GetDiskBudget() != 0)
+		(settings == nil || IsValidKeyring(settings.GetKeys()) && AreValidAPITokens(settings.GetApiTokens()) && IsValidTrust(settings.GetTrust()) &&
+			settings.GetByteBudget() != 0 && settings.GetDiskBudget() != 0)
 }

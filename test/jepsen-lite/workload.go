@@ -80,12 +80,13 @@ type load struct {
 
 // lane is one session's life under load.
 type lane struct {
-	load    *load
-	kind    slotKind
-	id      string
-	secret  []byte
-	home    int      // client host that opened it
-	revoked []string // users that were disconnected; only the lane's one hand uses it
+	load             *load
+	kind             slotKind
+	id               string
+	secret           []byte
+	home             int      // client host that opened it
+	revoked          []string // users that were disconnected; only the lane's one hand uses it
+	revokedOperators []string // the directories of their credentials; likewise
 
 	napped atomic.Int64 // the last client that has left so that the session sleeps
 

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"path/filepath"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/pki"
 )
 
 // Revocation: users enter a room and are disconnected. Their clients must end, and they must
@@ -26,6 +28,10 @@ func userCredentials(ctx context.Context, _ string) ([]byte, error) {
 func (n *lane) revoke(rng *rand.Rand) {
 	ctx, cancel := context.WithTimeout(context.Background(), opLimit)
 	defer cancel()
+	if rng.IntN(4) == 0 {
+		n.revokeOperator(ctx, rng)
+		return
+	}
 	user := "user-" + n.unique(rng)
 	clients, _ := n.enterAs(ctx, user, rng)
 	for _, s := range clients {
@@ -48,6 +54,32 @@ func (n *lane) revoke(rng *rand.Rand) {
 		leave(s)
 	}
 	n.load.count(func(t *tally) { t.Thefts["revoked credentials: revoked"] += refusals })
+}
+
+// revokeOperator creates and revokes an admin, and tries to change credentials as one of the admins that were revoked so
+// far. That must fail at each node, also at one that has missed the revocation.
+func (n *lane) revokeOperator(ctx context.Context, rng *rand.Rand) {
+	c, name := n.load.cluster, fmt.Sprint("operator-", rng.Uint64())
+	dir := filepath.Join(c.dir, "operators", name)
+	if _, err := c.admin.CreateOperator(ctx, admin.OperatorRequest{Name: name, Role: pki.RoleAdmin, Out: dir}); err != nil {
+		return
+	}
+	if _, err := c.admin.RevokeOperator(ctx, name); err != nil {
+		return
+	}
+	n.revokedOperators = append(n.revokedOperators, dir)
+	dir = n.revokedOperators[rng.IntN(len(n.revokedOperators))]
+	revoked, err := admin.Dial(ctx, admin.Config{Addrs: []string{c.mesh.RealMgmt(rng.IntN(c.n))}, PKI: dir})
+	if err != nil {
+		return
+	}
+	defer revoked.Close()
+	switch _, err := revoked.RevokeOperator(ctx, name); {
+	case err == nil:
+		n.load.complain("revocation", n.id, filepath.Base(dir)+" acts after it was revoked")
+	case errors.Is(err, baton.ErrNotAuthorised):
+		n.load.count(func(t *tally) { t.Thefts["revoked operator: not_authorised"]++ })
+	}
 }
 
 // enterAs attaches a member and a listener of a user. It returns the clients that were admitted,

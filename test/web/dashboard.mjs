@@ -136,8 +136,8 @@ const tests = {
   async 'a drained node names its drain also after a crash'() {
     await cluster.baton('drain', 'n3')
     await cluster.restart('n3', 'SIGKILL')
-    assert.match(await cluster.baton('status'), /n3 .* drained by operator/)
-    await see('#notices', /n3 .* drained by operator/)
+    assert.match(await cluster.baton('status'), /n3 .* drained by admin/)
+    await see('#notices', /n3 .* drained by admin/)
     await see('#nodes', /n3\s+drained/)
   },
 

@@ -48,6 +48,8 @@ type Client struct {
 type Signer interface {
 	SignPass(session string, instance []byte, grant *wire.Grant) []byte
 	ReadPass(pass []byte, session string, instance []byte) *wire.Grant
+	// Succession returns another pointer after each lock-out.
+	Succession() *wire.Succession
 }
 
 // Config holds the dependencies of an API. All fields are required.

@@ -25,6 +25,8 @@ type access struct {
 	permission wire.Permission
 	// tab is the page. It is zero for a back end and for a listen token, which read no private push.
 	tab wire.Tab
+	// lockOut is the result of Signer.Succession before the credentials were checked.
+	lockOut *wire.Succession
 }
 
 var (
@@ -92,6 +94,7 @@ type authenticator struct{ cfg *Config }
 
 // authenticate returns the caller of a request, if it may use the request's route and session.
 func (a authenticator) authenticate(ctx context.Context, q *request, r *http.Request) (c access, err error) {
+	lockOut := a.cfg.Signer.Succession()
 	switch {
 	case q.bearer != "":
 		c, err = a.checkBearer(ctx, q, r)
@@ -102,7 +105,7 @@ func (a authenticator) authenticate(ctx context.Context, q *request, r *http.Req
 	default:
 		err = errNoBearer
 	}
-	switch {
+	switch c.lockOut = lockOut; {
 	case err != nil:
 		return c, err
 	case c.permission < q.route.needs:

@@ -33,7 +33,7 @@ func (x *exchange) serveListenToken() error {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "ttl_s is 1 to %.0f", listenLifeMax.Seconds())
 	}
 	now := x.api.cfg.Wall().UnixMicro()
-	g := &wire.Grant{IssuedUs: now, ExpiresUs: now + options.TTL*time.Second.Microseconds()}
+	g := &wire.Grant{IssuedUs: now, ExpiresUs: now + options.TTL*time.Second.Microseconds(), LockOut: x.who.lockOut.Tag()}
 	if page := x.who.grant; page != nil {
 		g.Identity, g.IssuedUs, g.Login = page.GetIdentity(), page.GetIssuedUs(), page.GetLogin()
 		if us := page.GetExpiresUs(); us != 0 {

@@ -131,6 +131,12 @@ func (p *pushStream) sendBatch() (more bool, err error) {
 	if err := p.x.api.streams.checkServing(); err != nil {
 		return false, err
 	}
+	if p.who.grant != nil && p.who.lockOut != p.x.api.cfg.Signer.Succession() { // its token may be forged
+		if p.who.listens {
+			return false, errListenExpelled
+		}
+		return false, wire.Errorf(wire.Code_UNAVAILABLE, "the cluster's keys were replaced: connect again")
+	}
 	if p.follower == nil {
 		if more, err = p.sendFrom(nil); err != errMoved {
 			return more, err

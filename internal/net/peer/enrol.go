@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// enrolBytesMax bounds request and response: a certificate has a kilobyte.
-	enrolBytesMax = 16 << 10
+	// enrolBytesMax bounds request and response: a certificate has a kilobyte, and the record of lock-outs up to 50.
+	enrolBytesMax = 64 << 10
 	// enrolReadTimeout bounds reading the request. enrolTimeout bounds the whole
 	// exchange: a commit, perhaps an election, and a signature.
 	enrolReadTimeout = 5 * time.Second

@@ -81,7 +81,7 @@ func (c *HTTPClient) dial(ctx context.Context, _, addr string) (net.Conn, error)
 	case <-ctx.Done():
 		return nil, unavailableError(ctx.Err(), "cannot reach %s: the handshake timed out", addr)
 	}
-	conn, err := dialSecure(ctx, c.network, c.tls, addr, func(conn net.Conn) error {
+	conn, err := dialSecure(ctx, c.network, nil, c.tls, addr, func(conn net.Conn) error {
 		if _, err := fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: baton\r\n\r\n", pingPath); err != nil {
 			return err
 		}

@@ -3,6 +3,7 @@ package peer
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"io"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet"
 )
 
 // Limits of the HTTP server. Its clients have been authenticated by Mgmt.
@@ -45,7 +47,10 @@ type HTTPServer struct {
 	wg       sync.WaitGroup // the accept loop and the connections
 }
 
-// NewHTTPServer starts a server for handler. The caller must call Close.
+// tlsStateKey is the context key of a connection's *tls.ConnectionState.
+type tlsStateKey struct{}
+
+// NewHTTPServer starts a server for handler, whose requests have the field TLS. The caller must call Close.
 func NewHTTPServer(handler http.Handler, log *slog.Logger) *HTTPServer {
 	s := &HTTPServer{handler: handler, log: log}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -54,6 +59,13 @@ func NewHTTPServer(handler http.Handler, log *slog.Logger) *HTTPServer {
 		Handler: http.HandlerFunc(s.serveHTTP), ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 		ReadTimeout: httpReadTimeout, IdleTimeout: httpIdleTimeout, MaxHeaderBytes: httpHeaderBytesMax,
 		BaseContext: func(net.Listener) context.Context { return ctx },
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			var state tls.ConnectionState
+			if secure, ok := c.(httpConn).Conn.(rpcnet.SecureConn); ok {
+				state = secure.ConnectionState()
+			}
+			return context.WithValue(ctx, tlsStateKey{}, &state)
+		},
 		ConnState: func(_ net.Conn, state http.ConnState) {
 			switch state {
 			case http.StateNew:
@@ -111,7 +123,9 @@ func (s *HTTPServer) serveHTTP(w http.ResponseWriter, r *http.Request) {
 			WriteError(w, wire.Errorf(wire.Code_INTERNAL, "%s panicked: %v", r.URL.Path, p))
 		}
 	}()
-	s.handler.ServeHTTP(w, r.WithContext(ctx))
+	r = r.WithContext(ctx)
+	r.TLS = ctx.Value(tlsStateKey{}).(*tls.ConnectionState)
+	s.handler.ServeHTTP(w, r)
 }
 
 // ReadJSON decodes the body of r into v. An empty body leaves v unchanged. An unknown field is
@@ -168,7 +182,7 @@ func httpStatus(code wire.Code) int {
 	switch code {
 	case wire.Code_BAD_REQUEST, wire.Code_BAD_SESSION_ID:
 		return http.StatusBadRequest
-	case wire.Code_NOT_AUTHORISED, wire.Code_BAD_SECRET:
+	case wire.Code_NOT_AUTHORISED, wire.Code_BAD_SECRET, wire.Code_PERMISSION_DENIED:
 		return http.StatusForbidden
 	case wire.Code_UNKNOWN_METHOD, wire.Code_UNKNOWN_SESSION, wire.Code_UNKNOWN_MIGRATION, wire.Code_UNKNOWN_WORKER,
 		wire.Code_UNKNOWN_JOB, wire.Code_UNKNOWN_SERVER, wire.Code_TOKEN_UNKNOWN:

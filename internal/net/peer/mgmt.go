@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -44,8 +46,9 @@ type MgmtConfig struct {
 	Addr string
 	// TLS must require and verify the client's certificate, and list the offered
 	// protocols in NextProtos.
-	TLS *tls.Config
-	Log *slog.Logger // nil: silent
+	TLS   *tls.Config
+	Guard *Guard       // tracks the connections; may be nil
+	Log   *slog.Logger // nil: silent
 	// HandshakeTimeout bounds the time from accept to an established
 	// connection (5 s).
 	HandshakeTimeout time.Duration
@@ -66,7 +69,8 @@ type Mgmt struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // of Serve and all connections' goroutines
 
-	unauthenticated connlimit.Set // connections without a finished handshake
+	unauthenticated connlimit.Set  // connections without a finished handshake
+	refusals        rate.Sometimes // limits the warnings of refused certificates
 
 	mu          sync.Mutex
 	handlers    map[string]func(net.Conn)
@@ -107,6 +111,7 @@ func ListenMgmt(cfg MgmtConfig) (*Mgmt, error) {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the management port %s: %w", cfg.Addr, err)
 	}
 	m := &Mgmt{cfg: cfg, ln: ln, handlers: map[string]func(net.Conn){}, conns: map[*mgmtConn]struct{}{}}
+	m.refusals.Interval = time.Minute
 	m.unauthenticated.Max = cfg.HandshakesMax
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m, nil
@@ -199,17 +204,25 @@ func (m *Mgmt) startHandshake(raw net.Conn) {
 
 // handshake performs the TLS handshake, and then runs the protocol's handler.
 func (m *Mgmt) handshake(c *mgmtConn) {
-	t := rpcnet.CarrierOf(m.cfg.Network).SecureServer(c, m.cfg.TLS)
+	t := rpcnet.CarrierOf(m.cfg.Network).SecureServer(m.cfg.Guard.Wrap(c), m.cfg.TLS)
 	// One deadline for the whole handshake, so that a peer cannot extend it by
 	// trickling bytes.
 	_ = c.SetDeadline(env.DeadlineAfter(m.cfg.HandshakeTimeout))
 	err := t.HandshakeContext(m.ctx)
+	if err == nil {
+		err = m.cfg.Guard.Admit(t)
+	}
+	if wire.CodeOf(err) == wire.Code_NOT_AUTHORISED {
+		m.refusals.Do(func() {
+			m.cfg.Log.Warn("a certificate was refused on the management port", "remote", c.RemoteAddr(), "err", err)
+		})
+	}
 	m.unauthenticated.Remove(c.Conn)
 	fn, ok := m.finishHandshake(c, t.ConnectionState().NegotiatedProtocol)
 	if err != nil || !ok {
 		// Close the socket, not the TLS connection, which would wait for the peer
 		// to accept the closing alert.
-		_ = c.Close()
+		closeSocket(t)
 		m.cfg.Log.Debug("connection refused on the management port", "remote", c.RemoteAddr(), "err", err)
 		return
 	}

@@ -77,8 +77,9 @@ type Config struct {
 	Network  env.Network
 	Clock    env.Clock
 	// TLS is for dialling. ALPN, if not empty, replaces its NextProtos.
-	TLS  *tls.Config
-	ALPN string
+	TLS   *tls.Config
+	ALPN  string
+	Guard *Guard // tracks outbound connections; may be nil
 	// Identify returns role and name in a verified certificate.
 	Identify func(tls.ConnectionState) (role, name string)
 	Log      *slog.Logger // nil: silent
@@ -288,7 +289,7 @@ func (p *Peers) dial(addr string) (*clientConn, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, p.cfg.DialTimeout)
 	defer cancel()
 	var ours, theirs *wire.PeerHello
-	conn, err := dialSecure(ctx, p.cfg.Network, p.cfg.TLS, addr, func(c net.Conn) (err error) {
+	conn, err := dialSecure(ctx, p.cfg.Network, p.cfg.Guard, p.cfg.TLS, addr, func(c net.Conn) (err error) {
 		ours = p.newHello()
 		if theirs, err = exchangeHellos(c, ours); err != nil {
 			return err
@@ -307,7 +308,7 @@ func (p *Peers) dial(addr string) (*clientConn, error) {
 // dialSecure connects to addr, completes the TLS handshake and calls greet, all before the
 // deadline of ctx. greet must read from the server: in TLS 1.3 a client learns only then that
 // its certificate was rejected.
-func dialSecure(ctx context.Context, network env.Network, conf *tls.Config, addr string, greet func(net.Conn) error) (rpcnet.SecureConn, error) {
+func dialSecure(ctx context.Context, network env.Network, guard *Guard, conf *tls.Config, addr string, greet func(net.Conn) error) (rpcnet.SecureConn, error) {
 	raw, err := network.Dial(ctx, addr)
 	if err != nil {
 		return nil, unavailableError(err, "cannot reach %s: %v", addr, err)
@@ -316,12 +317,16 @@ func dialSecure(ctx context.Context, network env.Network, conf *tls.Config, addr
 		_ = tcp.SetKeepAliveConfig(tcpKeepAlive)
 		env.SetUserTimeout(tcp, tcpUserTimeout)
 	}
+	raw = guard.Wrap(raw)
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer stop()
 	deadline, _ := ctx.Deadline()
 	_ = raw.SetDeadline(deadline)
 	conn := rpcnet.CarrierOf(network).SecureClient(raw, conf)
 	if err = conn.HandshakeContext(ctx); err == nil {
+		err = guard.Admit(conn)
+	}
+	if err == nil {
 		err = greet(conn)
 	}
 	if err != nil {

@@ -182,7 +182,8 @@ func (d *Departure) requestRemoval(ctx context.Context, addrs []string) (err err
 	err = wire.Errorf(wire.Code_UNAVAILABLE, "no other server responds")
 	for _, addr := range addrs {
 		call, cancel := context.WithTimeout(ctx, removeTimeout)
-		_, answer := operator.ForwardingMethod(admin.MethodRemoveServer).Call(call, d.cfg.Peers, addr, admin.RemoveRequest{Node: d.cfg.ID, Leaving: true})
+		req := operator.Forwarded[admin.RemoveRequest]{Request: admin.RemoveRequest{Node: d.cfg.ID, Leaving: true}}
+		_, answer := operator.ForwardingMethod(admin.MethodRemoveServer).Call(call, d.cfg.Peers, addr, req)
 		cancel()
 		if peer.WasNeverSent(answer) {
 			continue // the server is down, and another program may have its address

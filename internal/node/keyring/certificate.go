@@ -6,12 +6,16 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/pki"
 )
 
 const (
 	// certCheckInterval is how often a node checks its certificate file for a renewal.
 	certCheckInterval = time.Minute
+	// certRenewal is how long before its expiry a node renews its certificate, and renewalRetry the pause between attempts.
+	certRenewal  = 365 * 24 * time.Hour
+	renewalRetry = time.Hour
 	// certWarning is how long before a certificate expires the warnings begin.
 	certWarning         = 30 * 24 * time.Hour
 	certWarningInterval = 24 * time.Hour
@@ -27,6 +31,47 @@ func WatchCertificate(ctx context.Context, id *pki.Identity, name string, clock 
 			return
 		}
 	}
+}
+
+// KeepCertificateRenewed renews the node's certificate before it expires, if any node has the authority's key. It
+// returns when ctx ends. WatchCertificate loads the result, and warns if there is none in time.
+func (k *Keyring) KeepCertificateRenewed(ctx context.Context, name string) {
+	for {
+		pause := certCheckInterval
+		if leaf, authority := k.cfg.Identity.NotAfter(); leaf.Sub(k.cfg.Clock.Wall()) < certRenewal && leaf.Before(authority) {
+			if err := k.renewCertificate(ctx, name); err != nil {
+				k.cfg.Logger.Info("the node cannot renew its certificate itself", "ends", leaf, "err", err)
+			}
+			pause = renewalRetry
+		}
+		if env.Sleep(ctx, k.cfg.Clock, pause) != nil {
+			return
+		}
+	}
+}
+
+func (k *Keyring) renewCertificate(ctx context.Context, name string) error {
+	renewed, unreachable := roster.CallWorkers(ctx, k.cfg.Roster, k.cfg.Roster.ClusterWorkers(), callRenew, renewal{name, k.cfg.Identity.Certificate()})
+	for _, certificate := range renewed {
+		if certificate != nil {
+			return k.cfg.Identity.SaveRenewed(certificate)
+		}
+	}
+	return errNoAuthority(unreachable)
+}
+
+// renewal requests a new certificate for the key of a node's valid certificate. It is of use only to that key's holder.
+type renewal struct {
+	Name        string `json:"name"`
+	Certificate []byte `json:"certificate"`
+}
+
+// signAgain returns the new certificate, or nil if this node cannot sign.
+func (k *Keyring) signAgain(_ context.Context, req renewal) ([]byte, error) {
+	if !pki.CanSign(k.cfg.PKI) {
+		return nil, nil
+	}
+	return pki.SignAgain(k.cfg.PKI, req.Name, req.Certificate)
 }
 
 type certWatcher struct {

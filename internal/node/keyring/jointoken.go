@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/store"
@@ -32,6 +33,7 @@ func (k *Keyring) CreateJoinToken(ctx context.Context, req admin.JoinTokenReq) (
 	}
 	return k.commitToken(ctx, req.ID, &wire.Command{Kind: &wire.Command_MakeJoinToken{MakeJoinToken: &wire.MakeJoinToken{
 		Id: req.ID, SecretHash: req.SecretHash, LifeUs: req.LifeUS, Name: req.Name, Nodes: max(req.Nodes, 1), By: req.By,
+		Maker: trust.CallerOf(ctx).Maker(),
 	}}})
 }
 
@@ -73,7 +75,7 @@ func (k *Keyring) commitToken(ctx context.Context, id []byte, c *wire.Command) (
 	}
 	for _, t := range k.JoinTokens() {
 		if t.ID == hex.EncodeToString(id) {
-			return admin.JoinTokenResp{Cluster: k.cfg.ClusterID(), Token: t}, nil
+			return admin.JoinTokenResp{Cluster: k.cfg.ClusterID(), Authority: k.cfg.Identity.Fingerprint(), Token: t}, nil
 		}
 	}
 	return admin.JoinTokenResp{}, wire.Errorf(wire.Code_TOKEN_UNKNOWN, "the token is no longer on record")
@@ -110,13 +112,14 @@ func (k *Keyring) JoinTokens() []admin.JoinTokenInfo {
 // tokenError adds advice for the operator to the code with which the log rejected a token.
 func tokenError(code wire.Code) error {
 	advice := map[wire.Code]string{
-		wire.Code_TOKEN_UNKNOWN:    "the cluster knows no such join token: it was forged, or ended more than a day ago; make another with `baton join-token create`",
+		wire.Code_TOKEN_UNKNOWN:    "the cluster knows no such join token: it was forged, is older than a lock-out, or ended more than a day ago; make another with `baton join-token create`",
 		wire.Code_TOKEN_USED:       "the join token was used already by as many nodes as it admits: make another with `baton join-token create`",
 		wire.Code_TOKEN_EXPIRED:    "the join token has expired: make another with `baton join-token create`",
 		wire.Code_TOKEN_REVOKED:    "the join token was revoked: make another with `baton join-token create`",
 		wire.Code_TOKEN_WRONG_NAME: "the join token is for a node of another name: give the node that name, or make another token",
 		wire.Code_NAME_IN_USE:      "a node of that name is running, or has used this token: choose another --name; to replace that node, stop it and make another token",
 		wire.Code_TOO_MANY:         "too many join tokens are on record: they are forgotten a day after their end",
+		wire.Code_RETRY:            "a lock-out is in progress: retry",
 		wire.Code_BAD_REQUEST:      "invalid request",
 	}
 	return wire.Errorf(code, "%s", advice[code])

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/roster"
+	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/pki"
@@ -39,6 +40,7 @@ type Config struct {
 	View      func(func(*store.Reader))
 	Roster    *roster.Roster
 	Cells     *cells.Client
+	Trust     *trust.Registry
 	// ChooseID, which is optional, may replace the random session id of an open token; see locate.Router.ChooseID.
 	ChooseID func(ctx context.Context, id string) string
 	// Ready reports whether the node has finished starting.
@@ -52,10 +54,11 @@ type Config struct {
 // Keyring holds the cluster's keys, unwrapped, as this node has applied them. It is safe for
 // concurrent use.
 type Keyring struct {
-	cfg  Config
-	ring atomic.Pointer[pki.Ring]
-	mu   sync.Mutex   // held during all of Reload, so that an older ring never replaces a newer one
-	tls  *pki.UserTLS // nil: the user port is not served yet
+	cfg       Config
+	ring      atomic.Pointer[pki.Ring]
+	mu        sync.Mutex   // held during all of Reload, so that an older ring never replaces a newer one
+	tls       *pki.UserTLS // nil: the user port is not served yet
+	onLockOut []func()
 }
 
 // Open returns a Keyring with the keys that are applied now. It fails like Reload.
@@ -70,12 +73,14 @@ func (k *Keyring) Ring() *pki.Ring { return k.ring.Load() }
 // Calls between nodes.
 var (
 	callKeyState = peer.Method[struct{}, keyState]{Name: "node.keys", ServedBy: peer.AnyNode}
+	callRenew    = peer.Method[renewal, []byte]{Name: "node.renew", ServedBy: peer.AnyNode}
 	callEnrol    = peer.Method[*wire.EnrolReq, *wire.EnrolResp]{Name: "node.enrol", ServedBy: peer.AnyNode}
 )
 
 // RegisterPeerCalls adds the handlers for the keyrings of other nodes to s.
 func (k *Keyring) RegisterPeerCalls(s *peer.Services) {
 	callKeyState.Register(s, k.localState)
+	callRenew.Register(s, k.signAgain)
 	callEnrol.Register(s, k.enrol)
 }
 
@@ -114,15 +119,27 @@ func (k *Keyring) SetTicketKeys(u *pki.UserTLS) {
 	u.SetRing(k.ring.Load())
 }
 
+// OnLockOut makes Reload call fn after it has replaced the keys for a lock-out. fn must not call the Keyring.
+func (k *Keyring) OnLockOut(fn func()) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.onLockOut = append(k.onLockOut, fn)
+}
+
 // Reload unwraps the keys that this node has applied, and uses them from now on. It returns
-// KEYS_UNREADABLE if the node's PKI files and its data belong to different clusters.
-func (k *Keyring) Reload() error {
+// KEYS_UNREADABLE if the node's PKI files and its data belong to different clusters. It first
+// installs a new lock-out, and fails if that excludes this node or the files cannot be written.
+func (k *Keyring) Reload() error { return k.Install(nil) }
+
+// Install is Reload that also installs a lock-out which another node has reported. reported may be nil.
+func (k *Keyring) Install(reported *wire.Succession) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var id []byte
+	var lockOut *wire.Succession
 	var keys []*wire.KeyGeneration
 	k.cfg.View(func(st *store.Reader) {
-		id = st.Cluster().GetClusterId()
+		id, lockOut = st.Cluster().GetClusterId(), st.Trust().GetSuccession()
 		for _, g := range st.Keyring() {
 			if g = proto.CloneOf(g); g.ReplacedUs != 0 { // the ring compares it with the expiries of open tokens
 				g.ReplacedUs += st.Cells().OpenClockOffsetUS()
@@ -130,6 +147,13 @@ func (k *Keyring) Reload() error {
 			keys = append(keys, g)
 		}
 	})
+	if len(reported.GetLinks()) > 0 && !lockOut.HasReplaced(k.cfg.Identity.Authority()) {
+		lockOut = reported
+	}
+	installed, err := k.cfg.Identity.Install(lockOut)
+	if err != nil {
+		return err
+	}
 	ring, err := k.cfg.Identity.OpenRing(id, keys)
 	if err != nil {
 		return err
@@ -139,6 +163,12 @@ func (k *Keyring) Reload() error {
 	}
 	if k.tls != nil {
 		k.tls.SetRing(ring)
+	}
+	if installed {
+		k.cfg.Logger.Info("the node uses the authority and the keys of the last lock-out", "authority", k.cfg.Identity.Authority())
+		for _, fn := range k.onLockOut {
+			fn()
+		}
 	}
 	return nil
 }

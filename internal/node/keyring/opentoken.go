@@ -1,6 +1,7 @@
 package keyring
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -9,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/pki"
@@ -52,7 +54,11 @@ func (k *Keyring) CreateOpenTokenFor(ctx context.Context, issuer string, req adm
 	if permission == wire.Permission_PERMISSION_UNSPECIFIED && req.Permission != "" {
 		return admin.OpenToken{}, wire.Errorf(wire.Code_BAD_REQUEST, "invalid permission %q: use listen, call, close or internal", req.Permission)
 	}
-	text, err := k.Ring().SignOpenToken(pki.OpenToken{
+	ring := k.Ring() // before the checks, so that a caller from before a lock-out gets no token of the new keys
+	if err := cmp.Or(k.checkRing(ring), k.cfg.Trust.Check(trust.CallerOf(ctx))); err != nil {
+		return admin.OpenToken{}, err
+	}
+	text, err := ring.SignOpenToken(pki.OpenToken{
 		Session: req.Session, Identity: req.Identity, Permission: int32(permission), Issuer: issuer,
 		IssuedUS: k.cfg.Wall().UnixMicro(), ExpiresUS: k.openClockUS() + uint64(life.Microseconds()),
 	})
@@ -68,7 +74,7 @@ func (k *Keyring) RedeemOpenToken(token []byte, session string, resume bool) (wo
 	case t.Generation > ring.Generation() && k.cfg.Cells.Enabled(): // another cell may be ahead of this node
 		return worker.Admission{}, wire.Errorf(wire.Code_RETRY, "the open token needs generation %d of the keys, which this node does not have yet: retry", t.Generation)
 	case err != nil:
-		return worker.Admission{}, err
+		return worker.Admission{}, cmp.Or(k.checkRing(ring), err)
 	case t.Session != session:
 		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_WRONG_SESSION, "the open token is for session %q: open that one", t.Session)
 	case !k.isIssuerValid(t):
@@ -80,6 +86,14 @@ func (k *Keyring) RedeemOpenToken(token []byte, session string, resume bool) (wo
 	}
 	grant := &wire.Grant{Identity: t.Identity, Allowed: wire.Permission(t.Permission), IssuedUs: t.IssuedUS, ByToken: true}
 	return worker.Admission{Grant: grant, Nonce: t.Nonce, DeadlineUS: t.ExpiresUS, Issuer: t.Issuer}, nil
+}
+
+// checkRing fails while this node has installed a lock-out, and its log has not brought the new ring yet.
+func (k *Keyring) checkRing(ring *pki.Ring) error {
+	if generation, _ := ring.Seal(); ring.IsLockedOut(generation) {
+		return wire.Errorf(wire.Code_RETRY, "the cluster's keys are being replaced: retry")
+	}
+	return nil
 }
 
 func (k *Keyring) isIssuerValid(t pki.OpenToken) (valid bool) {

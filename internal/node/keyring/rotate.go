@@ -88,13 +88,12 @@ func (k *Keyring) Rotate(ctx context.Context, req admin.KeyRotation) (admin.KeyR
 	if err != nil {
 		return admin.KeyRing{}, err
 	}
-	var next uint64 = 1
-	k.cfg.View(func(st *store.Reader) {
-		if keys := st.Keyring(); len(keys) > 0 {
-			next = keys[len(keys)-1].GetGeneration() + 1
-		}
-	})
 	for {
+		// The generation follows that of the loaded ring, so the log refuses a root that was wrapped before a lock-out.
+		if err := k.Reload(); err != nil {
+			return admin.KeyRing{}, err
+		}
+		next := k.Ring().Generation() + 1
 		cmd, err := rotateCommand(k.cfg.Identity, k.cfg.ClusterID(), req.Nonce, next, kinds, req.By)
 		if err != nil {
 			return admin.KeyRing{}, err
@@ -111,7 +110,9 @@ func (k *Keyring) Rotate(ctx context.Context, req admin.KeyRotation) (admin.KeyR
 			k.cfg.Cells.SpreadSettings(ctx) // Describe shows the nodes that lag
 			return k.Describe(ctx), nil
 		case wire.Code_KEYS_ROTATED: // a concurrent rotation came first: use the next generation
-			next = res[0].GetCurrent() + 1
+			if err := k.cfg.Log.Barrier(ctx); err != nil {
+				return admin.KeyRing{}, err
+			}
 		default:
 			return admin.KeyRing{}, wire.Errorf(code, "the cluster refused the new keys")
 		}

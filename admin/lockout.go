@@ -1,0 +1,67 @@
+package admin
+
+import (
+	"context"
+	"time"
+)
+
+// LockOutRequest is the request of LockOut. An element of either list is a name or a LockOutItem.ID.
+type LockOutRequest struct {
+	// Names has the machines to lock out, by their nodes' names, and operators whose credentials were on them.
+	// If several machines have had a name, it does not stand for the one that has it now, which must respond.
+	Names []string `json:"names"`
+	// Keep has the machines, operators and API tokens that stay valid although the locked-out keys may have made them.
+	Keep   []string `json:"keep,omitempty"`
+	DryRun bool     `json:"dry_run,omitempty"`
+}
+
+// The values of LockOutItem.Kind.
+const (
+	KindMachine   = "machine"
+	KindOperator  = "operator"
+	KindAPIToken  = "api-token"
+	KindJoinToken = "join-token"
+)
+
+// The values of LockOutItem.Action.
+const (
+	ActionLockOut = "lock-out" // the request names it
+	ActionRevoke  = "revoke"
+	ActionKeep    = "keep"
+	// ActionDecide marks a node that the locked-out keys may have added. The request must have it in Names or in Keep.
+	ActionDecide = "decide"
+)
+
+// LockOutItem says what a lock-out does to a credential or token.
+type LockOutItem struct {
+	Action string    `json:"action"`
+	Kind   string    `json:"kind"`
+	Name   string    `json:"name"`
+	ID     string    `json:"id"`
+	At     time.Time `json:"at,omitzero"` // when it was made
+	Why    string    `json:"why,omitempty"`
+}
+
+// LockOutResult is the outcome of LockOut, or of its dry run.
+type LockOutResult struct {
+	// Items lists all that gave access before. It is empty if the machines were locked out already.
+	Items []LockOutItem `json:"items"`
+	// Replacements has the Name and ID of the running machines that a name in the request did not stand for.
+	Replacements []LockOutItem `json:"replacements,omitempty"`
+	// Pending names the nodes that have not confirmed the lock-out, or in a dry run those that do not respond. Such a
+	// node accepts the locked-out keys until it reaches another node.
+	Pending []string `json:"pending,omitempty"`
+	// NotRemoved has the ids of the locked-out nodes that the cluster still lists; see RemoveServer.
+	NotRemoved []string `json:"not_removed,omitempty"`
+}
+
+// LockOut makes everything on the disks of some machines worthless as a credential. It replaces the authority, the
+// cluster's secret and the key ring, and revokes all join tokens, and what was made with the machines' keys. All
+// clients attach again with their credentials; earlier open tokens and listen tokens are invalid.
+//
+// It may be repeated, and then only reports the nodes that are pending. It fails with BAD_REQUEST if a name is unknown,
+// a node needs a decision, the caller would lose access, or the nodes do not manage their own certificates; and with
+// QUORUM_AT_RISK if a cell would lose its majority. Nothing has changed then.
+func (a *Client) LockOut(ctx context.Context, req LockOutRequest) (LockOutResult, error) {
+	return call(ctx, a, MethodLockOut, req)
+}

@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/admin"
+)
+
+// lockOutEffects is part of the help and of the output of lock-out.
+const lockOutEffects = `All clients connect again and present their credentials. Earlier open tokens, listen tokens and join tokens end.
+
+A lock-out cannot undo this:
+  - Whoever has the disk can read the data on it.
+  - They can pose as a node to clients and operators that trust the former CA. Give those the new ca.crt from a node.
+  - Secrets that you stored there stay valid until you change them: API tokens, Redis passwords, keys of buckets.`
+
+func newLockOutCmd(con *console) *cobra.Command {
+	var req admin.LockOutRequest
+	cmd := bindAdminCall(con, &cobra.Command{
+		Use:   "lock-out NODE…",
+		Short: "End all access of a lost or stolen machine",
+		Long: "Gives the other nodes a new CA and new keys, without a restart, and revokes the tokens and credentials that\n" +
+			"were made with the machine's keys. The node may run, be removed, or have a replacement of the same name.\n" +
+			"Also name the operators whose credentials were on the machine. It is safe to repeat the command.\n\n" + lockOutEffects,
+		Example: "  baton lock-out n3 --dry-run\n  baton lock-out n3 --keep shop",
+		Args:    cobra.MinimumNArgs(1),
+	}, func(ctx context.Context, a *admin.Client, args []string) (admin.LockOutResult, error) {
+		req.Names = args
+		return a.LockOut(ctx, req)
+	}, func(con *console, r admin.LockOutResult) {
+		con.print(r, func(w io.Writer) { printLockOut(w, req, r) })
+	})
+	cmd.Flags().StringSliceVar(&req.Keep, "keep", nil, "names or ids of machines, operators and API tokens that you know to be yours")
+	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "list what would be revoked and kept, and change nothing")
+	return cmd
+}
+
+func printLockOut(w io.Writer, req admin.LockOutRequest, r admin.LockOutResult) {
+	var rows [][]string
+	for _, item := range r.Items {
+		rows = append(rows, []string{item.Action, item.Kind, item.Name, item.ID, item.At.Local().Format(time.DateTime), item.Why})
+	}
+	if len(rows) > 0 {
+		printTable(w, "ACTION KIND NAME ID MADE WHY", rows)
+		fmt.Fprintln(w)
+	}
+	fmt.Fprintf(w, "%s\n\n", lockOutEffects)
+	switch names := strings.Join(req.Names, ", "); {
+	case len(rows) == 0:
+		fmt.Fprintf(w, "Locked out before: %s.\n", names)
+	case req.DryRun:
+		fmt.Fprintln(w, "This was a dry run: nothing has changed.")
+	default:
+		fmt.Fprintf(w, "Locked out: %s.\n", names)
+	}
+	if slices.ContainsFunc(r.Items, func(item admin.LockOutItem) bool { return item.Action == admin.ActionDecide }) {
+		fmt.Fprintln(w, `Give --keep each machine with "decide" that is yours, and name the others to lock them out too.`)
+	}
+	for _, item := range r.Replacements {
+		fmt.Fprintf(w, "The newest machine named %s runs, and was taken for the replacement. If it is not: baton lock-out %s\n", item.Name, item.ID)
+	}
+	if len(r.Pending) > 0 {
+		fmt.Fprintf(w, "NOT CONFIRMED by %s. Such a node accepts the locked-out keys until it reaches another node:\nstart it or lock it out too, and repeat this command.\n", strings.Join(r.Pending, ", "))
+	}
+	for _, id := range r.NotRemoved {
+		fmt.Fprintf(w, "The cluster still lists the node, which has no access. Replace it, or run: baton raft remove %s\n", id)
+	}
+}

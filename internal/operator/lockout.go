@@ -1,0 +1,31 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/trust"
+)
+
+// lockOut locks machines out, and then removes their nodes where that is possible at once.
+func (o *Operator) lockOut(ctx context.Context, req admin.LockOutRequest) (admin.LockOutResult, error) {
+	ctx = context.WithValue(ctx, namedCellKey{}, "") // a lock-out concerns all cells
+	status, err := NewViewer(o).Status(ctx)
+	if err != nil {
+		return admin.LockOutResult{}, err
+	}
+	out, err := o.cfg.Trust.LockOut(ctx, req, status.Nodes)
+	if errors.Is(err, trust.ErrOwnNode) {
+		if err = o.cfg.Group.TransferLeadership(ctx); err == nil {
+			err = errNoLeader // the request goes to the next leader
+		}
+	}
+	ctx = trust.WithCaller(ctx, trust.Caller{}) // the caller was admitted under the former authority
+	out.NotRemoved = slices.DeleteFunc(out.NotRemoved, func(id string) bool {
+		_, err := callNodeCell(ctx, o, id, admin.MethodRemoveServer, admin.RemoveRequest{Node: id})
+		return err == nil
+	})
+	return out, err
+}

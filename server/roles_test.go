@@ -1,0 +1,129 @@
+package server_test
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/server"
+)
+
+// newOperator returns the directory of a new credential.
+func (c *testCluster) newOperator(maker *admin.Client, name string, role pki.Role) string {
+	c.t.Helper()
+	dir := c.t.TempDir()
+	_, err := maker.CreateOperator(testContext(c.t), admin.OperatorRequest{Name: name, Role: role, Out: dir})
+	must(c.t, err)
+	return dir
+}
+
+// adminWith returns a client of one node, with the credential in dir.
+func (c *testCluster) adminWith(dir, addr string) *admin.Client {
+	c.t.Helper()
+	a, err := admin.Dial(testContext(c.t), admin.Config{Addrs: []string{addr}, PKI: dir})
+	must(c.t, err)
+	c.t.Cleanup(func() { _ = a.Close() })
+	return a
+}
+
+// startSingleNode starts a cluster of one node, whose state never lags.
+func startSingleNode(t *testing.T, cfg server.Config) *testCluster {
+	cfg.Data, cfg.Authorize = t.TempDir(), server.Anyone
+	n, err := server.Open(testContext(t), cfg)
+	must(t, err)
+	t.Cleanup(func() { _ = n.Close() })
+	return &testCluster{t: t, pki: filepath.Join(cfg.Data, "pki"), mgmt: []string{n.MgmtAddr()}, user: []string{n.UserAddr()}}
+}
+
+func TestOperatorsEnd(t *testing.T) {
+	t.Parallel()
+	ctx, clock := testContext(t), &laterClock{}
+	c := startSingleNode(t, server.Config{Clock: clock})
+	builtIn := c.admin()
+	ann, bob := c.adminWith(c.newOperator(builtIn, "ann", pki.RoleAdmin), c.mgmt[0]), c.adminWith(c.newOperator(builtIn, "bob", pki.RoleReadOnly), c.mgmt[0])
+	ends := func(a *admin.Client, end func()) {
+		t.Helper()
+		_, err := a.Members(ctx) // its connection stays open
+		must(t, err)
+		end()
+		_, err = a.Members(ctx)
+		wantCode(t, err, wire.Code_NOT_AUTHORISED)
+	}
+	revoke := func(name string) error { _, err := ann.RevokeOperator(ctx, name); return err }
+	for _, name := range []string{"ann", "admin", "nobody"} {
+		wantCode(t, revoke(name), wire.Code_BAD_REQUEST)
+	}
+	certs, err := pki.Show(c.pki)
+	must(t, err)
+	ends(bob, func() { must(t, revoke("bob")) })
+	ends(builtIn, func() { must(t, revoke(certs[0].ID)) })
+	ends(ann, func() { clock.ahead.Store(int64(admin.OperatorLife + time.Minute)) })
+
+	dir := t.TempDir()
+	unrecorded, err := pki.NewOperator(c.pki, dir, "ann", pki.RoleAdmin, pki.OperatorLifeMax)
+	must(t, err)
+	must(t, unrecorded.Save())
+	_, err = c.adminWith(dir, c.mgmt[0]).Members(ctx)
+	wantCode(t, err, wire.Code_NOT_AUTHORISED)
+}
+
+func TestAuditLog(t *testing.T) {
+	t.Parallel()
+	file, err := os.Create(filepath.Join(t.TempDir(), "audit"))
+	must(t, err)
+	defer file.Close()
+	ctx, c := testContext(t), startSingleNode(t, server.Config{Audit: slog.New(slog.NewJSONHandler(file, nil))})
+	op := c.admin()
+	job := c.adminWith(c.newOperator(op, "nightly", pki.RoleBackup), c.mgmt[0])
+	_, err = c.client().Open(ctx, baton.OpenOptions{ID: "cart"})
+	must(t, err)
+	secret := randomBytes(wire.SecretBytes)
+	_, _ = job.Status(ctx)
+	_, _ = job.ReadSession(ctx, admin.ReadRequest{ID: "cart"})
+	_, _ = op.ReadSession(ctx, admin.ReadRequest{ID: "none", Values: true, SecretHash: secret})
+	_, _ = op.ReplaceSecret(ctx, admin.ReplaceSecretRequest{Session: "cart", Secret: secret, By: "somebody else"})
+	_, _ = job.SaveSnapshot(ctx, io.Discard)
+
+	const want = `admin admin /v1/operators/create map[name:nightly role:backup] started
+admin admin /v1/operators/create map[name:nightly role:backup] ok
+nightly backup /v1/sessions/read map[] permission_denied
+admin admin /v1/sessions/read map[id:none values:true] started
+admin admin /v1/sessions/read map[id:none values:true] unknown_session
+admin admin /v1/sessions/replace-secret map[session:cart] started
+admin admin /v1/sessions/replace-secret map[session:cart] ok
+nightly backup /v1/backup map[] started
+nightly backup /v1/backup map[] ok
+`
+	var text, got string
+	until(t, "the record that follows the last byte of the backup", func() bool {
+		data, _ := os.ReadFile(file.Name())
+		text = string(data)
+		return strings.Count(text, "/v1/backup") == 2 && strings.HasSuffix(text, "\n")
+	})
+	for line := range strings.Lines(text) {
+		var r struct {
+			Time                                              time.Time
+			Operator, Role, Credential, From, Method, Outcome string
+			Request                                           map[string]any
+		}
+		must(t, json.Unmarshal([]byte(line), &r))
+		if r.Time.IsZero() || len(r.Credential) != 32 || !strings.HasPrefix(r.From, "127.0.0.1:") || strings.Contains(line, base64.StdEncoding.EncodeToString(secret)) {
+			t.Errorf("record %s", line)
+		}
+		got += fmt.Sprintln(r.Operator, r.Role, r.Method, r.Request, r.Outcome)
+	}
+	if got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
