@@ -21,7 +21,7 @@ var application = []Mutant{
 	},
 	{
 		Name: "message-to-ended-session", Fault: "the messages of a session that ends are not returned", Package: "test/application", Tests: "TestWaitingMessageReturnsWhenItsReceiverEnds",
-		Edits: []Edit{{"store/close.go", "\t\treturnMessage(tx, cmp.Or(s.Owner.Worker, firstValidWorker(tx)), m, why, \"the receiver ended before the delivery\")\n", ""}},
+		Edits: []Edit{{"store/close.go", "\t\treturnMessage(tx, cmp.Or(s.Owner.Worker, firstValidWorker(tx)), m, why, \"the receiver ended before the delivery\")\n", "\t\t_ = cmp.Or(why)\n"}},
 	},
 	{
 		Name: "message-to-later-sender", Fault: "a message returns to a later session with its sender's id", Package: "test/application", Tests: "TestMessageDoesNotReturnToALaterSession",
