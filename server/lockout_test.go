@@ -209,6 +209,8 @@ func TestLockOutOfTheLeader(t *testing.T) {
 	req.Keep = []string{"n2", "n3"}
 	_, err = m.on(0).LockOut(m.ctx, req)
 	wantCode(t, err, wire.Code_BAD_REQUEST)
+	_, err = m.adminWith(m.configs[1].PKI, m.mgmt[0]).LockOut(m.ctx, req)
+	wantCode(t, err, wire.Code_UNAVAILABLE)
 	m.lockOut(m.on(1), req, "lock-out machine n1, revoke operator admin@n1")
 	m.wantRefused(m.pki, m.mgmt[2])
 	m.apiToken(m.on(2), "later", "")

@@ -113,7 +113,7 @@ func startOperators(t *testing.T, edit func(*testLog, *Config)) (*testLog, *admi
 			Roster: &roster.Roster{Self: id, View: log.View, Servers: group.Servers, Peers: peers},
 			Alive:  func(string) (alive, known bool) { return true, true }, Services: services, Clock: env.OSClock{}, Log: quiet,
 		}
-		cfg.Audit, cfg.Trust = quiet, trust.New(trust.Config{Identity: identity, View: log.View, CatchUp: cfg.CatchUp, Clock: cfg.Clock})
+		cfg.Audit, cfg.Trust = quiet, trust.New(trust.Config{Identity: identity, View: log.View, CatchUp: cfg.CatchUp, Roster: cfg.Roster, Clock: cfg.Clock})
 		if edit != nil {
 			edit(log, &cfg)
 		}

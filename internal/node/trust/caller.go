@@ -13,7 +13,8 @@ type Caller struct {
 	ID   string   `json:"id"` // see pki.Holder
 	Name string   `json:"name"`
 	Role pki.Role `json:"role"`
-	// Authority is the authority that the node had when it admitted the caller.
+	// Node is the id of the node that admitted the caller, and Authority the authority that it had then.
+	Node      string `json:"node"`
 	Authority string `json:"authority"`
 }
 
@@ -41,7 +42,7 @@ func (r *Registry) Authenticate(ctx context.Context, cs tls.ConnectionState) (Ca
 	}
 	h := pki.HolderOf(cs.PeerCertificates[0])
 	// The authority is read before CheckPeer, so that it is outdated if a lock-out comes in between.
-	c := Caller{ID: h.ID, Name: h.Name, Role: h.Role, Authority: r.cfg.Identity.Authority()}
+	c := Caller{ID: h.ID, Name: h.Name, Role: h.Role, Node: r.cfg.Roster.Self, Authority: r.cfg.Identity.Authority()}
 	if err := r.cfg.Identity.CheckPeer(cs); err != nil {
 		return c, err
 	}
