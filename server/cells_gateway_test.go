@@ -140,6 +140,7 @@ func (s eventStream) expect(texts ...string) eventStream {
 			if event += line; err != nil {
 				event += " " + err.Error() + " EOF"
 			}
+			event = strings.TrimPrefix(event, "event: heartbeat\ndata: {}\n\n") // on a slow machine
 		}
 		if event = lifeInID.ReplaceAllString(event, "$1"); !strings.Contains(event, want) {
 			s.t.Fatalf("got the event %.200q, want %q", event, want)

@@ -197,9 +197,7 @@ func (th *thief) holdConnections() (awaitEnd func()) {
 		}
 		_, err := th.victim.Call(th.ctx, "kv.push", []byte("after the lock-out"))
 		must(th.t, err)
-		if rest, _ := events.lines.ReadString('}'); !strings.Contains(rest, wire.Code_TOKEN_EXPIRED.Label()) {
-			th.t.Errorf("the event stream goes on: %s", rest)
-		}
+		events.expect(wire.Code_TOKEN_EXPIRED.Label())
 	}
 }
 
