@@ -25,6 +25,9 @@ func init() {
 // restoreBytesMax keeps sums of a restore's expected size from overflowing.
 const restoreBytesMax = 1 << 60
 
+// formerLeaseUS is longer than any lease.
+const formerLeaseUS = 10_000_000
+
 func applyBeginRestore(tx *state.Tx, c *wire.BeginRestore, res *wire.Result) {
 	id := c.GetSession()
 	if res.Code = cmp.Or(state.CheckSessionID(id), checkSlotAtRest(tx, id)); res.Code != wire.Code_OK {
@@ -223,6 +226,7 @@ func addRestoredSession(tx *state.Tx, s *state.Session, c *wire.EndRestore) {
 	s.ResetTTL(tx.TimeUS())
 	s.Opened = tx.SlotVersionForOpen(s.ID)
 	if tx.SkipToOwnFirstEpoch(); tx.IsValid(owner) {
+		s.ResetTTL(tx.TimeUS() + formerLeaseUS) // an expiry would free the id for another owner
 		tx.AssignOwner(s, owner, &wire.OwnerChange{Reason: state.ReasonRestored, By: truncateNote(c.GetBy())})
 	} else {
 		s.Epoch = tx.AllocateEpoch()

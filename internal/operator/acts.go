@@ -1,7 +1,6 @@
 package operator
 
 import (
-	"cmp"
 	"context"
 	"crypto/subtle"
 	"slices"
@@ -9,16 +8,12 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
 
 // An operator may read, close and disconnect any session without its secret. Each such act is
 // committed to the log before it is executed, so that the audit trail is complete.
-
-// actRetry is the pause before an act is retried on a session that is changing owners.
-const actRetry = 50 * time.Millisecond
 
 // CommitAuditRecord commits the audit record of an act, and returns the session that the act is meant for. It fails
 // if the session does not exist.
@@ -96,52 +91,12 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 	return out, nil
 }
 
-// closeSession runs on the leader. An owner learns of the close from the log.
+// closeSession has the owner close the session, because the owner answers queries until it knows of the close (P4).
 func (o *Operator) closeSession(ctx context.Context, req admin.SessionAct) (struct{}, error) {
 	life, err := CommitAuditRecord(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "close", By: req.By})
 	if err != nil {
 		return struct{}{}, err
 	}
 	o.cfg.Log.Info("an operator closes a session", "session", req.ID, "by", req.By)
-	for {
-		code, err := o.closeLife(ctx, req.ID, life)
-		if err != nil {
-			return struct{}{}, err
-		}
-		switch code {
-		case wire.Code_OK, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED, wire.Code_UNKNOWN_SESSION:
-			return struct{}{}, nil // it existed when the act was recorded
-		case wire.Code_OTHER_CELL:
-			return struct{}{}, wire.Errorf(code, "session %q has moved to another cell", req.ID)
-		}
-		if env.Sleep(ctx, o.cfg.Clock, actRetry) != nil {
-			return struct{}{}, wire.Errorf(wire.Code_UNAVAILABLE, "session %q cannot be closed at the moment (%s): retry", req.ID, code.Label())
-		}
-	}
-}
-
-// closeLife tries once to close a life of a session, and returns the log's code.
-func (o *Operator) closeLife(ctx context.Context, id string, life wire.Life) (wire.Code, error) {
-	res, err := o.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: id}}})
-	if err != nil {
-		return 0, err
-	}
-	cmd := &wire.Command{}
-	switch loc := res[0].GetLocation(); {
-	case !loc.GetFound():
-		return cmp.Or(loc.GetGone(), wire.Code_RETRY), nil
-	case !loc.Life().IsSameSession(life):
-		return wire.Code_SESSION_CLOSED, nil // its id was opened again
-	case loc.GetValid():
-		cmd.Kind = &wire.Command_Close{Close: &wire.CloseSession{Session: id, Epoch: loc.GetEpoch(), Owner: loc.GetOwner()}}
-	default:
-		cmd.Kind = &wire.Command_CloseUnowned{CloseUnowned: &wire.CloseUnowned{Session: id, Epoch: loc.GetEpoch()}}
-	}
-	if res, err = o.cfg.Group.ProposeWait(ctx, cmd); err != nil {
-		return 0, err
-	}
-	if res[0].GetCode() == wire.Code_OK {
-		err = releases{&o.cfg}.await(ctx, id, cmd.GetClose().GetOwner())
-	}
-	return res[0].GetCode(), err
+	return struct{}{}, o.cfg.CloseLife(ctx, req.ID, life)
 }

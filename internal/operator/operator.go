@@ -120,9 +120,11 @@ type Config struct {
 	Levels   Levels
 	Access   Access
 	Failures Failures
-	Journals *journal.Reader
-	Local    Local
-	Roster   *roster.Roster
+	// CloseLife is that of backend.Caller.
+	CloseLife func(ctx context.Context, session string, life wire.Life) error
+	Journals  *journal.Reader
+	Local     Local
+	Roster    *roster.Roster
 	// Cells and CellStats connect this node to the other cells.
 	Cells     *cells.Client
 	CellStats func() cells.Stats

@@ -10,10 +10,13 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// releaseTimeout bounds one attempt to reach an owner.
-const releaseTimeout = 2 * time.Second
+// releaseTimeout bounds one attempt to reach an owner, and releasePause lies between two attempts.
+const (
+	releaseTimeout = 2 * time.Second
+	releasePause   = 50 * time.Millisecond
+)
 
-// releases waits for the owner of a session that an operator has ended. Until that owner has applied the command, it
+// releases waits for the owner of a session that a restore has replaced. Until that owner has applied the command, it
 // answers queries from the ended session under its lease. So the operator gets no response earlier (P4).
 type releases struct{ cfg *Config }
 
@@ -29,7 +32,7 @@ func (r releases) await(ctx context.Context, session string, owner *wire.Owner) 
 		if w == nil || r.request(ctx, w, admin.SessionRef{ID: session}) == nil {
 			return nil
 		}
-		if env.Sleep(ctx, r.cfg.Clock, actRetry) != nil {
+		if env.Sleep(ctx, r.cfg.Clock, releasePause) != nil {
 			return wire.Errorf(wire.Code_UNAVAILABLE, "the change of session %q is committed, but its owner %s has not confirmed it", session, w.GetName())
 		}
 	}

@@ -1,6 +1,8 @@
 package worker
 
 import (
+	"sync/atomic"
+
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -14,6 +16,8 @@ import (
 type activation struct {
 	epoch uint64
 	owner *wire.Owner // this worker, with the incarnation that serves the session
+	// closeProposed is set before the owner proposes the session's Close, whose result may never arrive.
+	closeProposed atomic.Bool
 
 	// Invariant: keys, items, timers, members, windows and outbox are those at change position change; nothing uncommitted is
 	// ever in them.

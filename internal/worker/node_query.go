@@ -10,6 +10,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // nodeQuery is a query from the application on a node. On an active session it runs like a
@@ -161,12 +162,35 @@ func (q nodeQuery) run(rd *read) (*wire.CallResp, error) {
 // confirm reports whether the query's version was the session's latest when it was bound. At
 // that time the activation was served and not frozen, so no other worker can have written
 // unless this incarnation had been fenced. The lease or a marker proves that it had not.
+//
+// The query names only an id. If the session may have ended, another session may have that id at another
+// owner, so the replica must also show that the session still exists.
 func (q nodeQuery) confirm(ctx context.Context, rd *read) bool {
+	if q.mayHaveEnded(rd.act) {
+		position, ok := q.proposeMarker(ctx, rd.act.owner)
+		return ok && q.w.cfg.WaitApplied(ctx, position>>store.PositionBits) == nil &&
+			q.w.router.LocalLocation(q.sum.ID).Life().IsSameSession(rd.act.life)
+	}
 	if _, ok := q.w.leaseLeft(rd.act.owner.GetIncarnation()); ok {
 		return true
 	}
 	_, ok := q.proposeMarker(ctx, rd.act.owner)
 	return ok
+}
+
+// expiryMarginUS is far more than this node's estimate of log time is behind.
+const expiryMarginUS = 10_000_000
+
+// mayHaveEnded reports whether entries that the local replica lacks may have ended the session: its Close, its
+// expiry, or an Open for which a disposable session has given way.
+func (q nodeQuery) mayHaveEnded(act *activation) (may bool) {
+	nowUS := q.w.cfg.LogTime()
+	q.w.cfg.View(func(st *store.Reader) {
+		s := st.Header(q.sum.ID)
+		may = s == nil || s.FirstEpoch != act.life.FirstEpoch || s.Disposable ||
+			cmp.Or(s.ExpiresUS, state.SaturatingAdd(st.TimeUS(), s.TTLUS)) <= nowUS+expiryMarginUS
+	})
+	return may || act.closeProposed.Load()
 }
 
 // proposeMarker reports whether owner is still valid, and returns a position at or after all

@@ -267,7 +267,11 @@ func (s *session) runActor() {
 // runOp proposes an operation's commands, if it has any. s.mu is held.
 func (s *session) runOp(o op) {
 	settled := func(res []*wire.Result, err error) { o.done(s, res, err) }
-	switch cmds := o.build(s); {
+	cmds := o.build(s)
+	if s.act != nil && len(cmds) > 0 && cmds[0].GetClose() != nil {
+		s.act.closeProposed.Store(true)
+	}
+	switch {
 	case len(cmds) == 0:
 	case o.retry:
 		s.commitWithRetry(cmds, settled)
