@@ -22,6 +22,7 @@ func TestReopenedIDIsNotReadAtTheFormerOwner(t *testing.T) {
 				defer a.Close()
 				if end == "expiry" {
 					ttl = time.Second
+					time.Sleep(20 * time.Second) // a new leader expires no session at first
 				}
 				session := s.openAt("s", owner, ttl)
 				_, err = s.other.c.Listen(ctx, "s", session.Secret()) // keeps the session in the owner's memory
