@@ -66,7 +66,8 @@ func printJoinCommand(ctx context.Context, con *console, s startFlags, node *ser
 			command += ` --zone "${ZONE:?the zone of this machine}"`
 		}
 		con.print(joinCommandJSON{t, command}, func(w io.Writer) {
-			fmt.Fprintf(w, "\nRun this on each other machine. It is good for %s; handle it like a password.\n\n  %s\n\n", t.describeValidity(), command)
+			fmt.Fprintf(w, "\nRun this on each other machine. It is good for %s; handle it like a password.\n\n  %s\n\n"+
+				"Add the other flags that this node has, such as those for the web port, backups and the audit log.\n", t.describeValidity(), command)
 		})
 		return nil
 	})

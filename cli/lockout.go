@@ -63,6 +63,9 @@ func printLockOut(w io.Writer, req admin.LockOutRequest, r admin.LockOutResult) 
 	if slices.ContainsFunc(r.Items, func(item admin.LockOutItem) bool { return item.Action == admin.ActionDecide }) {
 		fmt.Fprintln(w, `Give --keep each machine with "decide" that is yours, and name the others to lock them out too.`)
 	}
+	if req.DryRun && slices.ContainsFunc(r.Items, func(item admin.LockOutItem) bool { return item.Action == admin.ActionRevoke }) {
+		fmt.Fprintln(w, "Add --keep for the operators and API tokens that are yours, and repeat the dry run. Keeping something also keeps what it has made.")
+	}
 	for _, item := range r.Replacements {
 		fmt.Fprintf(w, "The newest machine named %s runs, and was taken for the replacement. If it is not: baton lock-out %s\n", item.Name, item.ID)
 	}

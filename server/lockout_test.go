@@ -260,6 +260,9 @@ func TestLockOutOutlastsARestore(t *testing.T) {
 	m.lockOut(op, req, plan)
 	after := save()
 	m.closeAll(0)
+	withStolenKeys := server.NewCluster{Data: t.TempDir(), PKI: stolen, Name: "n2", MgmtAddr: m.mgmt[1]}
+	_, err := server.Restore(withStolenKeys, strings.NewReader(after))
+	wantCode(t, err, wire.Code_BAD_REQUEST)
 	for _, c := range []struct{ backup, files, plan string }{{before, m.pki, plan}, {after, formerFiles, ""}, {after, "", ""}} {
 		i := m.add("n1")
 		cfg := &m.configs[i]

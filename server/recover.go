@@ -258,6 +258,11 @@ func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	if recovery.ClusterID, err = c.checkClusterID(st); err != nil {
 		return SnapshotInfo{}, err
 	}
+	if lockOut := st.Trust().GetSuccession(); lockOut != nil && !c.InitPKI {
+		if keys, err = c.installLockOut(lockOut); err != nil {
+			return SnapshotInfo{}, err
+		}
+	}
 	if err := off.Restore(draft, c.Name, c.MgmtAddr, recovery, keys); err != nil {
 		return SnapshotInfo{}, err
 	}
@@ -324,6 +329,20 @@ func (c NewCluster) prepareKeys(host string) (cluster.Keys, error) {
 		}
 		return newRoot(id)(clusterID, generation)
 	}, pki.CheckRequest(c.Name, host)
+}
+
+// installLockOut updates certificates that were copied before the backup's last lock-out, so that the new cluster's
+// keys are not wrapped with a stolen secret.
+func (c NewCluster) installLockOut(lockOut *wire.Succession) (cluster.Keys, error) {
+	id, err := pki.Load(c.PKI, c.Name)
+	if err != nil {
+		return nil, err
+	}
+	if _, err = id.Install(lockOut); pki.KindOf(err) == pki.Foreign {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the keys of %s in %s were locked out before this backup: "+
+			"use the directory of a node that stayed, or create new certificates with --init", c.Name, c.PKI)
+	}
+	return newRoot(id), err
 }
 
 func (c NewCluster) recovery() store.Recovery {

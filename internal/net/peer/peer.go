@@ -417,7 +417,7 @@ func handshakeError(addr string, err error) error {
 	var op *net.OpError
 	if errors.As(err, &op) && op.Op == "remote error" {
 		return &transportError{cause: err, err: wire.Errorf(wire.Code_NOT_AUTHORISED,
-			"%s refuses our certificate or protocol (%v); check that both ends belong to one cluster, have valid certificates, and run the same version", addr, op.Err)}
+			"%s refuses our certificate or protocol (%v); check that both ends belong to one cluster, have certificates that are valid and not locked out, and run the same version", addr, op.Err)}
 	}
 	return unavailableError(err, "the handshake with %s failed: %v", addr, err)
 }
