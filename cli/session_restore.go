@@ -51,7 +51,12 @@ func newSessionRestoreCmd(con *console) *cobra.Command {
 	c.source.addFlags(f)
 	f.StringVar(&c.from, "from", "", "the backup")
 	f.StringVar(&c.prefix, "prefix", "", "restore all sessions whose ids begin with this, and skip those that exist")
-	f.StringVar(&c.as, "as", "", "restore under this id; with --prefix, replace the prefix by this")
+	f.Func("as", "restore under this `id`; with --prefix, replace the prefix by this", func(id string) error {
+		if c.as = id; id == "" { // as from an unset variable; with --overwrite it would replace the original
+			return errors.New("it must not be empty")
+		}
+		return nil
+	})
 	f.BoolVar(&c.options.DryRun, "dry-run", false, "only check, and print what would be restored")
 	f.BoolVar(&c.options.Overwrite, "overwrite", false, "replace a session that exists: its present state is deleted")
 	f.BoolVar(&c.options.Timers, "run-alarms-and-tasks", false, "also restore alarms and tasks, with their former idempotency keys; overdue ones run at once")

@@ -59,6 +59,7 @@ func TestRestoreSessionsFromEncryptedBackup(t *testing.T) {
 	const from = " --from b.snap --backup-key-file key"
 	m.expect(t, exitRefused, "session restore cart"+from, "no session")
 	m.expect(t, exitRefused, "session restore cart-2 --dry-run"+from, "--overwrite")
+	m.expect(t, exitUsage, "session restore cart-2 --as= --overwrite"+from)
 	m.expect(t, exitUsage, "session restore cart-2 --as b --run-alarms-and-tasks"+from)
 	m.expect(t, exitOK, "session restore --prefix cart- --dry-run --overwrite"+from, "would restore 2 of 2", "in place of")
 	m.expect(t, exitRefused, "session show cart-1")

@@ -1,11 +1,14 @@
 package server_test
 
 import (
+	"bufio"
+	"crypto/tls"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,6 +19,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -125,5 +129,32 @@ nightly backup /v1/backup map[] ok
 	}
 	if got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
+
+func TestRevocationReachesARequestWhoseBodyIsLate(t *testing.T) {
+	t.Parallel()
+	ctx, c := testContext(t), startSingleNode(t, server.Config{})
+	op := c.admin()
+	id, err := pki.LoadAdmin(c.newOperator(op, "mallory", pki.RoleAdmin))
+	must(t, err)
+	conn, err := tls.Dial("tcp", c.mgmt[0], id.PeerClient(rpcnet.ALPNAdmin))
+	must(t, err)
+	defer conn.Close()
+	responses := bufio.NewReader(conn)
+	send := func(text string) int {
+		_, err := io.WriteString(conn, text)
+		must(t, err)
+		resp, err := http.ReadResponse(responses, nil)
+		must(t, err)
+		return resp.StatusCode
+	}
+	if status := send("POST /v1/backup HTTP/1.1\r\nHost: node\r\nContent-Type: application/json\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n"); status != http.StatusContinue {
+		t.Fatalf("the request was not admitted: status %d", status)
+	}
+	_, err = op.RevokeOperator(ctx, "mallory")
+	must(t, err)
+	if send("{}") == http.StatusOK {
+		t.Error("a revoked operator got a backup")
 	}
 }

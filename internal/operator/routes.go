@@ -177,7 +177,7 @@ func (o *Operator) serveGuarded(w http.ResponseWriter, r *http.Request, g guarde
 		newAuditedCall(o.cfg.Audit, r, who).end(err)
 		return err
 	}
-	ctx := trust.WithCaller(r.Context(), who)
+	ctx := context.WithValue(trust.WithCaller(r.Context(), who), registryKey{}, o.cfg.Trust)
 	if !g.access.IsAudited() {
 		return g.route(w, r.WithContext(ctx))
 	}
@@ -194,10 +194,19 @@ func checkRole(who trust.Caller, access admin.Access, path string) error {
 	return nil
 }
 
-// readRequest decodes the body of r into *req, and begins the record of an audited call.
+// registryKey is the context key of the trust.Registry that has admitted a request.
+type registryKey struct{}
+
+// readRequest decodes the body of r into *req, and begins the record of an audited call. It checks the credential
+// again, because a sender can hold back the body until after its revocation (P7).
 func readRequest(w http.ResponseWriter, r *http.Request, req any) error {
 	if err := peer.ReadJSON(w, r, req); err != nil {
 		return err
+	}
+	if registry, ok := r.Context().Value(registryKey{}).(*trust.Registry); ok {
+		if _, err := registry.Authenticate(r.Context(), *r.TLS); err != nil {
+			return err
+		}
 	}
 	if call, ok := r.Context().Value(auditedCallKey{}).(*auditedCall); ok {
 		setRequester(req, trust.CallerOf(r.Context()).Name)

@@ -26,12 +26,12 @@ func (r *Registry) CreateOperator(ctx context.Context, req admin.OperatorCertifi
 	})
 }
 
-// RevokeOperator revokes credentials by name or id. An id that is not on record is taken for a certificate of the
-// built-in operator. It runs on the first cell's leader.
+// RevokeOperator revokes credentials by name or id. With certificates that were issued by hand, the built-in operator has no
+// record, so an unknown id is taken for one of its certificates. It runs on the first cell's leader.
 func (r *Registry) RevokeOperator(ctx context.Context, req admin.OperatorRef) (admin.OperatorChange, error) {
 	return r.changeOperators(ctx, func(t *wire.Trust) (revoked []*wire.Credential, _ error) {
 		name := req.Name
-		if id, err := hex.DecodeString(name); err == nil && len(id) == wire.IDBytes {
+		if id, err := hex.DecodeString(name); err == nil && len(id) == wire.IDBytes && !r.cfg.Identity.IsShared() {
 			name = hex.EncodeToString(id)
 			h := pki.Holder{ID: name, Name: string(pki.RoleAdmin), Role: pki.RoleAdmin, Authority: r.cfg.Identity.Authority()}
 			if c, added := put(t, h, unknownMaker, r.cfg.Clock.Wall()); added {

@@ -58,13 +58,15 @@ func (p *plan) resolve(req admin.LockOutRequest, now time.Time) error {
 		if len(found) == 0 {
 			return wire.Errorf(wire.Code_BAD_REQUEST, "no machine or operator of this cluster has had the name or id %q", name)
 		}
-		if newest := found[len(found)-1]; len(found) > 1 && isMachine(newest) && !newest.Revoked && !p.hasLeft(newest) {
+		machines := slices.DeleteFunc(slices.Clone(found), func(c *wire.Credential) bool { return !isMachine(c) })
+		if last := len(machines) - 1; last > 0 && !machines[last].Revoked && !p.hasLeft(machines[last]) {
+			newest := machines[last]
 			if n := p.nodeOf(newest); n == nil || !n.Reachable {
 				return wire.Errorf(wire.Code_BAD_REQUEST, "several machines have had the name %s, and the newest does not respond: "+
-					"give the id %s for the newest, or %s for the one before it", name, newest.Id, found[len(found)-2].Id)
+					"give the id %s for the newest, or %s for the one before it", name, newest.Id, machines[last-1].Id)
 			}
 			p.replacements = append(p.replacements, admin.LockOutItem{Kind: admin.KindMachine, Name: name, ID: newest.Id})
-			found = found[:len(found)-1]
+			found = slices.DeleteFunc(found, func(c *wire.Credential) bool { return c == newest })
 		}
 		p.targets = append(p.targets, slices.DeleteFunc(found, (*wire.Credential).GetLockedOut)...)
 	}

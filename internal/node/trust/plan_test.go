@@ -39,6 +39,7 @@ func TestPlan(t *testing.T) {
 		"a replacement":                {func(p *plan) { p.addNode("4", "n3", "ann", "b") }, "n3", "", "lock-out 3, revoke @3, ok"},
 		"a replacement by the thief":   {func(p *plan) { p.addNode("4", "n3", "@3", "b") }, "n3", "", "lock-out 3, decide 4, revoke @3, revoke @4, bad_request"},
 		"a replacement that is down":   {func(p *plan) { p.addNode("4", "n3", "ann", "b"); p.nodes[3].Reachable = false }, "n3", "", "bad_request"},
+		"an operator of the same name": {func(p *plan) { p.addNode("4", "ann", "@1", "b") }, "ann", "", "lock-out ann, lock-out 4, revoke @4, ok"},
 		"a copied key":                 {func(p *plan) { p.trust.Find("3").Held = []string{"ann"} }, "n3", "", "lock-out 3, revoke @3, revoke ann, ok"},
 		"a node that has left":         {func(p *plan) { p.addNode("4", "n4", "@1", "b"); p.nodes = p.nodes[:3] }, "n3", "", "lock-out 3, revoke @3, revoke 4, revoke @4, ok"},
 		"a node without a record":      {func(p *plan) { p.nodes = append(p.nodes, admin.NodeStatus{ID: "x", Name: "n9"}) }, "n3", "", "lock-out 3, decide x, revoke @3, bad_request"},
