@@ -183,6 +183,11 @@ func testAPITokens(t *testing.T, b client) {
 	pages.expect("end token_revoked", "EOF")
 	as(admin.APITokenRequest{Name: "shop"}) // the same name does not revive the listen token
 	page.expect("401 token_unknown", "GET "+link, "")
+
+	// A request that holds back its body does not outlast its token.
+	late := as(admin.APITokenRequest{Name: "late"}).with("Expect", "100-continue")
+	revoke := onRead(func() { _, _ = b.c.admin.RevokeAPIToken(testContext(t), "late") })
+	late.check("401 token_unknown", late.send("PUT cart:late", io.MultiReader(revoke, strings.NewReader("{}"))))
 }
 
 // narrowTicket returns a ticket that gives at most the permission p.
@@ -354,4 +359,12 @@ func testStop(t *testing.T, b client) {
 	must(t, c.nodes[1].Close()) // the last node has no quorum
 	staying.expect("EOF")
 	b.at(2).listen("stop/pushes").expect("EOF")
+}
+
+// onRead is an empty reader that calls a function when it is read.
+type onRead func()
+
+func (f onRead) Read([]byte) (int, error) {
+	f()
+	return 0, io.EOF
 }

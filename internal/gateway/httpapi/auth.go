@@ -206,6 +206,19 @@ func (a authenticator) checkBearer(ctx context.Context, q *request, r *http.Requ
 	return c, nil
 }
 
+// checkTokenAgain fails if a token was revoked while its request's body arrived, which the sender can delay. token may be nil.
+func (a authenticator) checkTokenAgain(ctx context.Context, token *wire.APIToken) error {
+	if token == nil {
+		return nil
+	}
+	return a.runCheck(ctx, subject{}, mayLag, func(st state) error {
+		if st.APITokenByHash(token.GetHash()) == nil {
+			return errUnknownToken
+		}
+		return nil
+	})
+}
+
 // ticket is the content of a session's ticket; see baton.Ticket.
 type ticket struct {
 	ID     string `json:"id"`

@@ -89,8 +89,8 @@ func (x *exchange) serveWithCredentials() (err error) {
 	}
 	if x.admit(); x.route.label == labelPushes {
 		err = x.caller.Await(x.ctx, admission.WorkListen)
-	} else {
-		err = x.receive()
+	} else if err = x.receive(); err == nil {
+		err = x.api.auth.checkTokenAgain(x.ctx, x.who.token)
 	}
 	if err != nil {
 		return err
