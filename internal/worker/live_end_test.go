@@ -79,12 +79,10 @@ func TestOnEndAtANodeThatLags(t *testing.T) {
 	warm := mv.invite(c)
 	mv.moved(mv.sendSession(c))
 	warm.pivoted(mv.m.GetSourceEpoch())
-	if why := <-ends; why != handler.EndMoved {
-		t.Fatalf("at the source of the move: %s", why)
-	}
 	w.workers["a"].Observe([]store.Event{{Kind: store.EventSession, Session: "s"}})
-	if why := <-ends; why != handler.EndLost {
-		t.Fatalf("at the fenced node: %s", why)
+	// The order is open, because an event that was already on its way may have told the fenced node earlier.
+	if got := map[handler.EndReason]bool{<-ends: true, <-ends: true}; !got[handler.EndMoved] || !got[handler.EndLost] {
+		t.Fatalf("the source of the move and the fenced node got %v", got)
 	}
 }
 
