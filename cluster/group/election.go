@@ -33,13 +33,18 @@ func (g *Group) ReportServerEnded(id string) {
 		// An election may fail because the leader's last entries reached this node
 		// and not the candidate. Then there is no leader, and it is the next
 		// voter's turn.
-		for turn := g.electionRank(id); g.NeedsElection(id); turn-- {
+		for turn, first := g.electionRank(id), true; g.NeedsElection(id); first = false {
 			if turn <= 0 {
 				g.startElection()
 				return
 			}
 			if env.Sleep(g.ctx, g.cfg.Clock, g.cfg.Timings.Heartbeat/electionStepDivisor) != nil {
 				return
+			}
+			// While those entries arrived, two voters may each have ranked the other first. Both
+			// would stand now and split the vote, so they compare their final logs.
+			if turn--; first && g.NeedsElection(id) {
+				turn = g.electionRank(id)
 			}
 		}
 	})

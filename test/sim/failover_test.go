@@ -314,9 +314,14 @@ func (s *stage) find(m *machine) admin.NodeStatus {
 // push is lost that was committed.
 func TestQuietClientsAfterACrash(t *testing.T) {
 	const within = 300 * time.Millisecond
+	setClocks := func(w *world) { // a new leader waits for the dead voter's wall clock if the others disagree
+		for _, m := range w.machines {
+			m.clock.wall = 0
+		}
+	}
 	for _, which := range []string{"a follower", "the leader"} {
 		t.Run(which, func(t *testing.T) {
-			scene(t, func(s *stage) {
+			preparedScene(t, 1, grades["whole"], setClocks, func(s *stage) {
 				dies := s.leader()
 				if which == "a follower" {
 					dies = s.followers()[0]
