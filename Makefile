@@ -310,6 +310,7 @@ test-backup: build ## scheduled backups to SeaweedFS, restores of the cluster an
 mutants: mutants-listed mutants-checkers ## the tests on the product with one rule taken out at a time: some layer must notice
 
 mutants-listed: sdk ## the mutants of test/mutants, which take hours; PIECE=2/8 runs the second of eight pieces
+	sdk/python/tests/setup.sh
 	BATON_MUTANTS=1 BATON_MUTANTS_PIECE=$(PIECE) $(GO) test -count=1 -timeout 8h -run 'TestCaught(OnEveryPath)?$$' -v ./test/mutants
 
 mutants-checkers: sdk ## the mutants that the checkers of the explorer, the demo and jepsen-lite must notice
