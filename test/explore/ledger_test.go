@@ -96,9 +96,13 @@ func hasTest(t *testing.T, pkg, name string) bool {
 func TestLedgerMutants(t *testing.T) {
 	run := os.Getenv("BATON_MUTANTS")
 	if run == "" {
-		t.Skip("builds the product for each mutant: make mutants")
+		t.Skip("builds the product with mutants: make mutants")
 	}
 	root, err := filepath.Abs("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	runner, err := mutants.NewRunner(root, t.TempDir(), mutants.All)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,11 +112,11 @@ func TestLedgerMutants(t *testing.T) {
 			continue
 		}
 		t.Run(e.rule, func(t *testing.T) {
-			failed, out, err := m.Test(root, t.TempDir(), e.pkg, nil, "-run", pattern(e.scenario))
+			failure, out, err := runner.Test(m, e.pkg, nil, "-test.run", pattern(e.scenario))
 			if err != nil {
 				t.Fatal(err)
 			}
-			if !failed {
+			if failure == "" {
 				t.Errorf("%s survives %s:\n%s", e.mutant, e.scenario, out)
 			}
 		})

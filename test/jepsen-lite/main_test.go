@@ -84,13 +84,10 @@ func TestMutants(t *testing.T) {
 			if strings.Contains(m.Nemesis, "app-") {
 				requireSDK(t)
 			}
-			overlay, err := m.Overlay(root, dir)
-			if err != nil {
-				t.Fatal(err)
-			}
-			self, bin := "", filepath.Join(dir, "node-"+m.Name)
+			overlay := plant(t, root, m)
+			self, bin := "", filepath.Join(dir, "mutant")
 			if m.Client {
-				self, bin = filepath.Join(dir, "jepsen-"+m.Name), good
+				self, bin = filepath.Join(dir, "jepsen"), good
 				err = proc.BuildProgram(t.Context(), ".", ".", self, overlay)
 			} else {
 				err = buildNode(t.Context(), root, bin, overlay)
@@ -114,24 +111,32 @@ func TestCellMutants(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	bin := filepath.Join(t.TempDir(), "mutant")
 	for _, m := range mutants.All {
 		if !m.Cells || names != "1" && !slices.Contains(strings.Split(names, ","), m.Name) {
 			continue
 		}
 		t.Run(m.Name, func(t *testing.T) {
-			dir := t.TempDir()
-			bin := filepath.Join(dir, "node")
-			overlay, err := m.Overlay(root, dir)
-			if err == nil {
-				err = buildNode(t.Context(), root, bin, overlay)
-			}
-			if err != nil {
+			if err := buildNode(t.Context(), root, bin, plant(t, root, m)); err != nil {
 				t.Fatal(err)
 			}
 			m.Nemesis = "all"
 			catchMutant(t, m, "", bin, "--cells", "3")
 		})
 	}
+}
+
+// plant returns an overlay. Programs that are built with it have m's fault until the test ends.
+func plant(t *testing.T, root string, m mutants.Mutant) (overlay string) {
+	t.Setenv(mutants.EnvActive, m.Name)
+	runner, err := mutants.NewRunner(root, t.TempDir(), mutants.All)
+	if err == nil {
+		overlay, err = runner.Overlay(m)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return overlay
 }
 
 // catchMutant fails unless a run with one of seedsMax seeds finds a violation.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -27,7 +26,7 @@ const (
 // layer is one way to notice a mutant.
 type layer struct {
 	name string
-	args func(m Mutant) (pkg string, args []string) // of go test; no package: it is not for this mutant
+	args func(m Mutant) (pkg string, args []string) // of the test binary; no package: it is not for this mutant
 	env  func(m Mutant) []string                    // nil: none
 }
 
@@ -46,7 +45,7 @@ var layers = []layer{
 		if !m.Cells {
 			return "", nil
 		}
-		return "test/sim", []string{"-run", "^TestCellsGrowAndShrink", "-timeout", "20m"}
+		return "test/sim", []string{"-test.run", "^TestCellsGrowAndShrink", "-test.timeout", "20m"}
 	}, env: func(Mutant) []string { return []string{"BATON_SIM_SEEDS=" + simSeeds} }},
 	{name: "explore", args: all("test/explore")},
 	{name: "matrix", args: all("test/matrix")},
@@ -73,11 +72,11 @@ func unit(m Mutant) (pkg string, args []string) {
 	if m.Tests == "" {
 		return m.Package, nil
 	}
-	return m.Package, []string{"-run", "^" + m.Tests + "$"}
+	return m.Package, []string{"-test.run", "^" + m.Tests + "$"}
 }
 
 func sim(Mutant) (pkg string, args []string) {
-	return "test/sim", []string{"-run", "^TestSim$", "-timeout", "20m"}
+	return "test/sim", []string{"-test.run", "^TestSim$", "-test.timeout", "20m"}
 }
 
 func grade(name, hours string) []string {
@@ -105,13 +104,11 @@ func selectMutants(t *testing.T) (selected []Mutant) {
 // TestCaught plants each mutant and runs the tests that ought to notice. None
 // may survive.
 func TestCaught(t *testing.T) {
-	root, err := filepath.Abs("../..")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, m := range selectMutants(t) {
+	selected, r := selectMutants(t), newRunner(t)
+	for _, m := range selected {
 		t.Run(m.Name, func(t *testing.T) {
-			if caught := try(t, root, m); len(caught) == 0 {
+			t.Parallel()
+			if caught := try(t, r, m); len(caught) == 0 {
 				t.Errorf("survives: %s", m.Fault)
 			} else {
 				t.Logf("%-24s %-68s %s", m.Name, m.Fault, strings.Join(caught, ", "))
@@ -121,7 +118,7 @@ func TestCaught(t *testing.T) {
 }
 
 // try returns the layers that noticed, and how long each took.
-func try(t *testing.T, root string, m Mutant) (caught []string) {
+func try(t *testing.T, r *Runner, m Mutant) (caught []string) {
 	t.Helper()
 	for _, l := range layers {
 		if only := os.Getenv(envLayers); only != "" && !strings.Contains(","+only+",", ","+l.name+",") {
@@ -136,12 +133,12 @@ func try(t *testing.T, root string, m Mutant) (caught []string) {
 			env = l.env(m)
 		}
 		began := time.Now()
-		failed, _, err := m.Test(root, t.TempDir(), pkg, env, args...)
+		failure, _, err := r.Test(m, pkg, env, args...)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if failed {
-			caught = append(caught, fmt.Sprintf("%s (%.0f s)", l.name, time.Since(began).Seconds()))
+		if failure != "" {
+			caught = append(caught, fmt.Sprintf("%s (%.0f s, %s)", l.name, time.Since(began).Seconds(), strings.TrimPrefix(failure, "--- FAIL: ")))
 		}
 	}
 	return caught

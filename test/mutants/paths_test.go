@@ -1,7 +1,6 @@
 package mutants
 
 import (
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -9,17 +8,14 @@ import (
 
 // TestCaughtOnEveryPath checks that a rule for all callers is missed on each path to which it applies.
 func TestCaughtOnEveryPath(t *testing.T) {
-	root, err := filepath.Abs("../..")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, m := range selectMutants(t) {
+	selected, r := selectMutants(t), newRunner(t)
+	for _, m := range selected {
 		if m.Scenario == "" {
 			continue
 		}
 		t.Run(m.Name, func(t *testing.T) {
 			scenario := "TestPaths/" + strings.ReplaceAll(m.Scenario, " ", "_")
-			_, out, err := m.Test(root, t.TempDir(), "test/paths", []string{"BATON_PATHS=1"}, "-v", "-run", scenario+"$")
+			_, out, err := r.Test(m, "test/paths", []string{"BATON_PATHS=1"}, "-test.v", "-test.run", scenario+"$")
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -144,7 +144,7 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		if faulty {
 			trouble.checkCoverage()
 		} else if delete(r.Failed, baton.CodeCancelled.String()); len(r.Failed) > 0 {
-			t.Errorf("calls have failed without any fault: %v", r.Failed)
+			t.Errorf("calls have failed without any fault: %v\nwhat happened:\n%s", r.Failed, s.story())
 		}
 	})
 }
