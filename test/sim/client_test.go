@@ -137,7 +137,11 @@ func (l *ledger) fail(err error, write bool) {
 	if write {
 		l.unknown++
 	}
-	l.errs[baton.CodeOf(err).String()]++
+	code := baton.CodeOf(err)
+	if errors.Is(err, context.Canceled) { // the test has stopped the client, which reports that as DEADLINE_EXCEEDED
+		code = baton.CodeCancelled
+	}
+	l.errs[code.String()]++
 }
 
 // floor is what a read that begins now must at least see.
