@@ -271,6 +271,10 @@ test-zones: ## five nodes, and two cells, lose each of three zones under load, b
 test-capacity: ## three nodes of 512 MiB hold 2 million sessions and ten of 100 MB, through kills, a new node and a restore; Linux, up to 45 minutes and 50 GB
 	$(GO) run ./test/capacity $(CAPACITY)
 
+.PHONY: test-endurance
+test-endurance: sdk ## 90 minutes of mixed load with a fault every minute: nothing is lost, and no node grows; needs Linux and Node.js
+	$(GO) run ./test/endurance
+
 .PHONY: test-upgrade
 test-upgrade: ## a live cluster from the commit in RELEASE, or HEAD, to a higher feature level, back, forward, finalized, and to two cells
 	BATON_UPGRADE=1 $(GO) test -count=1 -v -timeout 20m ./test/upgrade

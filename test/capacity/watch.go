@@ -3,15 +3,14 @@ package main
 import (
 	"context"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
+
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
 const diskBytesMax = 50e9
@@ -70,19 +69,8 @@ func (w *watch) sample() {
 	}
 }
 
-// measureDisk counts a file with several names once.
 func (w *watch) measureDisk() {
-	var total uint64
-	seen := map[uint64]bool{}
-	_ = filepath.Walk(w.dir, func(_ string, info fs.FileInfo, err error) error {
-		if err != nil { // it has been deleted
-			return nil
-		}
-		if st := info.Sys().(*syscall.Stat_t); !seen[st.Ino] {
-			seen[st.Ino], total = true, total+uint64(st.Blocks)*512
-		}
-		return nil
-	})
+	total := localcluster.DiskUsage(w.dir)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.disk, w.diskPeak = total, max(w.diskPeak, total); total > diskBytesMax {

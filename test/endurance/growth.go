@@ -1,0 +1,116 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
+)
+
+const (
+	// diskFactor is that of docs/reference/limits.md.
+	diskFactor = 4
+	// noise is by how much the median of a figure may rise: sessions and the leadership move between the nodes.
+	noise = 0.1
+)
+
+// figures are what must not grow.
+var figures = [...]string{"MiB resident", "MiB of live heap", "goroutines", "descriptors"}
+
+// sample is one measurement of all nodes.
+type sample struct {
+	values           [len(figures)][localcluster.Size]int
+	diskMiB          [localcluster.Size]int
+	storedMiB        int
+	sessions, asleep int
+}
+
+func (s sample) String() (text string) {
+	for i, name := range figures {
+		text += fmt.Sprintf("%v %s, ", s.values[i], name)
+	}
+	return text + fmt.Sprintf("%v MiB of files for %d MiB; %d of %d sessions sleep", s.diskMiB, s.storedMiB, s.asleep, s.sessions)
+}
+
+func (c *cluster) measure(ctx context.Context) (s sample, err error) {
+	err = retry(ctx, func() error {
+		st, err := c.Status(ctx)
+		s.storedMiB, s.sessions, s.asleep = int(st.DiskBudget.Used>>20), st.Sessions.Total, st.Sessions.Asleep
+		for i := range c.Nodes {
+			err = errors.Join(err, c.measureNode(i, &s))
+		}
+		return err
+	})
+	return s, err
+}
+
+func (c *cluster) measureNode(i int, s *sample) error {
+	var errs []error
+	numberAfter := func(label string) func([]byte, error) int {
+		return func(text []byte, err error) (n int) {
+			_, rest, _ := strings.Cut(string(text), label)
+			_, scanErr := fmt.Sscan(rest, &n)
+			errs = append(errs, err, scanErr)
+			return n
+		}
+	}
+	proc, pprof := fmt.Sprint("/proc/", c.Nodes[i].Process.PID()), "http://"+c.monitor[i]+"/debug/pprof/"
+	descriptors, err := os.ReadDir(proc + "/fd")
+	for figure, value := range [len(figures)]int{
+		numberAfter("VmRSS:")(os.ReadFile(proc+"/status")) >> 10,
+		numberAfter("# HeapAlloc =")(get(pprof+"heap?gc=1&debug=1")) >> 20,
+		numberAfter("total")(get(pprof + "goroutine?debug=1")),
+		len(descriptors),
+	} {
+		s.values[figure][i] = value
+	}
+	s.diskMiB[i] = int(localcluster.DiskUsage(filepath.Join(c.Dir, c.Nodes[i].Name)) >> 20)
+	return errors.Join(append(errs, err)...)
+}
+
+func get(url string) ([]byte, error) {
+	resp, err := httpClient.Get(url)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	return io.ReadAll(resp.Body)
+}
+
+// checkGrowth compares the first two fifths of the samples with the last two. In a run of 90 rounds, each of these parts
+// has every fault three times.
+func checkGrowth(samples []sample) (err error) {
+	part := len(samples) * 2 / 5
+	for node := range localcluster.Size {
+		for figure, name := range figures {
+			first, last := median(samples[:part], figure, node), median(samples[len(samples)-part:], figure, node)
+			logf("n%d: from %d to %d %s", node+1, first, last, name)
+			if float64(last) > float64(first)*(1+noise) {
+				err = errors.Join(err, fmt.Errorf("n%d has grown from %d to %d %s", node+1, first, last, name))
+			}
+		}
+	}
+	var factor float64
+	for _, s := range samples {
+		factor = max(factor, float64(slices.Max(s.diskMiB[:]))/float64(s.storedMiB))
+	}
+	if logf("a node's files had at most %.1f times the stored bytes", factor); factor > diskFactor {
+		err = errors.Join(err, fmt.Errorf("a node's files had more than %d times the stored bytes", diskFactor))
+	}
+	return err
+}
+
+func median(samples []sample, figure, node int) int {
+	var values []int
+	for _, s := range samples {
+		values = append(values, s.values[figure][node])
+	}
+	slices.Sort(values)
+	return values[len(values)/2]
+}
