@@ -64,14 +64,19 @@ func endProcess(err error) {
 // (Lu et al., "WiscKey", FAST 2016).
 const separatedBytesMin = 512
 
+// cacheBytesPerFile bounds the open files by the size of the cache. By default pebble keeps 1,000 open, which leaves a
+// process with the common limit of 1,024 no descriptor for its log. Reopening adds about 35 µs to a read.
+const cacheBytesPerFile = 256 << 10
+
 func (db *DB) pebbleOptions() *pebble.Options {
 	o := &pebble.Options{
 		FS: db.dir.fs, Cache: db.dir.blocks, Logger: pebbleLogger{db}, DisableWAL: true,
 		FormatMajorVersion: pebble.FormatValueSeparation, // a newer format needs a new feature level
 		// Each batch is flushed at once. Those above half a memtable are not copied into one.
 		MemTableSize:          uint64(min(max(db.dir.cfg.ChangedBytes, 64<<10), 1<<20)),
-		L0StopWritesThreshold: 1000,    // see awaitCompactions
-		MaxManifestFileSize:   1 << 20, // each checkpoint copies it
+		L0StopWritesThreshold: 1000,                                            // see awaitCompactions
+		MaxManifestFileSize:   1 << 20,                                         // each checkpoint copies it
+		MaxOpenFiles:          max(db.dir.cfg.CacheBytes/cacheBytesPerFile, 1), // pebble raises it to 74
 		EventListener: &pebble.EventListener{
 			BackgroundError: func(err error) {
 				if !errors.Is(err, pebble.ErrCancelledCompaction) {
@@ -89,6 +94,7 @@ func (db *DB) pebbleOptions() *pebble.Options {
 	}
 	o.Levels[0].FilterPolicy = bloom.FilterPolicy(10)
 	o.Levels[len(o.Levels)-1].FilterPolicy = pebble.NoFilterPolicy // it has most keys, and Get does not use its filters
+	o.Experimental.FileCacheShards = 4                             // one for each processor would leave each only a few files
 	o.Experimental.EnableColumnarBlocks = func() bool { return true }
 	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy {
 		return pebble.ValueSeparationPolicy{

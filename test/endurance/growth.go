@@ -16,7 +16,7 @@ import (
 const (
 	// diskFactor is that of docs/reference/limits.md.
 	diskFactor = 4
-	// noise is by how much the median of a figure may rise: sessions and the leadership move between the nodes.
+	// noise is by how much the mean of a figure may rise: sessions and the leadership move between the nodes.
 	noise = 0.1
 )
 
@@ -89,10 +89,10 @@ func checkGrowth(samples []sample) (err error) {
 	part := len(samples) * 2 / 5
 	for node := range localcluster.Size {
 		for figure, name := range figures {
-			first, last := median(samples[:part], figure, node), median(samples[len(samples)-part:], figure, node)
-			logf("n%d: from %d to %d %s", node+1, first, last, name)
-			if float64(last) > float64(first)*(1+noise) {
-				err = errors.Join(err, fmt.Errorf("n%d has grown from %d to %d %s", node+1, first, last, name))
+			first, last := mean(samples[:part], figure, node), mean(samples[len(samples)-part:], figure, node)
+			logf("n%d: from %.1f to %.1f %s", node+1, first, last, name)
+			if last > first*(1+noise) {
+				err = errors.Join(err, fmt.Errorf("n%d has grown from %.1f to %.1f %s", node+1, first, last, name))
 			}
 		}
 	}
@@ -106,11 +106,10 @@ func checkGrowth(samples []sample) (err error) {
 	return err
 }
 
-func median(samples []sample, figure, node int) int {
-	var values []int
+func mean(samples []sample, figure, node int) float64 {
+	sum := 0
 	for _, s := range samples {
-		values = append(values, s.values[figure][node])
+		sum += s.values[figure][node]
 	}
-	slices.Sort(values)
-	return values[len(values)/2]
+	return float64(sum) / float64(len(samples))
 }
