@@ -112,7 +112,6 @@ var importTable = map[string]string{
 	"internal/lab/scaffold":               "",
 	"internal/lab/demo":                   "admin internal/lab/checker internal/lab/localcluster internal/lab/workload",
 	"cli":                                 "admin internal/operator/restore internal/observe/dashboard internal/lab/cliext server/auth internal/lab/checker internal/lab/localcluster internal/lab/workload internal/gateway/redis internal/net/httphost internal/env/livefile internal/env/steady internal/node/supervise pki server server/backup server/backup/s3",
-	"examples/tour":                       "admin cli internal/lab/checker internal/lab/localcluster internal/wire migrate store",
 	"examples":                            "cli pki server",
 }
 
@@ -151,7 +150,7 @@ func TestImportTable(t *testing.T) {
 		switch {
 		case pkg == ".":
 			pkg = ""
-		case strings.HasPrefix(pkg, "examples/") && pkg != "examples/tour":
+		case strings.HasPrefix(pkg, "examples/"):
 			pkg = "examples"
 		}
 		seen[pkg] = true
