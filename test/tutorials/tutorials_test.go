@@ -1,4 +1,4 @@
-// Package tutorials follows the pages in docs/start as a reader does.
+// Package tutorials follows the pages in docs/start as a reader does, and checks the code in docs/guides.
 package tutorials
 
 import (

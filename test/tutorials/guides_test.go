@@ -1,0 +1,80 @@
+package tutorials
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/rogpeppe/go-internal/txtar"
+)
+
+// The guides show fragments. testdata/LANGUAGE.txt has the programs around them, in which a line such as "@ alarms 2"
+// stands for the second block of that language in docs/guides/alarms.md.
+var (
+	codeBlock   = regexp.MustCompile("(?s)```(\\w+)\n(.*?)```")
+	placeholder = regexp.MustCompile(`(?m)^([ \t]*)@ (\S+ \d+)\n`)
+	fences      = map[string][]string{"go": {"go"}, "python": {"python"}, "typescript": {"ts", "tsx", "js"}}
+)
+
+// readFragments returns the guides' blocks of a language, by names such as "alarms 2".
+func readFragments(t *testing.T, language string) map[string]string {
+	pages, err := filepath.Glob(filepath.Join(root, "docs", "guides", "*.md"))
+	must(t, err)
+	fragments := map[string]string{}
+	for _, page := range pages {
+		text, err := os.ReadFile(page)
+		must(t, err)
+		n := 0
+		for _, m := range codeBlock.FindAllStringSubmatch(string(text), -1) {
+			if slices.Contains(fences[language], m[1]) {
+				n++
+				fragments[fmt.Sprint(strings.TrimSuffix(filepath.Base(page), ".md"), " ", n)] = m[2]
+			}
+		}
+	}
+	return fragments
+}
+
+// writePrograms writes the programs of a language to a new directory. Each fragment must be in one of them.
+func writePrograms(t *testing.T, language string) (dir string) {
+	text, err := os.ReadFile(filepath.Join("testdata", language+".txt"))
+	must(t, err)
+	fragments, used := readFragments(t, language), map[string]bool{}
+	programs := placeholder.ReplaceAllStringFunc(string(text), func(line string) (code string) {
+		m := placeholder.FindStringSubmatch(line)
+		indent, name := m[1], m[2]
+		if used[name] = true; fragments[name] == "" {
+			t.Errorf("the guides have no %s block %q", language, name)
+		}
+		for line := range strings.Lines(fragments[name]) {
+			code += indent + line
+		}
+		return code
+	})
+	for name := range fragments {
+		if !used[name] {
+			t.Errorf("add the block %q to testdata/%s.txt", name, language)
+		}
+	}
+	dir = t.TempDir()
+	must(t, txtar.Write(txtar.Parse([]byte(programs)), dir))
+	return dir
+}
+
+// TestGuides checks the types of all code in the guides, and runs the handlers in the test kits.
+func TestGuides(t *testing.T) {
+	clone, err := filepath.Abs(root)
+	must(t, err)
+	for language := range fences {
+		t.Run(language, func(t *testing.T) {
+			cmd := command(t, "sh", "-e", "check.sh", clone)
+			if cmd.Dir = writePrograms(t, language); os.Getenv("BATON_TUTORIALS") != "" {
+				run(t, cmd)
+			}
+		})
+	}
+}
