@@ -244,7 +244,7 @@ test-python: build ## the Python package, installed with pip: client, handlers, 
 	bin/python-env/bin/pytest -q sdk/python
 
 .PHONY: test-tutorials
-test-tutorials: build ## each tutorial from baton new to a room that survives a kill; needs Node.js and curl, and installs Python
+test-tutorials: build sdk ## each tutorial from baton new to a room that survives a kill, and the code of the guides; needs Node.js and curl, and installs Python
 	sdk/python/tests/setup.sh
 	BATON_TUTORIALS=1 $(GOTEST) -count=1 -v ./test/tutorials
 
@@ -276,7 +276,7 @@ test-endurance: sdk ## 90 minutes of mixed load with a fault every minute: nothi
 	$(GO) run ./test/endurance
 
 .PHONY: test-upgrade
-test-upgrade: ## a live cluster from the commit in RELEASE, or HEAD, to a higher feature level, back, forward, finalized, and to two cells
+test-upgrade: ## a live cluster from the commit in RELEASE to a higher feature level, back, forward, finalized, and to two cells
 	BATON_UPGRADE=1 $(GO) test -count=1 -v -timeout 20m ./test/upgrade
 
 .PHONY: test-traces
@@ -313,9 +313,9 @@ test-backup: build ## scheduled backups to SeaweedFS, restores of the cluster an
 .PHONY: mutants mutants-listed mutants-checkers
 mutants: mutants-listed mutants-checkers ## the tests on the product with one rule taken out at a time: some layer must notice
 
-mutants-listed: sdk ## the mutants of test/mutants, which take hours; PIECE=2/8 runs the second of eight pieces
+mutants-listed: sdk ## the mutants of test/mutants; PIECE=2/3 runs the second of three pieces
 	sdk/python/tests/setup.sh
-	BATON_MUTANTS=1 BATON_MUTANTS_PIECE=$(PIECE) $(GO) test -count=1 -timeout 8h -run 'TestCaught(OnEveryPath)?$$' -v ./test/mutants
+	BATON_MUTANTS=1 BATON_MUTANTS_PIECE=$(PIECE) $(GO) test -count=1 -parallel 4 -timeout 8h -run 'TestCaught(OnEveryPath)?$$' -v ./test/mutants
 
 mutants-checkers: sdk ## the mutants that the checkers of the explorer, the demo and jepsen-lite must notice
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestLedgerMutants -v ./test/explore

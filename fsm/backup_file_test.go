@@ -52,9 +52,7 @@ func TestFileGolden(t *testing.T) {
 			}
 		}
 		file, err := os.ReadFile(name)
-		if os.IsNotExist(err) && version == 5 {
-			t.Skip("formats may change until the first release")
-		} else if err != nil {
+		if err != nil {
 			t.Fatal(err)
 		}
 		if got := binary.BigEndian.Uint32(file[len(fileMagic):]); got != uint32(version) {

@@ -37,7 +37,10 @@ const (
 	formerAddr = "127.0.0.1:1"
 )
 
-var formerSecret = bytes.Repeat([]byte{7}, 32)
+var (
+	formerSecret = bytes.Repeat([]byte{7}, 32)
+	formerItem   = bytes.Repeat([]byte("item"), 1000) // so large that pebble keeps it in a blob file
+)
 
 // TestOpensFormerData: a node starts on what every released format left, and has
 // all of it.
@@ -47,9 +50,8 @@ func TestOpensFormerData(t *testing.T) {
 	}
 	archives, err := filepath.Glob(formerData)
 	fatal(t, err)
-	if len(archives) == 0 { // before the first release
-		archives = []string{filepath.Join(t.TempDir(), "today.tar.gz")}
-		writeData(t, archives[0])
+	if len(archives) == 0 {
+		t.Fatalf("no file matches %s", formerData)
 	}
 	for _, archive := range archives {
 		t.Run(filepath.Base(archive), func(t *testing.T) {
@@ -70,6 +72,9 @@ func TestOpensFormerData(t *testing.T) {
 			fatal(t, err)
 			if sum != formerWrites+1 {
 				t.Errorf("the counter went on to %d, from %d", sum, formerWrites)
+			}
+			if first, err := s.Call(ctx, "append", nil); err != nil || !bytes.Equal(first.Payload, formerItem) {
+				t.Errorf("the first item has %d bytes: %v", len(first.Payload), err)
 			}
 			var pushed []string
 			got := make(chan struct{})
@@ -129,9 +134,16 @@ func fatal(t *testing.T, err error) {
 // openFormer opens the node of dir, alone, and a client.
 func openFormer(t *testing.T, ctx context.Context, dir string) (*Node, *baton.Client) {
 	t.Helper()
+	mux, items := KV(), List[[]byte]("items")
+	mux.Handle("append", func(tx *Tx, item []byte) (first []byte, err error) {
+		if _, err = items.Append(tx, item); err == nil {
+			first, _, err = items.Get(tx, 1)
+		}
+		return first, err
+	})
 	cfg := Config{
 		Name: "n1", Data: filepath.Join(dir, "n1"), PKI: filepath.Join(dir, "pki"), UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0",
-		AdvertiseMgmt: formerAddr, Expect: 1, Profile: "local", Authorize: Anyone,
+		AdvertiseMgmt: formerAddr, Expect: 1, Profile: "local", Authorize: Anyone, Mux: mux,
 	}
 	n, err := Open(ctx, cfg)
 	fatal(t, err)
@@ -151,10 +163,12 @@ func writeData(t *testing.T, archive string) {
 	ctx, cancel := context.WithTimeout(context.Background(), formerTime)
 	defer cancel()
 	n, client := openFormer(t, ctx, dir)
-	s, err := client.Open(ctx, baton.OpenOptions{ID: formerID, Secret: formerSecret, TTL: 90 * 24 * time.Hour})
+	s, err := client.Open(ctx, baton.OpenOptions{ID: formerID, Secret: formerSecret, TTL: baton.TTLNever})
 	fatal(t, err)
 	s.OnPush(nil)
 	_, err = s.Put(ctx, "before the snapshot", []byte("there"))
+	fatal(t, err)
+	_, err = s.Call(ctx, "append", formerItem)
 	fatal(t, err)
 	closed, err := client.Open(ctx, baton.OpenOptions{ID: "closed", Secret: formerSecret})
 	fatal(t, err)

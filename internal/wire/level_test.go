@@ -3,54 +3,85 @@ package wire
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// releasedFields lists the fields of log and snapshots in the first release. It never changes.
-const releasedFields = "testdata/level-1.txt"
+// releasedFile lists the fields and the values of enums that a release has had. WRITE_GOLDEN=1 adds today's.
+const releasedFile = "testdata/released.txt"
 
-// collectUnleveledFields adds the fields below a message that need no higher feature level than 1.
-func collectUnleveledFields(m protoreflect.MessageDescriptor, into map[string]bool) {
+func describeField(f protoreflect.FieldDescriptor) string {
+	return fmt.Sprintf("%s.%d %s %s\n", f.Parent().Name(), f.Number(), f.Cardinality(), f.Kind())
+}
+
+// scope is a file or a message.
+type scope interface {
+	Messages() protoreflect.MessageDescriptors
+	Enums() protoreflect.EnumDescriptors
+}
+
+// collectFormats adds a line for each field and each value of an enum.
+func collectFormats(s scope, into map[string]bool) {
+	for i := range s.Enums().Len() {
+		e := s.Enums().Get(i)
+		for j := range e.Values().Len() {
+			into[fmt.Sprintf("%s.%d %s\n", e.Name(), e.Values().Get(j).Number(), e.Values().Get(j).Name())] = true
+		}
+	}
+	for i := range s.Messages().Len() {
+		m := s.Messages().Get(i)
+		for j := range m.Fields().Len() {
+			into[describeField(m.Fields().Get(j))] = true
+		}
+		collectFormats(m, into)
+	}
+}
+
+// collectUnleveledFields adds the fields below a message that need no higher feature level than 1. It leaves out new
+// commands, whose levels package store checks.
+func collectUnleveledFields(m protoreflect.MessageDescriptor, released []string, into map[string]bool) {
 	for i := range m.Fields().Len() {
 		f := m.Fields().Get(i)
-		line := fmt.Sprintf("%s.%d %s %s", m.Name(), f.Number(), f.Cardinality(), f.Kind())
-		if fieldLevels[f.FullName()] == 0 && !into[line] && !isNewCommand(line) {
+		line := describeField(f)
+		if fieldLevels[f.FullName()] == 0 && !into[line] && (m.Name() != "Command" || slices.Contains(released, line)) {
 			if into[line] = true; f.Message() != nil {
-				collectUnleveledFields(f.Message(), into)
+				collectUnleveledFields(f.Message(), released, into)
 			}
 		}
 	}
 }
 
-// isNewCommand reports whether a field is a command that was not released. Package store checks its level.
-func isNewCommand(line string) bool {
-	released, _ := os.ReadFile(releasedFields)
-	return strings.HasPrefix(line, "Command.") && !strings.Contains(string(released), line)
-}
-
-// TestFormatsOnlyGrow: a released field stays, and a new field has a feature level.
+// TestFormatsOnlyGrow: what was released stays, on disk and on the wire, and a new field of the log has a feature level.
 func TestFormatsOnlyGrow(t *testing.T) {
-	fields := map[string]bool{}
-	collectUnleveledFields((&Entry{}).ProtoReflect().Descriptor(), fields)
-	collectUnleveledFields((&SnapshotRecord{}).ProtoReflect().Descriptor(), fields)
-	released, err := os.ReadFile(releasedFields)
-	if os.IsNotExist(err) {
-		t.Skip("formats may change until the first release")
-	} else if err != nil {
+	text, err := os.ReadFile(releasedFile)
+	if err != nil {
 		t.Fatal(err)
 	}
-	for line := range strings.Lines(string(released)) {
-		if line = strings.TrimSpace(line); !fields[line] {
-			t.Errorf("the released field %s was removed or changed", line)
+	released, today, logged := slices.Collect(strings.Lines(string(text))), map[string]bool{}, map[string]bool{}
+	protoregistry.GlobalFiles.RangeFilesByPackage("baton.wire.v1", func(f protoreflect.FileDescriptor) bool {
+		collectFormats(f, today)
+		return true
+	})
+	collectUnleveledFields((&Entry{}).ProtoReflect().Descriptor(), released, logged)
+	collectUnleveledFields((&SnapshotRecord{}).ProtoReflect().Descriptor(), released, logged)
+	for _, line := range released {
+		if delete(logged, line); !today[line] {
+			t.Errorf("this was released, and is removed or changed: %s", line)
 		}
-		delete(fields, line)
 	}
-	for line := range fields {
-		t.Errorf("the field %s is new: add it to fieldLevels", line)
+	for line := range logged {
+		t.Errorf("add this new field to fieldLevels: %s", line)
+	}
+	if os.Getenv("WRITE_GOLDEN") != "" && !t.Failed() {
+		if err := os.WriteFile(releasedFile, []byte(strings.Join(slices.Sorted(maps.Keys(today)), "")), 0o644); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 
