@@ -190,8 +190,8 @@ export interface TaskMembers<Checkpoint, S> {
   /** Returns the values of a task's pushes that are committed, also those of earlier attempts. */
   output(name: string, options?: Keyed): ListReader<TaskOutput>
   /**
-   * Runs a handler of the session, also an internal one, after the earlier outputs. It takes effect once. It rejects with the
-   * handler's AppError, or with `task_superseded` if the task was cancelled or a later attempt has begun.
+   * Runs a handler of the session, also an internal one, after the earlier outputs. It takes effect once, but a later attempt
+   * makes its own calls. It rejects with the handler's AppError, or with `task_superseded` if the task was cancelled or a later attempt has begun.
    */
   call(name: string, input?: unknown): Promise<any>
   /** Saves progress for later attempts, and resolves when it is committed. */

@@ -13,7 +13,7 @@ export interface CallOptions {
 export interface TaskOptions<Result, Done = Tx<any>> {
   /** Applies the outcome to the session, exactly once. If it throws, it is retried like an alarm, and then goes to `onFailure`. */
   done?: (tx: Done, outcome: TaskOutcome<Result>) => unknown
-  /** The default is 5. */
+  /** The default is 5. Even with 1, the task runs again if its app is lost. */
   attempts?: number
   /** The time limit of one attempt. The default is ten minutes. */
   timeoutMs?: number

@@ -80,6 +80,7 @@ class SessionType(Generic[S]):
         """Declares slow work for `tx.start_task`. It runs at least once.
 
         By default it has 5 `attempts`, each with a `timeout` of 600 seconds, and a `backoff` that grows from 1 second.
+        Even with one attempt, the task runs again if its app is lost.
         """
         return self._declare("task", function, name, {"attempts": attempts, "timeout_ms": timeout and timeout * 1000, "backoff_ms": backoff and backoff * 1000})
 
