@@ -17,6 +17,7 @@ type Runner struct {
 	overlay   string          // of the shared build
 	shared    map[string]bool // by the names of mutants
 	builds    sync.Map        // from an overlay and a package to a func() (binary string, err error)
+	building  sync.Mutex      // concurrent builds would each compile the same packages
 }
 
 // NewRunner returns a Runner for the mutants in list. root is the repository's root, and dir an empty directory.
@@ -75,6 +76,8 @@ func (r *Runner) Test(m Mutant, pkg string, env []string, args ...string) (failu
 }
 
 func (r *Runner) buildTests(overlay, pkg string) (binary string, err error) {
+	r.building.Lock()
+	defer r.building.Unlock()
 	binary = overlay + "-" + strings.ReplaceAll(pkg, "/", "-") + ".test"
 	cmd := exec.Command("go", "test", "-c", "-o", binary, "-vet=off", "-ldflags=-s -w", "-overlay", overlay, "./"+pkg)
 	cmd.Dir = r.root
