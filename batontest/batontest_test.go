@@ -1,6 +1,7 @@
 package batontest_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -237,5 +238,38 @@ func TestLostResultsRepeatNoCall(t *testing.T) {
 		batontest.Call(s, add, 2)
 		c.CrashOwner(s.ID())
 		want(t, "the sum", batontest.Call(s, add, 4), 7)
+	})
+}
+
+func TestLogin(t *testing.T) {
+	ban := func(tx *server.Tx, user string) error { return errors.Join(tx.Put(user, nil), tx.Expel(user)) }
+	newMux := counter(ban, func(mux *server.Mux) {
+		mux.HandleLogins("room:", server.Logins{
+			AuthorizeOpen: func(_ context.Context, l server.Login) (time.Duration, error) {
+				return map[string]time.Duration{"ada": time.Hour}[l.User], nil
+			},
+			Authorize: func(v *server.View, l server.Login) (baton.Permission, error) {
+				if _, banned := v.Get(l.User); banned {
+					return 0, nil
+				}
+				return baton.PermitCall, nil
+			},
+		})
+	})
+	batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {
+		_, err := c.Login("bob", "room:1", baton.JoinOptions{Open: true})
+		want(t, "Bob's open", baton.CodeOf(err), baton.CodeUnknownSession)
+		ada, err := c.Login("ada", "room:1", baton.JoinOptions{Open: true})
+		bob, bobErr := c.Login("bob", "room:1", baton.JoinOptions{})
+		if err != nil || bobErr != nil {
+			t.Fatal(err, bobErr)
+		}
+		c.CrashOwner("room:1")
+		want(t, "the sum", batontest.Call(bob, add, 1), 1)
+		batontest.Call(ada, run, "bob")
+		_, err = add.Call(t.Context(), bob, 1)
+		want(t, "a call after the ban", baton.CodeOf(err), baton.CodePermissionDenied)
+		_, err = c.Login("bob", "room:1", baton.JoinOptions{})
+		want(t, "a login after the ban", baton.CodeOf(err), baton.CodePermissionDenied)
 	})
 }

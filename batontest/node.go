@@ -80,7 +80,7 @@ func newNode(w *world, index int, parts muxparts.Parts) (*node, error) {
 		ID: name, Self: n.info, ClusterID: w.clusterID, Log: n, View: n.replica.View, Peers: peers{w}, App: crashingApp{parts.App, n},
 		Clock: w.clock, Rand: rand.Reader, Seals: seals{}, Logger: log, LogTime: w.clock.logTimeUS, Tasks: n.tasks,
 		HandlerTimeout: server.HandlerTimeoutDefault, StallAfter: 10 * 365 * 24 * time.Hour, // this log never stalls
-		WaitApplied: n.replica.WaitApplied, Signals: parts.Signals,
+		WaitApplied: n.replica.WaitApplied, CatchUp: n.replica.CatchUp, Signals: parts.Signals,
 		SignPass: func(_ string, _ []byte, grant *wire.Grant) []byte {
 			pass, _ := proto.Marshal(grant)
 			return pass

@@ -44,7 +44,18 @@ func (c *Cluster) Open(user string, o baton.OpenOptions) *Session {
 	return c.record(s)
 }
 
-// Join attaches a new client of user to the session of s, and settles. The session must be shared, or
+// Login attaches a new client of user without a secret, and settles. Unlike Open and Join, it asks the hooks of
+// [server.Mux.HandleLogins]. Its errors are those of [baton.Client.Join].
+func (c *Cluster) Login(user, id string, o baton.JoinOptions) (*Session, error) {
+	c.t.Helper()
+	s, err := c.Client(user).Join(c.t.Context(), id, o)
+	if err != nil {
+		return nil, err
+	}
+	return c.record(s), nil
+}
+
+// Join attaches a new client of user with the secret of s, and settles. The session must be shared, or
 // belong to user.
 func (c *Cluster) Join(user string, s *Session) *Session {
 	c.t.Helper()
