@@ -435,23 +435,22 @@ func (g *gatewayTest) testRedisRestart(t *testing.T) {
 	c, sub := dialRedis(t, g.nodes[3].RedisAddr()), g.subscribe(t, 4, "counts")
 	var restarts sync.WaitGroup
 	defer restarts.Wait()
-	done := make(chan error, 1)
-	restarts.Go(func() {
-		var err error
-		for i := 0; i < 3 && err == nil; i++ {
+	n := 1
+	for i := range 3 {
+		done := make(chan error, 1)
+		restarts.Go(func() {
 			g.closeAll(i)
-			err = g.open(i)
+			done <- g.open(i)
+		})
+		// A node has no messages from before its start, so the subscriber gets a later one before the next node stops.
+		for isBack := false; !isBack; n++ {
+			isBack = len(done) > 0
+			c.expect(fmt.Sprint(":", n), "INCR restarts")
+			c.expect(":0", fmt.Sprint("PUBLISH counts m", n))
+			sub.expectLines(fmt.Sprint("m", n))
 		}
-		done <- err
-	})
-	for n := 1; len(done) == 0; n++ {
-		if got := c.do("INCR restarts"); got != fmt.Sprint(":", n) {
-			t.Fatalf("got %s, want %d", got, n)
-		}
-		c.expect(":0", fmt.Sprint("PUBLISH counts m", n))
-		sub.expectLines(fmt.Sprint("m", n))
+		must(t, <-done)
 	}
-	must(t, <-done)
 }
 
 func (g *gatewayTest) testFirstCellStopped(t *testing.T) {

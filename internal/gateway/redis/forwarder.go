@@ -12,9 +12,9 @@ import (
 const (
 	// feedPollTime is how long a poll of the feed waits for messages.
 	feedPollTime = 3 * time.Second
-	// gapAfterFailures is the number of failed polls after which a Forwarder accepts a gap in the feed. Until then
-	// another node may have the messages.
-	gapAfterFailures = 3
+	// A Forwarder accepts a gap in the feed when so many polls have failed, for so long. Until then another node may
+	// have the messages, and only wait for an election.
+	gapAfterFailures, gapAfter = 3, outageAfter / 2
 	// forwardPauseMin and forwardPauseMax bound the backoff between attempts.
 	forwardPauseMin = 5 * time.Millisecond
 	forwardPauseMax = 250 * time.Millisecond
@@ -121,7 +121,7 @@ func (f *Forwarder) Run(s *Server, log *slog.Logger) {
 	var failingSince time.Time
 	for failures := 0; f.ctx.Err() == nil; {
 		after := f.position.Load()
-		poll := &wire.FeedPoll{After: after, Wait: failures == 0, AcceptGap: after == 0 || failures >= gapAfterFailures}
+		poll := &wire.FeedPoll{After: after, Wait: failures == 0, AcceptGap: after == 0 || failures >= gapAfterFailures && time.Since(failingSince) >= gapAfter}
 		resp, err := f.send(f.ctx, feedPollTime, &wire.KeyForwardReq{Poll: poll})
 		if err == nil {
 			s.feed.appendCopies(resp)
