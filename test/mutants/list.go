@@ -6,7 +6,7 @@ var All = []Mutant{
 	{
 		// Commands whose outcome was lost are proposed again, and reach the
 		// state machine twice.
-		Name: "dedup", Fault: "a seq that is settled is applied again", Package: "store", Nemesis: "sever,move-leader",
+		Name: "dedup", Fault: "a seq that is settled is applied again", Package: "store", Tests: "TestSessionsDoNotGrowWithTheirVisitors", Nemesis: "sever,move-leader",
 		Edits: []Edit{
 			{"store/call.go", "case p != nil:", "case p != nil && seq == 0:"},
 			{"store/call.go", "case seq < w.Ack:", "case false:"},
@@ -18,7 +18,7 @@ var All = []Mutant{
 		// An owner that was fenced and does not know it goes on serving. Here it
 		// is the news that are late; a process that slept past its failover learns
 		// them within milliseconds of waking up.
-		Name: "stale-owner", Fault: "epoch, incarnation and previous seq are not checked", Package: "store", Nemesis: "fence-late,pause",
+		Name: "stale-owner", Fault: "epoch, incarnation and previous seq are not checked", Package: "store", Tests: "TestPivot", Nemesis: "fence-late,pause",
 		Edits: []Edit{
 			{"store/session.go", "case s.Epoch != c.GetEpoch():", "case false:"},
 			{"store/session.go", "case s.Owner != state.OwnerOf(c.GetOwner()) || !tx.IsValid(s.Owner):", "case false:"},
@@ -31,19 +31,19 @@ var All = []Mutant{
 		Edits: []Edit{{"store/session.go", "case s.Epoch != c.GetEpoch():", "case false:"}},
 	},
 	{
-		Name: "no-incarnation-check", Fault: "a fenced incarnation's commands are taken", Package: "store",
+		Name: "no-incarnation-check", Fault: "a fenced incarnation's commands are taken", Package: "store", Tests: "TestRecover",
 		Edits: []Edit{{"store/session.go", "case s.Owner != state.OwnerOf(c.GetOwner()) || !tx.IsValid(s.Owner):", "case false:"}},
 	},
 	{
-		Name: "no-previous-seq", Fault: "a write is applied though the one before it was not", Package: "store",
+		Name: "no-previous-seq", Fault: "a write is applied though the one before it was not", Package: "test/explore", Tests: "TestScenarios",
 		Edits: []Edit{{"store/call.go", "case prev != w.Last:", "case false:"}},
 	},
 	{
-		Name: "read-marker", Fault: "a fenced incarnation's reads are confirmed", Package: "store",
+		Name: "read-marker", Fault: "a fenced incarnation's reads are confirmed", Package: "store", Tests: "TestEmptyCommands",
 		Edits: []Edit{{"store/state/workers.go", "if !r.IsValidOwner(m.GetOwner()) {", "if false {"}},
 	},
 	{
-		Name: "dedup-lost-in-snapshot", Fault: "cached replies do not survive a snapshot", Package: "store",
+		Name: "dedup-lost-in-snapshot", Fault: "cached replies do not survive a snapshot", Package: "store", Tests: "TestOneUserDoesNotEvictReplies",
 		Edits: []Edit{{
 			"store/state/snapshot.go", "\t\trow.Key, row.Value = r.Key, r.Value\n",
 			"\t\tif _, key := table.Key(r.Key[1:]).CutUint(); r.Key[0] == 3 && key[0] == replies.ID {\n\t\t\treturn nil\n\t\t}\n\t\trow.Key, row.Value = r.Key, r.Value\n",
@@ -58,7 +58,7 @@ var All = []Mutant{
 		Edits: []Edit{{"internal/raft/raftlog/awaketimer.go", "awakeSteps = 4", "awakeSteps = 1"}},
 	},
 	{
-		Name: "packed-forgets", Fault: "a session at rest forgets its highest attachment, and a late Attach opens it again", Package: "store",
+		Name: "packed-forgets", Fault: "a session at rest forgets its highest attachment, and a late Attach opens it again", Package: "store", Tests: "TestAttachNumbers",
 		Edits: []Edit{{"store/state/tx.go", "\t\t\tSessions.Put(tx, s)\n", "\t\t\ts.AttachHigh *= uint64(one(s.HasAttachedClient()))\n\t\t\tSessions.Put(tx, s)\n"}},
 	},
 	{
@@ -74,7 +74,7 @@ var All = []Mutant{
 		Edits: []Edit{{"store/table/memory.go", "\tm.generation.Add(1)\n", ""}},
 	},
 	{
-		Name: "index-has-its-own", Fault: "the indexes keep the entries of a session's former row", Package: "store",
+		Name: "index-has-its-own", Fault: "the indexes keep the entries of a session's former row", Package: "store", Tests: "TestReturningClientDisplacesNobody",
 		Edits: []Edit{{"store/table/index.go", "\tif old != nil {\n\t\ttx.engine.Delete(old)", "\tif now == nil {\n\t\ttx.engine.Delete(old)"}},
 	},
 	{
@@ -98,7 +98,7 @@ var All = []Mutant{
 		Edits: []Edit{{"store/migration.go", "code != wire.Code_TARGET_STALE && c.GetChange() != s.Change", "false"}},
 	},
 	{
-		Name: "pivot-late", Fault: "a pivot is taken past its deadline", Package: "store",
+		Name: "pivot-late", Fault: "a pivot is taken past its deadline", Package: "test/explore", Tests: "TestScenarios",
 		Edits: []Edit{{"store/migration.go", "case tx.TimeUS() > m.DeadlineUs:", "case false:"}},
 	},
 	{
@@ -113,11 +113,11 @@ var All = []Mutant{
 		Edits: []Edit{{"store/migration.go", "\t\treturn wire.Code_CHANGE_MISMATCH\n\t}\n\treturn code", "\t\treturn wire.Code_CHANGE_MISMATCH\n\t}\n\tif code == wire.Code_TARGET_STALE {\n\t\treturn wire.Code_OK\n\t}\n\treturn code"}},
 	},
 	{
-		Name: "pivot-after-abort", Fault: "an aborted migration can pivot", Package: "store",
+		Name: "pivot-after-abort", Fault: "an aborted migration can pivot", Package: "test/explore", Tests: "TestScenarios",
 		Edits: []Edit{{"store/migration.go", "case m.Phase == wire.Phase_PHASE_BEGUN:\n\t\tif res.Code = checkPivot", "case !hasPivoted(m):\n\t\tif res.Code = checkPivot"}},
 	},
 	{
-		Name: "two-migrations", Fault: "a session may be in two migrations at once", Package: "store",
+		Name: "two-migrations", Fault: "a session may be in two migrations at once", Package: "test/explore", Tests: "TestScenarios",
 		Edits: []Edit{{"store/migration.go", "case s.Migration != 0:", "case false:"}},
 	},
 	{
@@ -125,31 +125,31 @@ var All = []Mutant{
 		Edits: []Edit{{"migrate/token.go", "switch StateOfToken(m, nowUS) {", "switch TokenActive {"}},
 	},
 	{
-		Name: "assign-over-owner", Fault: "a session that has a valid owner is given another", Package: "store",
+		Name: "assign-over-owner", Fault: "a session that has a valid owner is given another", Package: "test/explore", Tests: "TestScenarios",
 		Edits: []Edit{{"store/session.go", "case tx.IsValid(s.Owner):", "case false:"}},
 	},
 	{
-		Name: "assign-leaves-migration", Fault: "a reassigned session's migration lives on", Package: "store",
+		Name: "assign-leaves-migration", Fault: "a reassigned session's migration lives on", Package: "test/explore", Tests: "TestScenarios",
 		Edits: []Edit{{"store/session.go", "\t\tabortMigrationOf(tx, s, \"session reassigned\")\n", ""}},
 	},
 	{
-		Name: "epoch-reset", Fault: "epochs start from the beginning when a session is opened again", Package: "store",
+		Name: "epoch-reset", Fault: "epochs start from the beginning when a session is opened again", Package: "store", Tests: "TestEpochsRise",
 		Edits: []Edit{{"store/state/owner_history.go", "\ts.Owner, s.Epoch = to, c.Epoch\n", "\tc.Epoch = s.Epoch + 1\n\ts.Owner, s.Epoch = to, c.Epoch\n"}},
 	},
 	{
-		Name: "expiry-while-attached", Fault: "a session expires though a client is attached", Package: "store",
+		Name: "expiry-while-attached", Fault: "a session expires though a client is attached", Package: "store", Tests: "TestExpire",
 		Edits: []Edit{{"store/close.go", "case s.IsInUse() || s.ExpiresUS > tx.TimeUS():", "case s.ExpiresUS > tx.TimeUS():"}},
 	},
 	{
-		Name: "delayed-attach", Fault: "a delayed Attach undoes a later Detach", Package: "store",
+		Name: "delayed-attach", Fault: "a delayed Attach undoes a later Detach", Package: "test/explore", Tests: "TestScenarios",
 		Edits: []Edit{{"store/attach.go", "case c.GetNumber() > s.AttachHigh:", "case true:"}},
 	},
 	{
-		Name: "delayed-detach", Fault: "a delayed Detach closes a later attachment", Package: "store",
+		Name: "delayed-detach", Fault: "a delayed Detach closes a later attachment", Package: "test/explore", Tests: "TestScenarios",
 		Edits: []Edit{{"store/attach.go", "return a.Number == c.GetNumber()", "return a.Number >= c.GetNumber()"}},
 	},
 	{
-		Name: "revived-session", Fault: "a delayed Open brings a closed session back", Package: "store",
+		Name: "revived-session", Fault: "a delayed Open brings a closed session back", Package: "store", Tests: "TestClose",
 		Edits: []Edit{{"store/open.go", "cmp.Or(tx.ClosedRecord(id, c.GetNonce()), ", "cmp.Or("}},
 	},
 	{
@@ -169,11 +169,11 @@ var All = []Mutant{
 		Edits: []Edit{{"fsm/backup_file.go", "if xxhash.Sum64(b.comp.Bytes()) != binary.BigEndian.Uint64(header[8:]) {", "if false {"}},
 	},
 	{
-		Name: "activation-with-a-gap", Fault: "an activation advances past what it has not seen", Package: "internal/worker",
+		Name: "activation-with-a-gap", Fault: "an activation advances past what it has not seen", Package: "internal/worker", Tests: "TestClaimInsists",
 		Edits: []Edit{{"internal/worker/settle.go", "case s.stale || res.GetDuplicate() || res.GetBefore() != s.act.change || res.GetDigest() != cmd.GetWrite().GetDigest():", "case false:"}},
 	},
 	{
-		Name: "unfreeze-unasked", Fault: "a source goes on serving before the log has decided", Package: "internal/worker",
+		Name: "unfreeze-unasked", Fault: "a source goes on serving before the log has decided", Package: "internal/worker", Tests: "TestLiveStateOfAnotherSnapshot",
 		Edits: []Edit{{"internal/worker/source.go", `		if res[1].GetCode() != wire.Code_OK {
 			s.finishMove()
 			return res[0].GetMigration()
@@ -218,7 +218,7 @@ var All = []Mutant{
 		Edits: []Edit{{"internal/client/responses.go", "m.boot.read(now)-p.bootAt", "m.boot.before(now)-p.bootAt"}},
 	},
 	{
-		Name: "lower-epoch", Fault: "a client takes answers of an epoch that is over", Package: "internal/client",
+		Name: "lower-epoch", Fault: "a client takes answers of an epoch that is over", Package: "internal/client", Tests: "TestStaleEpochIsIgnored",
 		Edits: []Edit{{"internal/client/responses.go", "if resp.GetEpoch() < m.epoch {", "if false {"}},
 	},
 	{
@@ -288,51 +288,51 @@ var All = []Mutant{
 	// What follows are the rules whose want was a counterexample to a draft; see
 	// test/explore/ledger_test.go.
 	{
-		Name: "epoch-of-index", Fault: "an epoch is the index of its entry", Package: "test/explore",
+		Name: "epoch-of-index", Fault: "an epoch is the index of its entry", Package: "test/explore", Tests: "TestScenarios",
 		Edits: []Edit{{"store/state/progress.go", "tx.progress.epochs++", "tx.progress.epochs = max(tx.progress.epochs, tx.Index())"}},
 	},
 	{
-		Name: "assign-any-epoch", Fault: "an Assign does not name the epoch that it replaces", Package: "test/explore",
+		Name: "assign-any-epoch", Fault: "an Assign does not name the epoch that it replaces", Package: "test/explore", Tests: "TestScenarios",
 		Edits: []Edit{{"store/session.go", "case s.Epoch != c.GetReplaces():", "case false:"}},
 	},
 	{
-		Name: "assign-keeps-attachments", Fault: "attachments outlive their epoch", Package: "test/explore",
+		Name: "assign-keeps-attachments", Fault: "attachments outlive their epoch", Package: "test/explore", Tests: "TestScenarios",
 		Edits: []Edit{{"store/session.go", "\t\tdetachAllClients(tx, s, c.GetReturnUs())\n", ""}},
 	},
 	{
-		Name: "pivot-keeps-attachments", Fault: "attachments outlive a pivot", Package: "test/explore",
+		Name: "pivot-keeps-attachments", Fault: "attachments outlive a pivot", Package: "test/explore", Tests: "TestScenarios",
 		Edits: []Edit{{"store/migration.go", "\tdetachAllClients(tx, s, 0)\n", ""}},
 	},
 	{
-		Name: "one-window", Fault: "seqs are counted by session, not by client instance", Package: "test/explore",
+		Name: "one-window", Fault: "seqs are counted by session, not by client instance", Package: "test/explore", Tests: "TestScenarios",
 		Edits: []Edit{{"store/call.go", "\tw := findAttached(s, from.GetInstance(), res)\n", "\tw := findAttached(s, from.GetInstance(), res)\n\tif w != nil {\n\t\tw = &s.Windows[0]\n\t}\n"}},
 	},
 	{
-		Name: "any-place", Fault: "a worker is succeeded at once by a start on another machine", Package: "test/explore",
+		Name: "any-place", Fault: "a worker is succeeded at once by a start on another machine", Package: "test/explore", Tests: "TestScenarios",
 		Edits: []Edit{{"store/worker.go", " && !provesEndOf(c.GetPlace(), old.Place):", " && false:"}},
 	},
 	{
-		Name: "attach-refused-for-space", Fault: "a full cluster refuses control commands", Package: "store",
+		Name: "attach-refused-for-space", Fault: "a full cluster refuses control commands", Package: "store", Tests: "TestByteBudget",
 		Edits: []Edit{{"store/attach.go", "\tcase access != wire.Code_OK:\n", "\tcase tx.WouldExceedBudget(1):\n\t\treturn wire.Code_BUDGET_EXCEEDED\n\tcase access != wire.Code_OK:\n"}},
 	},
 	{
-		Name: "errors-not-kept", Fault: "the outcome of a handler that failed is not kept", Package: "test/explore",
+		Name: "errors-not-kept", Fault: "the outcome of a handler that failed is not kept", Package: "test/explore", Tests: "TestScenarios",
 		Edits: []Edit{{"store/call.go", "\ttx.AddReply(s, w, p)\n", "\tif w.Last = max(w.Last, p.Seq); p.Code == wire.Code_OK {\n\t\ttx.AddReply(s, w, p)\n\t}\n"}},
 	},
 	{
-		Name: "detach-once", Fault: "a Detach that the log had no room for is not repeated", Package: "internal/worker",
+		Name: "detach-once", Fault: "a Detach that the log had no room for is not repeated", Package: "internal/worker", Tests: "TestDetachServesNothing",
 		Edits: []Edit{{"internal/worker/attach.go", "		retry: true,\n", ""}},
 	},
 	{
-		Name: "serves-the-detached", Fault: "a client is served while its Detach is with the log", Package: "internal/worker",
+		Name: "serves-the-detached", Fault: "a client is served while its Detach is with the log", Package: "internal/worker", Tests: "TestOrderOfClients",
 		Edits: []Edit{{"internal/worker/attach.go", "				s.removeClient(att.name)\n", ""}},
 	},
 	{
-		Name: "activates-under-freeze", Fault: "a result activates a session that is frozen", Package: "internal/worker",
+		Name: "activates-under-freeze", Fault: "a result activates a session that is frozen", Package: "internal/worker", Tests: "TestAttachAnsweredUnderFreeze",
 		Edits: []Edit{{"internal/worker/attach.go", "			case s.freeze != nil:\n", "			case false:\n"}},
 	},
 	{
-		Name: "orphans-stay", Fault: "a warm client that left stays attached after the pivot", Package: "internal/worker",
+		Name: "orphans-stay", Fault: "a warm client that left stays attached after the pivot", Package: "internal/worker", Tests: "TestWarmClientGoneAtThePivot",
 		Edits: []Edit{{"internal/worker/target.go", "		s.detachClientsWithoutStream()\n	}\n	for client, c := range in.warm {", "	}\n	for client, c := range in.warm {"}},
 	},
 	{
@@ -384,11 +384,11 @@ var All = []Mutant{
 		Edits: []Edit{{"internal/worker/open.go", "code == wire.Code_OK && !secretMatches(", "code == wire.Code_OK && row == nil && !secretMatches("}},
 	},
 	{
-		Name: "another-user-resumes", Fault: "a session's secret lets in any user", Package: "store",
+		Name: "another-user-resumes", Fault: "a session's secret lets in any user", Package: "store", Tests: "TestStoreEqualsTwin",
 		Edits: []Edit{{"store/attach.go", "s.Identity != identity &&", "identity == \"\" &&"}},
 	},
 	{
-		Name: "quota-of-one-more", Fault: "a user may have a session more than its quota", Package: "store",
+		Name: "quota-of-one-more", Fault: "a user may have a session more than its quota", Package: "store", Tests: "TestIdleSessionGivesWay",
 		Edits: []Edit{{"store/state/usage.go", "uint64(a.Sessions)+uint64(sessions) >", "uint64(a.Sessions) >"}},
 	},
 	{
@@ -456,7 +456,7 @@ var All = []Mutant{
 		Edits: []Edit{{"store/jointoken.go", "case tx.TimeUS() >= t.ExpiresUs:", "case false:"}},
 	},
 	{
-		Name: "secret-to-strangers", Fault: "a joining node sends its token to any server", Package: "pki",
+		Name: "secret-to-strangers", Fault: "a joining node sends its token to any server", Package: "pki", Tests: "TestEnrolHandshakes",
 		Edits: []Edit{{"pki/token.go", "VerifyConnection:   func(cs tls.ConnectionState) error { _, err := t.verifyServerCert(cs); return err },", "VerifyConnection:   func(cs tls.ConnectionState) error { return nil },"}},
 	},
 	{
@@ -488,7 +488,7 @@ var All = []Mutant{
 		Edits: []Edit{{"cluster/group/proposer.go", "\t\tp.queue.requeueInHalves(b)\n", "		p.queue.requeue(b)\n"}},
 	},
 	{
-		Name: "voters-heard-late", Fault: "servers hear of a change of the voters when raft next speaks to them, and promise nothing until then", Package: "cluster",
+		Name: "voters-heard-late", Fault: "servers hear of a change of the voters when raft next speaks to them, and promise nothing until then", Package: "cluster", Tests: "TestFollowersLearnOfWhatTheyAwait",
 		Edits: []Edit{{"cluster/group/servers.go", "	v.g.prop.publishCommit() // at once, because servers grant no leases until they have applied the change\n", ""}},
 	},
 	{

@@ -41,11 +41,11 @@ var callers = []Mutant{
 		Edits: []Edit{{"internal/node/admission/address.go", "if err != nil || !p.Has(client.Addr()) {", "if err != nil || true {"}},
 	},
 	{
-		Name: "share-unbounded", Fault: "one caller may have all pending requests of a node", Package: "internal/node/admission", Scenario: "many requests", Clients: "HTTP",
+		Name: "share-unbounded", Fault: "one caller may have all pending requests of a node", Package: "internal/node/admission", Tests: "TestBudgetKeepsRoomForModestCallers", Scenario: "many requests", Clients: "HTTP",
 		Edits: []Edit{{"internal/node/admission/budget.go", "case own.exceeds(share):", "case false:"}},
 	},
 	{
-		Name: "callers-queue-up", Fault: "a node sends the calls to a session in the order of their arrival", Package: "internal/worker/backend", Scenario: "greedy caller", Clients: "HTTP",
+		Name: "callers-queue-up", Fault: "a node sends the calls to a session in the order of their arrival", Package: "internal/worker/backend", Tests: "TestCallersTakeTurns", Scenario: "greedy caller", Clients: "HTTP",
 		Edits: []Edit{{"internal/worker/backend/queue.go", "	key := cl.caller.Key()\n", "	key := wire.CallerKey{}\n"}},
 	},
 	{
