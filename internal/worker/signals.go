@@ -45,6 +45,9 @@ func (s *session) leaveRoom(att *attachment) {
 	if !att.listens && s.room != nil && s.room.IsHosted() {
 		s.keepActive() // the app commits its memory, which is valid only for this activation
 	}
+	if s.freeze != nil {
+		att.peer.LingerInPresence()
+	}
 	att.peer.Leave()
 }
 

@@ -75,6 +75,17 @@ func (f *feed) add(p *Peer) {
 	p.receiver = &receiver{place: f.receivers.PushBack(p), seen: f.seq, isBehind: true}
 	r := p.room
 	if wait := f.completeAt - r.cfg.Clock.Now(); wait > 0 && f.completion == nil {
+		r.completePresenceAfter(wait)
+	}
+}
+
+// completePresenceAfter sends all presence to all receivers after wait, and not at the time of an earlier call. r.mu is held.
+func (r *Room) completePresenceAfter(wait time.Duration) {
+	f := &r.feed
+	if f.completion != nil {
+		f.completion.Stop()
+	}
+	if !r.closed {
 		f.completion = r.cfg.Clock.AfterFunc(wait, func() {
 			r.mu.Lock()
 			defer r.mu.Unlock()

@@ -55,6 +55,17 @@ func (p *Peer) Leave() {
 	}
 }
 
+// LingerInPresence makes the others learn of the next Leave only after returnGrace, if the room is still open then. It is
+// for a session that moves, whose clients leave the former owner one by one.
+func (p *Peer) LingerInPresence() {
+	p.room.mu.Lock()
+	defer p.room.mu.Unlock()
+	if p.presence != nil {
+		p.presence = nil
+		p.room.completePresenceAfter(returnGrace)
+	}
+}
+
 func (p *Peer) setPresence(s *wire.Signal) {
 	if len(s.Payload) == 0 && p.presence == nil {
 		return

@@ -259,3 +259,21 @@ func TestLargeAudienceIsPaced(t *testing.T) {
 		}
 	})
 }
+
+func TestLingeringPresenceEndsIfTheRoomStays(t *testing.T) {
+	runRoom(t, func(r *testRoom) {
+		ada, bob := r.join("ada", true), r.join("bob", true)
+		ada.Receive(&wire.Signal{Payload: []byte("here")})
+		time.Sleep(time.Minute)
+		ada.LingerInPresence()
+		ada.Leave()
+		for _, want := range []int{1, 0} {
+			time.Sleep(returnGrace * 2 / 3)
+			bob.mu.Lock()
+			if len(bob.presence) != want {
+				r.t.Errorf("Bob sees %v, want %d members", bob.presence, want)
+			}
+			bob.mu.Unlock()
+		}
+	})
+}
