@@ -94,13 +94,13 @@ soak: ## what takes too long for every change: mutants, long tests, new seeds; p
 
 .PHONY: test-long
 test-long: ## make test, with the tests that it skips because they take long
-	$(GOTEST) $(LONGEST) ./...
+	$(GOTEST) -timeout 1h $(LONGEST) ./...
 	cd test/jepsen-lite && $(GOTEST) ./...
 
 .PHONY: race-others
 race-others: export GORACE = suppressions=$(CURDIR)/test/race.supp
 race-others: ## the race detector on the packages that make race leaves out, if they have goroutines
-	$(GOTEST) -short -race $$($(GO) list ./... | grep -vxF "$$($(GO) list $(CONCURRENT) ./internal/raft/lease ./test/mutants)")
+	$(GOTEST) -timeout 1h -short -race $$($(GO) list ./... | grep -vxF "$$($(GO) list $(CONCURRENT) ./internal/raft/lease ./test/mutants)")
 	cd test/jepsen-lite && $(GOTEST) -short -race ./...
 
 .PHONY: jepsen-long
@@ -260,7 +260,7 @@ test-paths: sdk ## each promise with each client and kind of handler, through th
 
 .PHONY: test-damage
 test-damage: ## each kind of file of a voter is damaged in each way while all nodes crash: in the simulation, then on real processes
-	$(GOTEST) -count=1 -run 'TestDamagedVoter$$' ./test/sim
+	BATON_DAMAGE=1 $(GOTEST) -count=1 -run 'TestDamagedVoter$$' ./test/sim
 	$(GOTEST) -count=1 -v ./test/damage
 
 .PHONY: test-zones
@@ -276,7 +276,7 @@ test-endurance: sdk ## 90 minutes of mixed load with a fault every minute: nothi
 	$(GO) run ./test/endurance
 
 .PHONY: test-upgrade
-test-upgrade: ## a live cluster from the commit in RELEASE to a higher feature level, back, forward, finalized, and to two cells
+test-upgrade: ## a live cluster from the commit in RELEASE, or HEAD, to a higher feature level, back, forward, finalized, and to two cells
 	BATON_UPGRADE=1 $(GO) test -count=1 -v -timeout 20m ./test/upgrade
 
 .PHONY: test-traces

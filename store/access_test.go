@@ -25,10 +25,10 @@ func revokeCmd(session, identity string, issuedUS int64, lifeUS uint64) *wire.Co
 func TestIdentityIsNotInherited(t *testing.T) {
 	h := newHarness(t)
 	h.ok(as("ada", 0, h.openCmd("cart", "w1")))
-	h.refuse(wire.Code_NOT_AUTHORISED, h.attachCmd("cart", "c", 1))
 	h.openShared("room", "w1")
 	h.ok(as("ada", 0, h.attachCmd("room", "c", 1)))
 	for _, other := range []string{"", "bob"} {
+		h.refuse(wire.Code_NOT_AUTHORISED, as(other, 0, h.attachCmd("cart", "c", 1)))
 		h.refuse(wire.Code_NOT_AUTHORISED, as(other, 0, h.attachCmd("room", "c", 2)))
 	}
 }

@@ -384,7 +384,7 @@ var All = []Mutant{
 		Edits: []Edit{{"internal/worker/open.go", "code == wire.Code_OK && !secretMatches(", "code == wire.Code_OK && row == nil && !secretMatches("}},
 	},
 	{
-		Name: "another-user-resumes", Fault: "a session's secret lets in any user", Package: "store", Tests: "TestStoreEqualsTwin",
+		Name: "another-user-resumes", Fault: "a session's secret lets in any user", Package: "store", Tests: "TestIdentityIsNotInherited",
 		Edits: []Edit{{"store/attach.go", "s.Identity != identity &&", "identity == \"\" &&"}},
 	},
 	{

@@ -76,7 +76,7 @@ func TestBankThroughFaults(t *testing.T) {
 // TestRecurringAlarmsThroughRestartOfAllNodes: every schedule of 300 continues.
 func TestRecurringAlarmsThroughRestartOfAllNodes(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes a quarter of a minute")
+		t.Skip("takes minutes")
 	}
 	sceneOf(t, grades["light"], func(s *stage) {
 		const period = 5 * time.Second

@@ -139,14 +139,15 @@ func makeCrashImages(t *testing.T) crashImages {
 // startOrders holds the orders in which the damaged, the lagging and the intact node start.
 var startOrders = []string{"dli", "ldi", "dil", "idl", "lid", "ild"}
 
-// TestDamagedVoter damages each kind of file of a voter in each way, in a crash of all nodes, and starts the nodes in each
-// order. With -short it tries one way for each kind, in the orders in which the intact node is last.
+// TestDamagedVoter damages each kind of file of a voter in each way, in a crash of all nodes, and starts the nodes in one
+// order, or with BATON_DAMAGE in each. With -short it tries one way for each kind. A single order has the intact node last.
 func TestDamagedVoter(t *testing.T) {
 	images := makeCrashImages(t)
 	for i, file := range damage.Files {
 		for j, way := range damage.Ways {
 			for k, order := range startOrders {
-				if testing.Short() && (j != i%len(damage.Ways) || k != i%2) {
+				isShort, isOnce := j == i%len(damage.Ways) && k == i%2, k == (i+j)%2
+				if !isShort && (testing.Short() || !isOnce && os.Getenv("BATON_DAMAGE") == "") {
 					continue
 				}
 				t.Run(fmt.Sprint(file.Name, "/", way.Name, "/", order), func(t *testing.T) {

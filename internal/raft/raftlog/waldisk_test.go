@@ -74,7 +74,18 @@ func crash(t interface{ Fatal(...any) }, dir string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.CopyFS(to, os.DirFS(dir)); err != nil {
+	err = filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error {
+		target := filepath.Join(to, path[len(dir):])
+		if err != nil || d.IsDir() {
+			return errors.Join(err, os.MkdirAll(target, 0o700))
+		}
+		data, err := os.ReadFile(path)
+		if os.IsNotExist(err) { // the log removes unused segments in the background
+			return nil
+		}
+		return errors.Join(err, os.WriteFile(target, data, 0o600))
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	return to
@@ -563,9 +574,14 @@ func TestWALTwin(t *testing.T) {
 					next = lo
 					first = min(first, next)
 				}
-			case 3: // a trim
+			case 3: // a trim, behind a snapshot
 				if first < next {
 					hi := rapid.Uint64Range(first, next-1).Draw(t, "up to")
+					snaps, err := raft.NewFileSnapshotStore(dir, 1, io.Discard)
+					check(err)
+					sink, err := markedSnapshots{snaps, l.vote}.Create(1, hi, 1, raft.Configuration{}, 1, nil)
+					check(err)
+					check(sink.Close())
 					check(l.DeleteRange(first, hi))
 					first = hi + 1
 				}
