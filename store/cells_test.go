@@ -309,3 +309,31 @@ func TestLoadRefusesDamageInCells(t *testing.T) {
 		checkLoadRefusesDamage(t, records(t, c.s.Snapshot()))
 	}
 }
+
+// C2: a session with a client leaves only by a pivot that its owner has attested, in the state of its snapshot.
+func TestExportNeedsTheFrozenState(t *testing.T) {
+	for name, spoil := range map[string]func(*wire.CommitPivot){
+		"idle batch":     nil,
+		"not attested":   func(p *wire.CommitPivot) { p.Attested = 0 },
+		"stale snapshot": func(p *wire.CommitPivot) { p.Change-- },
+		"valid":          func(*wire.CommitPivot) {},
+	} {
+		w := newTwoCells(t, "s0")
+		r := w.from.s.Row("s0")
+		w.mustApply(w.from, &wire.Attach{Session: "s0", Epoch: r.Epoch, Owner: r.Owner, Number: 1, Client: []byte(testClient), Fresh: true})
+		if spoil == nil {
+			w.exportIdle("s0")
+		} else {
+			w.mustApply(w.from, &wire.BeginMigration{
+				Nonce: []byte("move"), Session: "s0", SourceEpoch: r.Epoch, Source: r.Owner, Target: w.workerOf(w.to), DeadlineUs: w.from.s.TimeUS() + second,
+			})
+			s := w.from.s.Header("s0")
+			pivot := &wire.CommitPivot{Migration: s.Migration, Change: s.Change, Attested: s.Migration}
+			spoil(pivot)
+			w.apply(w.from, commandOf(pivot))
+		}
+		if stays := w.from.s.HasSession("s0"); stays == (name == "valid") {
+			t.Errorf("%s: the session stays: %v", name, stays)
+		}
+	}
+}

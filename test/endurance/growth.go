@@ -84,14 +84,15 @@ func get(url string) ([]byte, error) {
 }
 
 // checkGrowth compares the first two fifths of the samples with the last two. In a run of 90 rounds, each of these parts
-// has every fault three times.
+// has every fault three times. Nodes that restart are measured while their caches fill, which goes faster with more data,
+// so they may rise to the early figures of n1.
 func checkGrowth(samples []sample) (err error) {
 	part := len(samples) * 2 / 5
 	for node := range localcluster.Size {
 		for figure, name := range figures {
 			first, last := mean(samples[:part], figure, node), mean(samples[len(samples)-part:], figure, node)
 			logf("n%d: from %.1f to %.1f %s", node+1, first, last, name)
-			if last > first*(1+noise) {
+			if last > max(first, mean(samples[:part], figure, 0))*(1+noise) {
 				err = errors.Join(err, fmt.Errorf("n%d has grown from %.1f to %.1f %s", node+1, first, last, name))
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"path/filepath"
 	"sync"
@@ -199,6 +200,10 @@ func (s *cellScript) stopCell(ctx context.Context) {
 		homes, err = s.probes.findWitnesses(ctx)
 		return err
 	})
+	if victim == 0 {
+		s.keys.outageEnd.Store(math.MaxInt64)
+		defer func() { s.keys.outageEnd.Store(s.keys.rec.Now() + int64(opLimit)) }()
+	}
 	s.nemesis.log("kill all of cell %s", cellName(victim))
 	for _, i := range nodesOf(victim) {
 		_ = s.cluster.Kill(i)

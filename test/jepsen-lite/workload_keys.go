@@ -9,6 +9,7 @@ import (
 	"net"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -80,6 +81,9 @@ type keyRoute struct {
 
 // keyLoad is the load on Redis keys.
 type keyLoad struct {
+	// outageEnd is the recorder's time up to which the other cells may take the first cell for dead.
+	outageEnd atomic.Int64
+
 	*load
 	nodes, agents []keyRoute
 	stopAgents    []func()
@@ -275,10 +279,15 @@ func (k *keyLoad) receive(c *resp.Conn, op history.Op) (string, error) {
 		op.Ret = reply
 	}
 	k.rec.Add(op)
-	if refusal := resp.Error(""); errors.As(err, &refusal) { // the gateway holds its reply, or disconnects
+	if refusal := resp.Error(""); errors.As(err, &refusal) && !k.isOutage(op, refusal) { // otherwise the gateway holds its reply, or disconnects
 		k.complain("redis", op.Session, fmt.Sprintf("%s at %s: %v", op.Kind, op.Node, err))
 	}
 	return reply, err
+}
+
+// isOutage reports whether a refusal is that of a node whose first cell was killed.
+func (k *keyLoad) isOutage(op history.Op, refusal resp.Error) bool {
+	return op.Call < k.outageEnd.Load() && strings.HasPrefix(string(refusal), "CLUSTERDOWN")
 }
 
 // finalKeys reads each key once more, and compares counters with the acknowledged increments.

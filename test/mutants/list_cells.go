@@ -27,7 +27,7 @@ var cellRules = []Mutant{
 		Edits: []Edit{{"store/slots.go", "case h.GetGeneration() <= cells.Link(h.GetSource()).GetExpected(), isAbandoned(cells, h):", "case false:"}},
 	},
 	{
-		Name: "c1-offer-again", Fault: "a delayed OfferSlots makes the slots leave again", Package: "store", Tests: randomCells,
+		Name: "c1-offer-again", Fault: "a delayed OfferSlots makes the slots leave again", Package: "test/explore/handoff", Tests: exploredCells,
 		Edits: []Edit{
 			{
 				"store/slots.go", "case h.GetGeneration() != own.GetGeneration()+1 || countSlotsIn(own.GetSlots(), h) != h.GetCount():",
@@ -37,21 +37,21 @@ var cellRules = []Mutant{
 		},
 	},
 	{
-		Name: "c2-export-without-freeze", Fault: "a session is exported without its owner's freeze", Package: "store", Tests: randomCells,
+		Name: "c2-export-without-freeze", Fault: "a session is exported without its owner's freeze", Package: "store", Tests: "TestExportNeedsTheFrozenState",
 		Edits: []Edit{{
 			"store/migration.go", "tx.IsValidOwner(m.Source) && c.GetAttested() != m.Id",
 			"tx.IsValidOwner(m.Source) && c.GetAttested() != m.Id && !isForeignTarget(tx, state.OwnerOf(m.Target))",
 		}},
 	},
 	{
-		Name: "c2-export-of-stale-snapshot", Fault: "a session is exported although it has changed since its snapshot", Package: "store", Tests: randomCells,
+		Name: "c2-export-of-stale-snapshot", Fault: "a session is exported although it has changed since its snapshot", Package: "store", Tests: "TestExportNeedsTheFrozenState",
 		Edits: []Edit{{
 			"store/migration.go", "code != wire.Code_TARGET_STALE && c.GetChange() != s.Change",
 			"code != wire.Code_TARGET_STALE && c.GetChange() != s.Change && !isForeignTarget(tx, state.OwnerOf(m.Target))",
 		}},
 	},
 	{
-		Name: "c2-idle-export-with-client", Fault: "a batch exports a session that has a client", Package: "store", Tests: randomCells,
+		Name: "c2-idle-export-with-client", Fault: "a batch exports a session that has a client", Package: "store", Tests: "TestExportNeedsTheFrozenState",
 		Edits: []Edit{{"store/move_idle.go", "|| s.HasAttachedClient() ||", "|| s.HasAttachedClient() && !isForeignTarget(tx, to) ||"}},
 	},
 	{
