@@ -473,5 +473,8 @@ func (c *Cluster) NotReadyReason() error {
 	if why := cmp.Or(c.cell.addWait.lastError(), c.settled.lastError()); why != nil {
 		return why
 	}
+	if id, _ := c.Leader(); id == c.cfg.ID {
+		return wire.Errorf(wire.Code_UNAVAILABLE, "it was elected, and still applies its log")
+	}
 	return wire.Errorf(wire.Code_UNAVAILABLE, "no leader was heard; are a majority of the servers running?")
 }
