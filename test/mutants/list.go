@@ -344,7 +344,7 @@ var All = []Mutant{
 		Edits: []Edit{{"internal/node/incarnation/death.go", " || !bytes.Equal(row.GetNonce(), notice.Hash())", " || bytes.Equal(nil, notice.Hash())"}},
 	},
 	{
-		Name: "reported-alive", Fault: "a supervisor reports the end of its node before the node has ended", Package: "internal/node/supervise", Tests: "TestDeathIsReported",
+		Name: "reported-alive", Fault: "a supervisor reports the end of its node before the node has ended", Package: "internal/node/supervise", Tests: "TestDeathIsReported", OwnBuild: true,
 		Edits: []Edit{{"internal/node/supervise/supervisor_linux.go", "		if ended {\n", "		if ended || len(held.To) > 0 {\n"}},
 	},
 	{

@@ -47,7 +47,7 @@ func TestSuspendedMachine(t *testing.T) {
 }
 
 // TestWallClockSteps: the leader's wall clock steps back by an hour and forward by
-// a day, and others lead. Nothing expires before its time, everything after it,
+// more than any two clocks differ, and others lead. Nothing expires before its time, everything after it,
 // and reads go on under leases.
 func TestWallClockSteps(t *testing.T) {
 	const ttl = 3 * time.Minute
@@ -55,7 +55,7 @@ func TestWallClockSteps(t *testing.T) {
 		asleep := s.openAt("asleep", s.leader(), ttl)
 		must(t, asleep.Detach(s.c.within(patience)))
 		left := time.Now()
-		for _, step := range []time.Duration{-time.Hour, 25 * time.Hour, -48 * time.Hour} {
+		for _, step := range []time.Duration{-time.Hour, 72 * time.Hour, -48 * time.Hour} {
 			leader := s.leader()
 			s.note("the wall clock of %s, which leads, steps by %v", leader.name, step)
 			leader.clock.steps.wall.Add(int64(step))
