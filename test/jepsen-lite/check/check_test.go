@@ -131,6 +131,9 @@ func TestReduceKeepsVerdictOfCounters(t *testing.T) {
 		if got := porcupine.CheckOperations(counterModel, operations(reduce(ops))); got != want {
 			t.Fatalf("reduced says %v, plain %v: %+v", got, want, ops)
 		}
+		if got := isValidUnitCounter(ops); got != want {
+			t.Fatalf("the check without a search says %v, the search %v: %+v", got, want, ops)
+		}
 		verdicts[want]++
 	}
 	if verdicts[true] < 1000 || verdicts[false] < 1000 {

@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"fmt"
 	"math"
+	"slices"
 	"sort"
 	"strconv"
 	"time"
@@ -88,10 +89,11 @@ func Linear(ops []history.Op, limit time.Duration) []Violation {
 	var out []Violation
 	for _, part := range partition(ops) {
 		model := registerModel
-		for i := range part {
-			if part[i].Kind == history.Incr {
-				model = counterModel
+		if slices.ContainsFunc(part, func(op history.Op) bool { return op.Kind == history.Incr }) {
+			if isValidUnitCounter(part) {
+				continue
 			}
+			model = counterModel
 		}
 		if part[0].Key == history.ItemsKey {
 			model = itemsModel
@@ -106,8 +108,9 @@ func Linear(ops []history.Op, limit time.Duration) []Violation {
 		v.Detail = fmt.Sprintf("key %q: %d operations cannot be put in an order that explains their results", part[0].Key, len(part))
 		if result == porcupine.Unknown {
 			v.Detail = fmt.Sprintf("key %q: undecided after %v over %d operations; shorten the run or lower the faults", part[0].Key, limit, len(part))
+		} else {
+			v.Picture = picture(model, all, limit)
 		}
-		v.Picture = picture(model, all, limit)
 		out = append(out, v)
 	}
 	return out
