@@ -78,6 +78,7 @@ func TestWallClockSteps(t *testing.T) {
 			must(t, s.admin.TransferLeader(s.c.within(patience)))
 			s.healthy()
 		}
+		time.Sleep(30 * time.Second) // a new leader waits for clients before it lets sessions expire
 		if asleep := time.Since(left); asleep > ttl/2 {
 			t.Fatalf("the scene takes too long to prove anything: %v", asleep)
 		}
