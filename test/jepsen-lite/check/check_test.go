@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -89,6 +90,10 @@ func TestReduceKeepsVerdict(t *testing.T) {
 		got := porcupine.CheckOperations(registerModel, operations(reduce(ops)))
 		if got != want {
 			t.Fatalf("history %d: reduced says %v, plain %v: %+v", i, got, want, ops)
+		}
+		hasCAS := slices.ContainsFunc(ops, func(o history.Op) bool { return o.Kind == history.CAS && !dropped(&o) })
+		if got := isValidUniqueRegister(ops); got != (want && !hasCAS) {
+			t.Fatalf("history %d: the check without a search says %v, the search %v: %+v", i, got, want, ops)
 		}
 		verdicts[want]++
 	}

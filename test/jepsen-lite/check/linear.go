@@ -94,6 +94,8 @@ func Linear(ops []history.Op, limit time.Duration) []Violation {
 				continue
 			}
 			model = counterModel
+		} else if isValidUniqueRegister(part) {
+			continue
 		}
 		if part[0].Key == history.ItemsKey {
 			model = itemsModel
