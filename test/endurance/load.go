@@ -17,7 +17,7 @@ import (
 	"github.com/baton-cluster/baton/test/resp"
 )
 
-// load is all clients. Each checks its replies, and all of its data after stop is closed.
+// load runs the clients until stop is closed. They check each reply, and in the end read the lists that they have kept.
 type load struct {
 	cluster    *cluster
 	stop       chan struct{}

@@ -36,7 +36,7 @@ type Mutant struct {
 	Storm string
 	// Cells: a cluster that grows and shrinks by cells shows the fault.
 	Cells bool
-	// OwnBuild: the fault is in a process that does not inherit EnvActive.
+	// OwnBuild keeps the mutant out of the shared build. Set it if the fault is in a process that does not inherit EnvActive.
 	OwnBuild bool
 	// Scenario of test/paths shows the fault on every path of the Clients, which are separated by spaces.
 	Scenario, Clients string

@@ -109,7 +109,7 @@ func parseSource(path, text string) (source, error) {
 	return s, nil
 }
 
-// offset converts a position in the only file of a token.FileSet.
+// offset returns the byte offset of p. Each file is parsed with its own token.FileSet, whose positions begin at 1.
 func offset(p token.Pos) int { return int(p) - 1 }
 
 func (s source) textOf(n ast.Node) string { return s.text[offset(n.Pos()):offset(n.End())] }
