@@ -195,8 +195,9 @@ func listenDevAgent(con *console, f *localcluster.Cluster, addr string) (run fun
 	if err != nil {
 		return nil, fmt.Errorf("--redis: %w", err)
 	}
+	own := *con // serveAgent replaces the streams, which other goroutines use
 	return func(ctx context.Context) error {
-		return serveAgent(ctx, con, l, agentFlags{user: "default"}, nodes, "", slog.LevelWarn)
+		return serveAgent(ctx, &own, l, agentFlags{user: "default"}, nodes, "", slog.LevelWarn)
 	}, nil
 }
 

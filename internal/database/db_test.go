@@ -285,7 +285,7 @@ func TestTransfer(t *testing.T) {
 	stream := must(io.ReadAll(from.NewSender(c)))
 	receive := func(stream []byte) (*Checkpoint, error) {
 		r := must(to.NewReceiver(c.Files))
-		_, err := r.Write(stream)
+		_, err := r.Write(bytes.Clone(stream)) // under the race detector, a MemFS changes what it is given
 		var got *Checkpoint
 		if err == nil {
 			got, err = r.Finish()
