@@ -111,6 +111,8 @@ func (r *testRoom) want(c *client, want ...string) {
 func (r *testRoom) wantPresence(c *client, want string) {
 	r.t.Helper()
 	c.take()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if got := fmt.Sprint(c.presence); got != "map["+want+"]" {
 		r.t.Errorf("%s sees %s, want %s", c.tab.Identity, got, want)
 	}
