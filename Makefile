@@ -97,11 +97,17 @@ test-long: ## make test, with the tests that it skips because they take long
 	$(GOTEST) -timeout 1h $(LONGEST) ./...
 	cd test/jepsen-lite && $(GOTEST) ./...
 
+# Under the race detector, the real nodes of one test of these packages need the whole of a small machine.
+CROWDED = ./server ./test/deploy
+# Programs that tests build need no cgo, and are in the build cache without it.
+RACETEST = $(GOTEST) -timeout 1h -short -race -exec 'env CGO_ENABLED=0'
+
 .PHONY: race-others
 race-others: export GORACE = suppressions=$(CURDIR)/test/race.supp
 race-others: ## the race detector on the packages that make race leaves out, if they have goroutines
-	$(GOTEST) -timeout 1h -short -race $$($(GO) list ./... | grep -vxF "$$($(GO) list $(CONCURRENT) ./internal/raft/lease ./test/mutants)")
-	cd test/jepsen-lite && $(GOTEST) -short -race ./...
+	$(RACETEST) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(CONCURRENT) $(CROWDED) ./internal/raft/lease ./test/mutants)")
+	$(RACETEST) -p 1 -parallel 1 $(CROWDED)
+	cd test/jepsen-lite && $(RACETEST) ./...
 
 .PHONY: jepsen-long
 jepsen-long: ## make jepsen for five minutes, and for one with a network for each node

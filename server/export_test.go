@@ -28,17 +28,29 @@ func (n *Node) Barrier(ctx context.Context) error { return n.cluster.Barrier(ctx
 // LocalStatus returns the cluster's status as this node computes it.
 func (n *Node) LocalStatus(ctx context.Context) admin.Status { return n.operator.Status(ctx) }
 
-// OpenIdle opens sessions that no client is attached to.
+// OpenIdle opens sessions that no client is attached to. Each batch has its own deadline, because
+// thousands take half a minute under the race detector.
 func (n *Node) OpenIdle(ctx context.Context, sessions int) error {
-	var cmds []*wire.Command
-	for i := range sessions {
-		cmds = append(cmds, &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
-			Session: fmt.Sprint("idle-", i), Nonce: make([]byte, wire.IDBytes), SecretHash: make([]byte, 32), TtlUs: 3600e6,
-			Owner: &wire.Owner{Worker: n.id, Incarnation: n.worker.Incarnation()}, DeadlineUs: n.cluster.LogTimeUS() + 30e6,
-		}}})
+	const batch = 250
+	for first := 0; first < sessions; first += batch {
+		var cmds []*wire.Command
+		for i := first; i < min(first+batch, sessions); i++ {
+			cmds = append(cmds, &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
+				Session: fmt.Sprint("idle-", i), Nonce: make([]byte, wire.IDBytes), SecretHash: make([]byte, 32), TtlUs: 3600e6,
+				Owner: &wire.Owner{Worker: n.id, Incarnation: n.worker.Incarnation()}, DeadlineUs: n.cluster.LogTimeUS() + 30e6,
+			}}})
+		}
+		results, err := n.cluster.ProposeWait(ctx, cmds...)
+		if err != nil {
+			return err
+		}
+		for i, r := range results {
+			if r.Code != wire.Code_OK {
+				return fmt.Errorf("opening session %d: %v", first+i, r.Code)
+			}
+		}
 	}
-	_, err := n.cluster.ProposeWait(ctx, cmds...)
-	return err
+	return nil
 }
 
 // Find returns the location that this node's next call of a session would use, or nil.
