@@ -333,7 +333,7 @@ fuzz-smoke: ## run every fuzz target for FUZZTIME=10s
 	@set -e; for f in $$(grep -rl --include='*_test.go' '^func Fuzz' . | sort); do \
 	  d=$$(dirname $$f); \
 	  for t in $$(sed -n 's/^func \(Fuzz[A-Za-z0-9_]*\)(.*/\1/p' $$f); do \
-	    echo "== $$d $$t"; (cd $$d && $(GO) test -run '^$$' -fuzz "^$$t\$$" -fuzztime $(FUZZTIME) .); \
+	    echo "== $$d $$t"; (cd $$d && $(GOTEST) -run '^$$' -fuzz "^$$t\$$" -fuzztime $(FUZZTIME) .); \
 	  done; \
 	done
 
