@@ -39,6 +39,13 @@ var All = []Mutant{
 		Edits: []Edit{{"store/call.go", "case prev != w.Last:", "case false:"}},
 	},
 	{
+		Name: "built-on-refused-write", Fault: "a write is applied though its handler saw one that was refused", Package: "internal/worker", Tests: "TestRefusedMemberDiscardsWhatBuiltOnIt",
+		Edits: []Edit{ // within one client's writes, either check is enough
+			{"store/call.go", "case prev != w.Last:", "case false:"},
+			{"store/write.go", "return s.Change == tx.Position()-1", "return true"},
+		},
+	},
+	{
 		Name: "read-marker", Fault: "a fenced incarnation's reads are confirmed", Package: "store", Tests: "TestEmptyCommands",
 		Edits: []Edit{{"store/state/workers.go", "if !r.IsValidOwner(m.GetOwner()) {", "if false {"}},
 	},
