@@ -12,6 +12,7 @@ var All = []Mutant{
 			{"store/call.go", "case seq < w.Ack:", "case false:"},
 			{"store/call.go", "case seq <= w.Last:", "case false:"},
 			{"store/call.go", "case prev != w.Last:", "case false:"},
+			noConditionEdit, // R1 would refuse the copy, too
 		},
 	},
 	{
@@ -24,6 +25,7 @@ var All = []Mutant{
 			{"store/session.go", "case s.Owner != state.OwnerOf(c.GetOwner()) || !tx.IsValid(s.Owner):", "case false:"},
 			{"store/state/workers.go", "if !r.IsValidOwner(m.GetOwner()) {", "if false {"},
 			{"store/call.go", "case prev != w.Last:", "case false:"},
+			noConditionEdit, // R1 would refuse the former owner's writes, too
 		},
 	},
 	{
