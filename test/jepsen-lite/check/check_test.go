@@ -33,6 +33,8 @@ func TestLinear(t *testing.T) {
 		bad  bool
 	}{
 		{"counter", []history.Op{op(history.Incr, "1", "1", 0, 1, ok), op(history.Incr, "1", "2", 2, 3, ok), op(history.Get, "", "2", 4, 5, ok)}, false},
+		{"counter, only read", []history.Op{op(history.Get, "", "0", 0, 1, ok), op(history.Get, "", "0", 2, 3, ok)}, false},
+		{"counter, risen by itself", []history.Op{op(history.Get, "", "0", 0, 1, ok), op(history.Get, "", "1", 2, 3, ok)}, true},
 		{"counter, applied twice", []history.Op{op(history.Incr, "1", "1", 0, 1, ok), op(history.Incr, "1", "3", 2, 3, ok)}, true},
 		{"counter, lost", []history.Op{op(history.Incr, "1", "1", 0, 1, ok), op(history.Get, "", "0", 2, 3, ok)}, true},
 		{"counter, an unknown that ran", []history.Op{op(history.Incr, "1", "", 0, 1, unknown), op(history.Incr, "1", "2", 2, 3, ok)}, false},

@@ -89,7 +89,7 @@ func Linear(ops []history.Op, limit time.Duration) []Violation {
 	var out []Violation
 	for _, part := range partition(ops) {
 		model := registerModel
-		if slices.ContainsFunc(part, func(op history.Op) bool { return op.Kind == history.Incr }) {
+		if isCounter(part) {
 			if isValidUnitCounter(part) {
 				continue
 			}
@@ -116,6 +116,15 @@ func Linear(ops []history.Op, limit time.Duration) []Violation {
 		out = append(out, v)
 	}
 	return out
+}
+
+// isCounter reports whether the operations of one key are those of a counter. If nobody wrote the key,
+// its initial value tells: a counter begins as "0", and a register as "".
+func isCounter(ops []history.Op) bool {
+	if slices.ContainsFunc(ops, func(op history.Op) bool { return op.Kind != history.Get }) {
+		return slices.ContainsFunc(ops, func(op history.Op) bool { return op.Kind == history.Incr })
+	}
+	return slices.ContainsFunc(ops, func(op history.Op) bool { return op.Ret == "0" })
 }
 
 // picture searches again and keeps how far it came, which costs memory.
