@@ -151,6 +151,7 @@ func TestRoomStaysWithItsAppUntilThatHasSaved(t *testing.T) {
 			a.want()
 			_ = a.ws.CloseNow()
 		}
+		synctest.Wait() // or the room, and the signal, may go to an app that has just closed
 		g.player.Receive(&wire.Signal{Name: "steer", Payload: []byte("7")})
 		old.send(`{"type":"result","id":%d}`, old.room)
 		old.want("drained")
