@@ -118,8 +118,8 @@ func Linear(ops []history.Op, limit time.Duration) []Violation {
 	return out
 }
 
-// isCounter reports whether the operations of one key are those of a counter. If nobody wrote the key,
-// its initial value tells: a counter begins as "0", and a register as "".
+// isCounter reports whether the operations of one key are those of a counter. A key that was only read
+// is a counter if a read returned "0", because an unwritten register reads as "".
 func isCounter(ops []history.Op) bool {
 	if slices.ContainsFunc(ops, func(op history.Op) bool { return op.Kind != history.Get }) {
 		return slices.ContainsFunc(ops, func(op history.Op) bool { return op.Kind == history.Incr })
