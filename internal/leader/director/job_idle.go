@@ -65,7 +65,8 @@ func (d *idleDrain) startBatch(r *run, j *jobRun, now time.Duration, s *store.Re
 		d.cursor = "" // last page: start over next time
 	}
 	if d.pending = len(b.cmd.Moves); d.pending == 0 {
-		d.notBefore = now + r.cfg.ScanEvery/scansPerPeriod
+		// Reading holds up the leader's applies. So a search that finds nothing reads at most AssignBatch sessions per period.
+		d.notBefore = now + max(r.cfg.ScanEvery/scansPerPeriod, r.cfg.ScanEvery*time.Duration(len(page))/time.Duration(r.cfg.AssignBatch))
 		return
 	}
 	j.rate.take(d.pending)

@@ -102,3 +102,29 @@ func TestFailedIdleBatchIsRetried(t *testing.T) {
 		}
 	})
 }
+
+func TestSearchForIdleSessionsIsPaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := drainWorld(t, 2*wire.IdleBatchMax) // none is idle
+		w.say = func(string, *wire.MoveOffer) Confirmation { return Defer("busy", time.Minute) }
+		d, end := w.director()
+		defer end()
+		job := w.startDrain("n1").GetId()
+		time.Sleep(time.Second) // the source has been asked about all of them
+		const periods = 10
+		r, cursor, pages := d.cur.Load(), "", 0
+		for range periods * scansPerPeriod {
+			d.RequestScan()
+			time.Sleep(r.cfg.ScanEvery / scansPerPeriod)
+			synctest.Wait()
+			r.mu.Lock()
+			if next := r.jobs.runs[job].idle.cursor; next != cursor && next != "" {
+				cursor, pages = next, pages+1
+			}
+			r.mu.Unlock()
+		}
+		if limit := periods*r.cfg.AssignBatch/wire.IdleBatchMax + 2; pages < 2 || pages > limit {
+			t.Errorf("%d pages were read, want 2 to %d", pages, limit)
+		}
+	})
+}
