@@ -19,7 +19,7 @@ var All = []Mutant{
 		// An owner that was fenced and does not know it goes on serving. Here it
 		// is the news that are late; a process that slept past its failover learns
 		// them within milliseconds of waking up.
-		Name: "stale-owner", Fault: "epoch, incarnation and previous seq are not checked", Package: "store", Tests: "TestPivot", Nemesis: "fence-late,pause",
+		Name: "stale-owner", Fault: "epoch, incarnation and previous seq are not checked", Package: "store", Tests: "TestPivot", Nemesis: "fence-late",
 		Edits: []Edit{
 			{"store/session.go", "case s.Epoch != c.GetEpoch():", "case false:"},
 			{"store/session.go", "case s.Owner != state.OwnerOf(c.GetOwner()) || !tx.IsValid(s.Owner):", "case false:"},

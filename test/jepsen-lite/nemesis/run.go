@@ -404,6 +404,20 @@ func (r *Runner) flap(ctx context.Context, f Fault, node int) {
 // 500 ms), since a node that knows no leader can propose nothing.
 const newsDelay = 300 * time.Millisecond
 
+// fenceLateMin is the time for one round of fenceLate. Its fence waits until the owner's lease has ended.
+const fenceLateMin = 2 * time.Second
+
+// moveSessionsTo moves as many of the sessions under load to a node as it can in a second.
+func (r *Runner) moveSessionsTo(ctx context.Context, node int) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	var moves sync.WaitGroup
+	for session := range r.World.Sessions() {
+		moves.Go(func() { _ = r.World.Migrate(ctx, session, node) }) // it may be there already
+	}
+	moves.Wait()
+}
+
 // fenceLate stops an owner until it is fenced, has other clients attach to its
 // sessions, so that these have new owners, and lets it go on: for newsDelay it does not
 // learn what is committed, while all that its clients had sent waits in its sockets, and
@@ -414,6 +428,8 @@ func (r *Runner) fenceLate(ctx context.Context, f Fault, node int) {
 		node = (leader + 1) % r.World.Nodes()
 	}
 	defer r.take(node)()
+	r.moveSessionsTo(ctx, node)
+	f.For = max(f.For, fenceLateMin)
 	slow := []hop{{mesh.Node(leader), mesh.Node(node), mesh.Policy{Dialled: newsDelay}}}
 	end, cancel := context.WithTimeout(ctx, f.For)
 	defer cancel()
