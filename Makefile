@@ -282,7 +282,7 @@ test-endurance: sdk ## 90 minutes of mixed load with a fault every minute: nothi
 	$(GO) run ./test/endurance
 
 .PHONY: test-upgrade
-test-upgrade: ## a live cluster from the commit in RELEASE, or HEAD, to a higher feature level, back, forward, finalized, and to two cells
+test-upgrade: ## a live cluster from the commit in RELEASE to a higher feature level, back, forward, finalized, and to two cells
 	BATON_UPGRADE=1 $(GO) test -count=1 -v -timeout 20m ./test/upgrade
 
 .PHONY: test-traces

@@ -48,12 +48,11 @@ func run(t *testing.T, dir string, args ...string) {
 	}
 }
 
-// lastRelease returns the commit in BATON_RELEASE, or the last one in the file RELEASE. Before the first release
-// it returns HEAD.
+// lastRelease returns the commit in BATON_RELEASE, or the last one in the file RELEASE.
 func lastRelease(t *testing.T) string {
 	text, err := os.ReadFile(filepath.Join(root, "RELEASE"))
 	must(t, err)
-	commit := "HEAD"
+	var commit string
 	for line := range strings.Lines(string(text)) {
 		if words := strings.Fields(line); len(words) == 2 && words[0] != "#" {
 			commit = words[1]
