@@ -92,6 +92,9 @@ func (db *DB) pebbleOptions() *pebble.Options {
 			},
 		},
 	}
+	// Pebble 2.1 stalls writers behind a large batch until it is flushed, which is for ever on a full disk. Only one batch
+	// is in memory at a time, so that limit is not needed.
+	o.MemTableStopWritesThreshold = 1 << 20
 	o.Levels[0].FilterPolicy = bloom.FilterPolicy(10)
 	o.Levels[len(o.Levels)-1].FilterPolicy = pebble.NoFilterPolicy // it has most keys, and Get does not use its filters
 	o.Experimental.FileCacheShards = 4                             // one for each processor would leave each only a few files

@@ -253,6 +253,11 @@ func TestDamagedBlockNeverReadsAsMissing(t *testing.T) {
 }
 
 func TestFailedWriteStopsTheDatabaseAndLosesNothing(t *testing.T) {
+	t.Run("small batches", func(t *testing.T) { testFailedWrite(t, 1000, 100) })
+	t.Run("batches above a memtable", func(t *testing.T) { testFailedWrite(t, 10, 1<<20) })
+}
+
+func testFailedWrite(t *testing.T, values, valueBytes int) {
 	var full atomic.Bool
 	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if full.Load() && op.Kind == errorfs.OpCreate {
@@ -265,9 +270,9 @@ func TestFailedWriteStopsTheDatabaseAndLosesNothing(t *testing.T) {
 	c := filled(t, d, 10)
 	db, rows := open(t, d, c), model{}
 	full.Store(true)
-	for i := range 1000 { // no change waits for ever
+	for i := range values { // no change waits for ever
 		key := fmt.Sprint("k", i)
-		rows[key] = make([]byte, 100)
+		rows[key] = make([]byte, valueBytes)
 		db.Set([]byte(key), rows[key])
 	}
 	if _, err := db.Checkpoint().Wait(); err == nil || !errors.Is(<-failed, syscall.ENOSPC) {
