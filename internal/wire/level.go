@@ -7,7 +7,7 @@ import "google.golang.org/protobuf/reflect/protoreflect"
 // then the previous build can return.
 
 // newestLevel is the newest feature level of the product.
-const newestLevel = 1
+const newestLevel = 2
 
 // fieldLevels holds the level of each field that was added to the message of a command after the first release. A node
 // refuses to propose a command that has a field above the cluster's level. A new command declares its level in
