@@ -121,7 +121,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 
 // openGroup opens the disk and starts Raft, and then the scrub.
 func (c *Cluster) openGroup() error {
-	repair := &repairer{cfg: &c.cfg, fsm: c.fsm, group: c.group, log: func() raft.LogStore { return c.log }}
+	repair := &repairer{cfg: &c.cfg, fsm: c.fsm, group: c.group, log: func() *raftlog.Log { return c.log }}
 	c.Scrub = &Scrub{fsm: c.fsm, repair: repair, clock: c.cfg.Clock, log: c.cfg.Log, wake: make(chan struct{}, 1), tokens: map[string]uint64{}}
 	c.lender.take, c.lender.clock, c.lender.loans = c.group.TakeSnapshot, c.cfg.Clock, map[string]*loan{}
 	if err := c.group.Open(); err != nil {
@@ -133,6 +133,7 @@ func (c *Cluster) openGroup() error {
 	}
 	methodOpenSnapshot.Register(c.cfg.Services, c.lender.serveOpen)
 	methodReadSnapshot.Register(c.cfg.Services, c.lender.serveRead)
+	methodReadLog.Register(c.cfg.Services, func(_ context.Context, from uint64) ([]raft.Log, error) { return lendEntries(c.log, from) })
 	methodHash.Register(c.cfg.Services, repair.serveHash)
 	MethodAudit.Register(c.cfg.Services, func(_ context.Context, token string) (Audit, error) { return c.Scrub.Audit(token), nil })
 	c.group.Go(func() { c.Scrub.run(c.ctx) })

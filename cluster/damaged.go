@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
@@ -21,6 +22,9 @@ import (
 
 // damagedPeersMax bounds the addresses that a damaged node queries.
 const damagedPeersMax = 256
+
+// rebuildPause follows a rebuild with a wrong result, which has cost a whole snapshot and would probably fail again.
+const rebuildPause = 30 * time.Second
 
 // DamagedConfig configures NewDamaged. All fields but Cell and Join are required.
 type DamagedConfig struct {
@@ -40,7 +44,7 @@ type DamagedConfig struct {
 // entries could become leader (P2). A leader that is elected without it has all of them. Then the node sets its
 // files aside, and joins under a new id.
 //
-// If only the database is damaged, the node fetches the snapshot of any other node instead, and keeps its id.
+// If only the database is damaged, the node fetches or rebuilds a snapshot instead, and keeps its id.
 //
 // Until then it changes no file: if too many nodes are damaged, an operator recovers from what is left.
 type Damaged struct {
@@ -51,6 +55,7 @@ type Damaged struct {
 	formerID string
 	record   recordData
 	keepsLog bool // only the database is known to be damaged
+	hasTried bool // to replace the database
 
 	mu      sync.Mutex
 	addrs   []string
@@ -153,15 +158,19 @@ func (d *Damaged) replaceDatabase(ctx context.Context, peers *peer.Peers, hasLea
 	d.mu.Lock()
 	addrs := slices.Clone(d.intact)
 	d.mu.Unlock()
-	if len(addrs) == 0 {
+	if len(addrs) == 0 && d.hasTried { // the own log does not suffice
 		return false
 	}
+	d.hasTried = true
 	from, err := replaceSnapshot(ctx, d.cfg.Disk, d.cfg.Lock.dir, peers, addrs)
 	switch {
 	case err == nil:
-		d.cfg.Log.Info("fetched the snapshot of another node", "from", from)
+		d.cfg.Log.Info("fetched the snapshot", "from", from)
 	case errors.Is(err, raftlog.ErrDamaged):
 		d.keepsLog = false
+	case errors.Is(err, fsm.ErrOtherState):
+		d.cfg.Log.Error("the database could not be rebuilt: start the other nodes", "err", err, "again_after", rebuildPause)
+		_ = env.Sleep(ctx, d.cfg.Clock, rebuildPause) // the caller notices the end of ctx
 	case hasLeader:
 		d.mu.Lock()
 		defer d.mu.Unlock()

@@ -62,11 +62,13 @@ func (d diskWithDatabase) Open(dir string) (raft.LogStore, raft.StableStore, raf
 	return logs, stable, c.lender.snaps, closer, nil
 }
 
-// replaceSnapshot gives a data directory a snapshot of the first node at addrs that has one at least as new as its own,
-// and returns that address. Log and vote stay, and so do the damaged files until the new ones are verified. The
-// error wraps raftlog.ErrDamaged if they cannot stay.
+// replaceSnapshot gives a data directory an intact snapshot that is at least as new as its damaged one, and returns its
+// source. That is the first node at addrs that has such a snapshot. If there is none, it rebuilds the snapshot.
+//
+// Log and vote stay, and so do the damaged files until the new ones are verified. The next start discards the log if it
+// does not fit the snapshot. The error wraps raftlog.ErrDamaged if log and vote cannot stay.
 func replaceSnapshot(ctx context.Context, disk raftlog.Disk, dir string, peers *peer.Peers, addrs []string) (from string, err error) {
-	_, stable, snaps, closer, err := disk.Open(dir)
+	logs, stable, snaps, closer, err := disk.Open(dir)
 	if err != nil {
 		return "", err
 	}
@@ -98,12 +100,25 @@ func replaceSnapshot(ctx context.Context, disk raftlog.Disk, dir string, peers *
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
 	}
+	r, err := newRebuilder(f, snaps, logs, peers)
+	if err != nil {
+		return "", raftlog.DamagedFileError(dir, err)
+	}
+	for _, addr := range addrs {
+		if err = r.fromNode(ctx, addr); err == nil {
+			return addr + " and the log", nil
+		}
+		errs = append(errs, fmt.Errorf("an older state of %s: %w", addr, err))
+	}
+	if err = r.fromOwnLog(); err == nil {
+		return "this node's log", nil
+	}
+	errs = append(errs, fmt.Errorf("this node's log: %w", err))
 	return "", fmt.Errorf("no node has sent its snapshot: %w", errors.Join(errs...))
 }
 
 func storeSnapshot(snaps raft.SnapshotStore, m *raft.SnapshotMeta, stream io.Reader) error {
-	_, trans := raft.NewInmemTransport("") // it only encodes the addresses
-	sink, err := snaps.Create(m.Version, m.Index, m.Term, m.Configuration, m.ConfigurationIndex, trans)
+	sink, err := raftlog.CreateSnapshot(snaps, m)
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
@@ -123,7 +124,7 @@ func (s *Survivor) loadIntact(disk raftlog.Disk, dir string) (conf raft.Configur
 	return s.load(disk, dir, logs, snaps)
 }
 
-// salvage reads the damaged files from the newest snapshot and from the log's beginning, and keeps the state that reaches furthest.
+// salvage reads the damaged files from the newest snapshot on or, if that cannot be read, from the log's beginning.
 func (s *Survivor) salvage(disk raftlog.Disk, dir string) (conf raft.Configuration, err error) {
 	logs, snaps, err := raftlog.Salvage(dir)
 	if err != nil {
@@ -133,17 +134,13 @@ func (s *Survivor) salvage(disk raftlog.Disk, dir string) (conf raft.Configurati
 	s.State, s.Index, s.Term = nil, 0, 0
 	for _, snaps := range []raft.SnapshotStore{snaps, raft.NewInmemSnapshotStore()} {
 		from := &Survivor{}
-		if c, _ := from.load(disk, dir, logs, snaps); from.Index > s.Index { // an error ends the state
-			s.Close()
-			s.fsm, s.State, s.Index, s.Term, s.snapshot, conf = from.fsm, from.State, from.Index, from.Term, from.snapshot, c
-		} else {
-			from.Close()
+		if conf, _ = from.load(disk, dir, logs, snaps); from.Index > 0 { // an error ends the state
+			s.fsm, s.State, s.Index, s.Term, s.snapshot = from.fsm, from.State, from.Index, from.Term, from.snapshot
+			return conf, nil
 		}
+		from.Close()
 	}
-	if s.State == nil {
-		return conf, s.lostError()
-	}
-	return conf, nil
+	return conf, s.lostError()
 }
 
 func (s *Survivor) lostError() error {
@@ -197,10 +194,18 @@ func (s *Survivor) load(disk raftlog.Disk, dir string, logs raft.LogStore, snaps
 	if last > s.Index && first > s.Index+1 {
 		return conf, raftlog.BadSnapshotError(dir, fmt.Errorf("the log begins at %d, but the newest snapshot ends at %d", first, s.Index))
 	}
-	for i := s.Index + 1; i <= last; i++ {
+	fits, err := raftlog.FitsSnapshot(logs, raftlog.Position{Index: s.Index, Term: s.Term})
+	if err != nil {
+		return conf, raftlog.DamagedFileError(dir, err)
+	}
+	read := group.AsApplied(logs.GetLog)
+	for i := s.Index + 1; fits && i <= last; i++ {
 		var l raft.Log
-		if err := logs.GetLog(i, &l); err != nil {
+		if err := read(i, &l); err != nil {
 			return conf, raftlog.DamagedFileError(dir, err)
+		}
+		if l.Term < s.Term { // a salvaged log may lack the entry by which FitsSnapshot would have noticed
+			break
 		}
 		switch l.Type {
 		case raft.LogCommand:
@@ -372,15 +377,7 @@ func writeRecoverySnapshot(snaps raft.SnapshotStore, index, term uint64, server 
 
 // clearLog removes every entry, and ensures that no term is used again.
 func clearLog(logs raft.LogStore, stable raft.StableStore, term uint64) error {
-	first, err := logs.FirstIndex()
-	if err != nil {
-		return err
-	}
-	last, err := logs.LastIndex()
-	if err == nil && last > 0 {
-		err = logs.DeleteRange(first, last)
-	}
-	if err != nil {
+	if err := raftlog.Clear(logs); err != nil {
 		return err
 	}
 	held, err := stable.GetUint64([]byte(raftlog.TermKey))

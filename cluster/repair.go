@@ -8,12 +8,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -28,7 +27,7 @@ type repairer struct {
 	cfg   *Config
 	fsm   *fsm.FSM
 	group *group.Group
-	log   func() raft.LogStore
+	log   func() *raftlog.Log
 }
 
 // otherServers returns the other servers that may be alive, the leader last.
@@ -122,5 +121,5 @@ func (r *repairer) replaceFrom(ctx context.Context, addr string) error {
 	if err := r.group.WaitApplied(ctx, next.Index()); err != nil {
 		return err
 	}
-	return next.Install(r.log())
+	return next.Install(group.AsApplied(r.log().GetStoredLog))
 }

@@ -28,10 +28,6 @@ func TestFollowerKeepsUpAfterSnapshot(t *testing.T) {
 	write()
 	must(t, leader.c.TakeSnapshot())
 	end := leader.c.group.SnapshotEnd()
-	// Until it is opened again, the log still returns trimmed entries of its last segment.
-	leader.close()
-	leader.mustOpen(1)
-	waitReady(t, leader)
 	follower.mustOpen(0, leader.addr)
 	defer follower.close()
 	waitReady(t, follower)

@@ -56,6 +56,14 @@ func (f *FSM) CheckCheckpoint(all bool) error {
 	return nil
 }
 
+// NewestSnapshot describes the newest snapshot, which must exist. index is that of its state, and may be lower than Raft's.
+func (f *FSM) NewestSnapshot() (meta raft.SnapshotMeta, index uint64) {
+	f.snapshots.mu.Lock()
+	defer f.snapshots.mu.Unlock()
+	h := f.snapshots.held[len(f.snapshots.held)-1]
+	return h.meta, h.Index
+}
+
 // RemoveUnusedFiles deletes the databases of earlier processes, and the checkpoints of older snapshots.
 func (f *FSM) RemoveUnusedFiles() error { return f.dir.RemoveUnused() }
 

@@ -27,6 +27,8 @@ type FSM struct {
 	replica
 	hashes hashHistory
 	closed bool // guarded by changing
+	// restored is the index of the state after the last Restore. It is guarded by changing.
+	restored uint64
 
 	dir       *database.Dir // nil until OpenDatabase, like snapshots
 	snapshots *snapshotStore

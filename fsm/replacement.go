@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"errors"
 	"fmt"
 	"io"
 
@@ -11,8 +12,15 @@ import (
 type Replacement struct {
 	f *FSM
 	replica
+	base uint64 // the Raft index of the snapshot
 	next uint64 // the index of the first entry that it lacks
 }
+
+// EntryReader reads the entry of a log at an index.
+type EntryReader func(index uint64, out *raft.Log) error
+
+// ErrOtherState is in the chain of the error which says that entries have not led to the state of a snapshot.
+var ErrOtherState = errors.New("the entries do not lead to the state of the snapshot")
 
 // ReceiveReplacement reads the stream of another node's snapshot, whose Raft index is index. It verifies the files and
 // the state hash. The caller closes the replacement.
@@ -26,7 +34,14 @@ func (f *FSM) ReceiveReplacement(stream io.Reader, index uint64) (*Replacement, 
 	if err != nil {
 		return nil, err
 	}
-	db, err := f.dir.Open(&m.Checkpoint)
+	return f.openReplacement(m, index)
+}
+
+// EmptyReplacement returns the state before the first entry. The caller closes it.
+func (f *FSM) EmptyReplacement() (*Replacement, error) { return f.openReplacement(nil, 0) }
+
+func (f *FSM) openReplacement(m *manifest, index uint64) (*Replacement, error) {
+	db, err := f.openDatabase(m)
 	if err != nil {
 		return nil, err
 	}
@@ -34,7 +49,7 @@ func (f *FSM) ReceiveReplacement(stream io.Reader, index uint64) (*Replacement, 
 	if err != nil {
 		return nil, err
 	}
-	return &Replacement{f, r, index + 1}, nil
+	return &Replacement{f: f, replica: r, base: index, next: index + 1}, nil
 }
 
 // Index returns the index of the replacement's last entry.
@@ -45,7 +60,7 @@ const pausedEntriesMax = 64
 
 // Install applies the entries of log that the replacement lacks, and makes it the FSM's state. The FSM has applied Index.
 // Subscribers see a restore only if the two states differ. After an error the FSM is unchanged.
-func (r *Replacement) Install(log raft.LogStore) error {
+func (r *Replacement) Install(log EntryReader) error {
 	f := r.f
 	for _, applied, _ := f.HashAt(0); applied >= r.next+pausedEntriesMax; _, applied, _ = f.HashAt(0) {
 		if err := r.replay(log, applied); err != nil {
@@ -54,6 +69,9 @@ func (r *Replacement) Install(log raft.LogStore) error {
 	}
 	f.changing.Lock()
 	defer f.changing.Unlock()
+	if r.base < f.restored { // up to there the log may have entries that were never committed, until Raft discards it
+		return fmt.Errorf("the replacement began at index %d, and the state has since been restored at %d", r.base, f.restored)
+	}
 	if err := r.replay(log, f.store.Index()); err != nil {
 		return err
 	}
@@ -73,10 +91,31 @@ func (r *Replacement) Install(log raft.LogStore) error {
 	return nil
 }
 
-func (r *Replacement) replay(log raft.LogStore, last uint64) error {
+// InstallAtSnapshot is Install while Raft is not running, for an FSM whose newest snapshot cannot be restored. It
+// applies the entries up to that snapshot, and fails with ErrOtherState unless the result has the snapshot's hash.
+func (r *Replacement) InstallAtSnapshot(log EntryReader) error {
+	f := r.f
+	want := f.snapshots.newest()
+	if err := r.replay(log, want.Index); err != nil {
+		return err
+	}
+	if r.Index() != want.Index || r.store.Hash() != want.Hash {
+		return fmt.Errorf("%w: the hash is %016x at index %d, instead of %016x at %d", ErrOtherState, r.store.Hash(), r.Index(), want.Hash, want.Index)
+	}
+	f.changing.Lock()
+	defer f.changing.Unlock()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	old := f.replica
+	f.setReplica(r.replica)
+	r.replica = old
+	return nil
+}
+
+func (r *Replacement) replay(log EntryReader, last uint64) error {
 	for ; r.next <= last; r.next++ {
 		var l raft.Log
-		if err := log.GetLog(r.next, &l); err != nil {
+		if err := log(r.next, &l); err != nil {
 			return fmt.Errorf("entry %d: %w", r.next, err)
 		}
 		switch l.Type {

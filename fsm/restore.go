@@ -40,6 +40,7 @@ func (f *FSM) Restore(rc io.ReadCloser) error {
 	if err := f.restore(stream.manifest); err != nil {
 		return damagedCheckpointError(err)
 	}
+	f.restored = stream.manifest.Index
 	f.backlog.recordSnapshot(f.backlog.total(), uint64(stream.manifest.Checkpoint.Bytes()))
 	f.log.Info("restored a snapshot", "index", f.store.Index())
 	f.notifyRestored()
@@ -55,13 +56,17 @@ func (f *FSM) notifyRestored() {
 	f.keys.notify(f.store.Index(), []store.KeyEvent{{Kind: store.KeysMissed}})
 }
 
+// openDatabase returns a new database with the rows of m, or without rows if m is nil.
+func (f *FSM) openDatabase(m *manifest) (*database.DB, error) {
+	if m == nil {
+		return f.dir.Open(nil)
+	}
+	return f.dir.Open(&m.Checkpoint)
+}
+
 // restore replaces the state by that of m, or by an empty one if m is nil.
 func (f *FSM) restore(m *manifest) error {
-	var from *database.Checkpoint
-	if m != nil {
-		from = &m.Checkpoint
-	}
-	db, err := f.dir.Open(from)
+	db, err := f.openDatabase(m)
 	if err != nil {
 		return err
 	}

@@ -125,8 +125,25 @@ func entryForTerm(data []byte, term uint64) raft.Log {
 type termChecker struct{ raft.ConfigurationStore }
 
 func (c termChecker) Apply(l *raft.Log) any {
-	if term, n := binary.Uvarint(l.Extensions); n > 0 && term != l.Term {
+	if isOfOtherTerm(l) {
 		return ErrNotLeader("")
 	}
 	return c.ConfigurationStore.Apply(l)
+}
+
+func isOfOtherTerm(l *raft.Log) bool {
+	term, n := binary.Uvarint(l.Extensions)
+	return n > 0 && term != l.Term
+}
+
+// AsApplied wraps a reader of a group's log for a caller that applies the entries without Raft. The entries that the
+// group keeps from its state machine become no-ops.
+func AsApplied(read func(index uint64, out *raft.Log) error) func(index uint64, out *raft.Log) error {
+	return func(index uint64, out *raft.Log) error {
+		err := read(index, out)
+		if err == nil && isOfOtherTerm(out) {
+			*out = raft.Log{Index: out.Index, Term: out.Term, Type: raft.LogNoop}
+		}
+		return err
+	}
 }

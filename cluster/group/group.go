@@ -96,10 +96,12 @@ func (g *Group) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 	}
 	newest, err := g.restoreNewestSnapshot(snaps)
 	if err == nil {
-		err = g.checkDisk(logs, stable, snaps, newest)
+		err = g.checkDisk(logs, stable, snaps, newest.Index)
 	}
 	if err == nil {
-		err = raftlog.ClearLogBehindSnapshot(logs, newest)
+		if err = raftlog.AlignLog(logs, stable, newest); err != nil {
+			err = raftlog.DamagedFileError(g.cfg.Dir, err)
+		}
 	}
 	if err != nil {
 		_ = closer.Close()
@@ -119,25 +121,26 @@ func (g *Group) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 }
 
 // restoreNewestSnapshot loads the newest snapshot into the state machine and returns its
-// index. We restore here because raft silently falls back to an older snapshot
+// end. We restore here because raft silently falls back to an older snapshot
 // when the newest is damaged.
-func (g *Group) restoreNewestSnapshot(snaps raft.SnapshotStore) (uint64, error) {
+func (g *Group) restoreNewestSnapshot(snaps raft.SnapshotStore) (end raftlog.Position, err error) {
 	listed, err := snaps.List()
 	if err != nil {
-		return 0, raftlog.BadSnapshotError(g.cfg.Dir, err)
+		return end, raftlog.BadSnapshotError(g.cfg.Dir, err)
 	}
 	if len(listed) == 0 {
-		return 0, nil
+		return end, nil
 	}
 	meta, r, err := snaps.Open(listed[0].ID)
 	if err == nil {
-		g.boundary.SetWritten(raftlog.Position{Index: meta.Index, Term: meta.Term})
+		end = raftlog.Position{Index: meta.Index, Term: meta.Term}
+		g.boundary.SetWritten(end)
 		err = g.fsm.Restore(r)
 	}
 	if err != nil {
-		return 0, raftlog.BadSnapshotError(listed[0].ID, err)
+		return end, raftlog.BadSnapshotError(listed[0].ID, err)
 	}
-	return meta.Index, nil
+	return end, nil
 }
 
 // checkDisk verifies that the log reaches back to the newest snapshot, which ends at

@@ -64,3 +64,18 @@ func TestDiscardedEntriesMatchNoTerm(t *testing.T) {
 	must(t, l.StoreLog(&raft.Log{Index: 11, Term: 2}))
 	wantMissing(t, l, 12)
 }
+
+// A snapshot that is taken directly after one was installed trims the empty log.
+func TestDiscardedEntriesOutlastATrim(t *testing.T) {
+	l, applied := logUpTo(t, alignedWAL(t, t.TempDir(), 0), 12)
+	l.boundary.SetWritten(Position{Index: 10, Term: 2})
+	*applied = 10
+	must(t, l.DeleteRange(1, 12))
+	must(t, l.DeleteRange(0, 10))
+	wantTerm(t, l, 11, 0)
+	for _, index := range []uint64{10, 11} {
+		if err := l.GetStoredLog(index, new(raft.Log)); !errors.Is(err, raft.ErrLogNotFound) {
+			t.Errorf("the placeholder at %d counts as stored: %v", index, err)
+		}
+	}
+}

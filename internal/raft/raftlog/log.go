@@ -95,6 +95,14 @@ func (l *Log) GetLog(index uint64, out *raft.Log) error {
 	return nil
 }
 
+// GetStoredLog is GetLog for a caller that applies the entry: it returns no placeholder.
+func (l *Log) GetStoredLog(index uint64, out *raft.Log) error {
+	if l.cache.get(index, out) {
+		return nil
+	}
+	return l.guard.runRead(func() error { return l.store.GetLog(index, out) })
+}
+
 // IsMonotonic reports whether the store forbids gaps. If so, raft empties it
 // when a snapshot is installed.
 func (l *Log) IsMonotonic() bool {
@@ -134,6 +142,9 @@ func (l *Log) DeleteRange(lo, hi uint64) error {
 	last, err := l.store.LastIndex()
 	if err != nil {
 		return err
+	}
+	if last == 0 { // Raft also trims a log that it has discarded
+		return nil
 	}
 	if keep := l.keep.Load(); lo <= first && hi < last && hi >= keep {
 		if keep <= lo {

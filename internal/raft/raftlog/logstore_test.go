@@ -9,8 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-
-	"github.com/hashicorp/raft"
 )
 
 // keptEntries are in each kept directory, with term 9 in the stable store.
@@ -90,25 +88,4 @@ func unpack(t *testing.T, path string) (dir string) {
 		must(t, err)
 		must(t, os.WriteFile(to, data, 0o600))
 	}
-}
-
-// TestBridgeGap: the log of a node that crashed between a snapshot and the
-// removal of what it replaces must take the entry that follows the snapshot.
-func TestBridgeGap(t *testing.T) {
-	l := mustWAL(t, t.TempDir())
-	defer func() { must(t, l.Close()) }()
-	for i := uint64(1); i <= 10; i++ {
-		must(t, l.StoreLog(testEntry(i)))
-	}
-	must(t, ClearLogBehindSnapshot(l, 10)) // there is no gap
-	if _, last := span(t, l); last != 10 {
-		t.Errorf("the log ends at %d", last)
-	}
-	if err := l.StoreLog(testEntry(21)); err == nil {
-		t.Error("the store took a gap")
-	}
-	must(t, ClearLogBehindSnapshot(l, 20))
-	must(t, l.StoreLog(testEntry(21)))
-	must(t, sameEntry(l, 21))
-	must(t, ClearLogBehindSnapshot(raft.NewInmemStore(), 20))
 }

@@ -157,3 +157,9 @@ func parseSnapshotName(s string) (n snapshotName, ok bool) {
 func (n snapshotName) isNewerThan(o snapshotName) bool {
 	return cmp.Or(cmp.Compare(n.term, o.term), cmp.Compare(n.index, o.index), cmp.Compare(n.millis, o.millis)) > 0
 }
+
+// CreateSnapshot begins a snapshot with the position and the configuration of m, while Raft does not use snaps.
+func CreateSnapshot(snaps raft.SnapshotStore, m *raft.SnapshotMeta) (raft.SnapshotSink, error) {
+	_, trans := raft.NewInmemTransport("") // it only encodes the addresses
+	return snaps.Create(m.Version, m.Index, m.Term, m.Configuration, m.ConfigurationIndex, trans)
+}

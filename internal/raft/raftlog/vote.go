@@ -28,6 +28,9 @@ type voteState struct {
 	// SnapshotID names that snapshot, and SnapshotSum is its metadataSum.
 	SnapshotID  string `json:"snapshot_id"`
 	SnapshotSum uint64 `json:"snapshot_sum"`
+	// Aligned says that the log has had only committed entries below a snapshot whenever Raft ran; see AlignLog.
+	// Release 0.2.0 drops the field with its first write.
+	Aligned bool `json:"aligned,omitempty"`
 }
 
 // vote implements raft.StableStore. Each write also records how far the log is synced, so a node's periodic write

@@ -191,9 +191,16 @@ func (l *walLog) checkEntries(end, snapshot uint64) error {
 }
 
 // GetLog also checks the entry's index: the checksum proves only that the
-// record is intact.
+// record is intact. The library would return trimmed entries of its last segment until it is opened again.
 func (l *walLog) GetLog(index uint64, out *raft.Log) error {
-	err := l.WAL.GetLog(index, out)
+	first, err := l.FirstIndex()
+	if err != nil {
+		return err
+	}
+	if index < first {
+		return raft.ErrLogNotFound
+	}
+	err = l.WAL.GetLog(index, out)
 	if errors.Is(err, os.ErrClosed) {
 		// A truncation has removed the segment between the library's lookup and its
 		// read. Retry: the entry is now elsewhere, or gone.

@@ -1,0 +1,248 @@
+package cluster
+
+import (
+	"encoding/binary"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet"
+)
+
+// withoutOwnSnapshots leaves snapshots to the test.
+func withoutOwnSnapshots(c *Config) { c.Timings.Compact = time.Hour }
+
+// commitEntries commits count entries, and waits until all nodes have applied them.
+func commitEntries(t *testing.T, nodes []*testNode, count int) {
+	t.Helper()
+	for range count {
+		_, err := nodes[0].c.ProposeWait(testCtx(t), tick())
+		must(t, err)
+	}
+	sameState(t, nodes)
+}
+
+// editLog calls edit with the log of a node that is closed, and with its last entry.
+func (n *testNode) editLog(edit func(log raft.LogStore, last raft.Log)) {
+	n.t.Helper()
+	log, _, _, closer, err := raftlog.WALDisk{}.Open(n.dir)
+	must(n.t, err)
+	index, err := log.LastIndex()
+	must(n.t, err)
+	var last raft.Log
+	must(n.t, log.GetLog(index, &last))
+	edit(log, last)
+	must(n.t, closer.Close())
+}
+
+// strayEntry returns an entry that no leader has committed. It changes the state.
+func strayEntry(t testing.TB, index, term uint64) *raft.Log {
+	data, err := fsm.EncodeEntry(&wire.Entry{TimeUs: 1 << 40, Commands: []*wire.Command{{Kind: &wire.Command_RegisterWorker{
+		RegisterWorker: &wire.RegisterWorker{Id: "stray", Name: "stray", Nonce: []byte("0123456789abcdef")},
+	}}}})
+	must(t, err)
+	return &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: data}
+}
+
+// damageDatabase blanks the checkpoint of a node that is closed.
+func (n *testNode) damageDatabase() {
+	n.t.Helper()
+	paths, _ := filepath.Glob(filepath.Join(n.dir, "state", "checkpoint-*", "*.sst"))
+	if len(paths) == 0 {
+		n.t.Fatalf("%s has no checkpoint", n.name)
+	}
+	for _, path := range paths {
+		must(n.t, os.Truncate(path, 0))
+	}
+}
+
+// replaceSnapshotFrom repairs the directory of a node that is closed.
+func (n *testNode) replaceSnapshotFrom(others ...*testNode) error {
+	record, err := OpenRecord(n.dir)
+	must(n.t, err)
+	peers := peer.New(peer.Config{
+		Self: newNodeID(), Services: peer.NewServices(), TLS: testIdentity(n.t).PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer,
+		ClusterID: record.ClusterID,
+	})
+	defer peers.Close()
+	var addrs []string
+	for _, o := range others {
+		addrs = append(addrs, o.addr)
+	}
+	_, err = replaceSnapshot(testCtx(n.t), raftlog.WALDisk{}, n.dir, peers, addrs)
+	return err
+}
+
+// readOffline returns the index and the hash of the state that recover finds in dir.
+func readOffline(t *testing.T, dir string) (index, hash uint64) {
+	t.Helper()
+	lock, err := LockDir(dir)
+	must(t, err)
+	defer func() { _ = lock.Close() }()
+	off, err := OpenOffline(lock, nil)
+	must(t, err)
+	s, err := off.Read()
+	must(t, err)
+	defer s.Close()
+	return s.State.Index(), s.State.Hash()
+}
+
+// TestRepairedNodeDropsUncommittedEntries: the fetched snapshot ends among entries that only the damaged node has. They
+// reach neither recover nor, when the node leads, a new server.
+func TestRepairedNodeDropsUncommittedEntries(t *testing.T) {
+	t.Parallel()
+	nodes := newCluster(t, 3, withoutOwnSnapshots)
+	damaged, others := nodes[0], nodes[1:]
+	commitEntries(t, nodes, 3)
+	must(t, damaged.c.TakeSnapshot())
+	closeAll(nodes)
+	damaged.editLog(func(log raft.LogStore, last raft.Log) {
+		for i := range uint64(100) {
+			must(t, log.StoreLog(strayEntry(t, last.Index+1+i, last.Term)))
+		}
+	})
+	damaged.damageDatabase()
+	for _, n := range others {
+		n.mustOpen(3)
+	}
+	waitReady(t, others...)
+	commitEntries(t, others, 10)
+	must(t, damaged.replaceSnapshotFrom(others[0]))
+
+	wantHash, wantIndex, _ := others[0].c.FSM().HashAt(others[0].c.group.SnapshotEnd().Index)
+	if index, hash := readOffline(t, damaged.dir); index != wantIndex || hash != wantHash {
+		t.Errorf("recover finds the hash %x at %d, want %x at %d", hash, index, wantHash, wantIndex)
+	}
+	salvaged := filepath.Join(t.TempDir(), "salvaged")
+	must(t, os.CopyFS(salvaged, os.DirFS(damaged.dir)))
+	must(t, os.Remove(filepath.Join(salvaged, raftlog.LogDir, "vote.db")))
+	if index, hash := readOffline(t, salvaged); index != wantIndex || hash != wantHash {
+		t.Errorf("without the vote, recover finds the hash %x at %d, want %x at %d", hash, index, wantHash, wantIndex)
+	}
+
+	damaged.mustOpen(3)
+	waitReady(t, damaged)
+	commitEntries(t, nodes, 1)
+	eventually(t, "the repaired node leads", func() bool {
+		leader, _ := leaderOf(t, nodes)
+		if leader != damaged {
+			_ = leader.c.group.Raft().LeadershipTransferToServer(raft.ServerID(damaged.id.ID), raft.ServerAddress(damaged.id.ID)).Error()
+		}
+		return leader == damaged
+	})
+	joiner := newTestNode(t, "n4")
+	joiner.mustOpen(0, damaged.addr)
+	defer joiner.close()
+	waitReady(t, joiner)
+	sameState(t, append(nodes, joiner))
+}
+
+// TestRepairedNodeKeepsAcknowledgedEntries: the log fits the fetched snapshot, and reaches beyond it.
+func TestRepairedNodeKeepsAcknowledgedEntries(t *testing.T) {
+	t.Parallel()
+	nodes := newCluster(t, 3, withoutOwnSnapshots)
+	damaged, source := nodes[0], nodes[1]
+	for _, n := range []*testNode{damaged, source} {
+		must(t, n.c.TakeSnapshot())
+		commitEntries(t, nodes, 5)
+	}
+	last := damaged.c.group.LastIndex()
+	damaged.kill()
+	damaged.damageDatabase()
+	must(t, damaged.replaceSnapshotFrom(source))
+	closeAll(nodes)
+	damaged.mustOpen(3)
+	if first, _ := damaged.c.log.FirstIndex(); first != 1 || damaged.c.group.LastIndex() < last {
+		t.Errorf("the log has %d to %d, and had 1 to %d", first, damaged.c.group.LastIndex(), last)
+	}
+}
+
+// TestRepairNeedsNoLeader: all nodes crash, one never returns, and the database of another is damaged. The third has no
+// snapshot as new, and cannot take one before the damaged node votes.
+func TestRepairNeedsNoLeader(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		trailing           uint64 // entries of the damaged snapshot that the log still has
+		olderSnapshot      bool
+		alone, strayAtPeer bool
+	}{
+		"the own log alone":                      {trailing: 4096, alone: true},
+		"an older snapshot and the own log":      {trailing: 12, olderSnapshot: true},
+		"an older snapshot and both logs":        {trailing: 3, olderSnapshot: true},
+		"an older snapshot and the other log":    {olderSnapshot: true},
+		"the other log without a snapshot":       {},
+		"uncommitted entries of the other's log": {olderSnapshot: true, strayAtPeer: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			nodes := newCluster(t, 3, withoutOwnSnapshots)
+			damaged, intact := nodes[0], nodes[1]
+			commitEntries(t, nodes, 10)
+			if c.olderSnapshot {
+				must(t, intact.c.TakeSnapshot())
+			}
+			commitEntries(t, nodes, 8)
+			must(t, damaged.c.TakeSnapshot())
+			end := damaged.c.group.SnapshotEnd()
+			sameState(t, nodes)
+			for _, n := range nodes {
+				n.kill()
+			}
+			damaged.editLog(func(log raft.LogStore, _ raft.Log) {
+				must(t, log.DeleteRange(1, end.Index-min(end.Index, c.trailing)))
+			})
+			damaged.damageDatabase()
+			if c.strayAtPeer {
+				intact.editLog(func(log raft.LogStore, last raft.Log) {
+					must(t, log.DeleteRange(end.Index-2, last.Index))
+					for index := end.Index - 2; index <= end.Index; index++ {
+						must(t, log.StoreLog(strayEntry(t, index, last.Term)))
+					}
+				})
+			}
+			intact.mustOpen(3)
+			sources := []*testNode{intact}
+			if c.alone {
+				sources = nil
+			}
+			err := damaged.replaceSnapshotFrom(sources...)
+			if c.strayAtPeer {
+				if !errors.Is(err, fsm.ErrOtherState) {
+					t.Errorf("the repair ends with %v", err)
+				}
+				return
+			}
+			must(t, err)
+			damaged.mustOpen(3)
+			if now := damaged.c.group.SnapshotEnd(); now != end {
+				t.Errorf("the snapshot ends at %v, and ended at %v", now, end)
+			}
+			waitReady(t, damaged, intact)
+			commitEntries(t, nodes[:2], 1)
+		})
+	}
+}
+
+// TestRecoverSkipsEntriesOfOtherTerms: what the group has kept from the state machine stays away from it.
+func TestRecoverSkipsEntriesOfOtherTerms(t *testing.T) {
+	t.Parallel()
+	n := newCluster(t, 1, nil)[0]
+	n.close()
+	wantIndex, wantHash := readOffline(t, n.dir)
+	n.editLog(func(log raft.LogStore, last raft.Log) {
+		late := strayEntry(t, last.Index+1, last.Term)
+		late.Extensions = binary.AppendUvarint(nil, last.Term-1)
+		must(t, log.StoreLog(late))
+	})
+	if index, hash := readOffline(t, n.dir); index != wantIndex || hash != wantHash {
+		t.Errorf("recover finds the hash %x at %d, want %x at %d", hash, index, wantHash, wantIndex)
+	}
+}

@@ -1,0 +1,79 @@
+package raftlog
+
+import (
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+// alignedWAL returns the log in dir as a first start leaves it, with the entries 1 to last appended.
+func alignedWAL(t *testing.T, dir string, last uint64) *walLog {
+	l := mustWAL(t, dir)
+	t.Cleanup(func() { must(t, l.Close()) })
+	must(t, AlignLog(l, l.vote, Position{}))
+	for i := uint64(1); i <= last; i++ {
+		must(t, l.StoreLog(testEntry(i)))
+	}
+	return l
+}
+
+func endOf(index uint64) Position { return Position{Index: index, Term: testEntry(index).Term} }
+
+func TestAlignLog(t *testing.T) {
+	for name, c := range map[string]struct {
+		snapshot    Position
+		first, last uint64 // of the log afterwards; it had 5 to 25
+	}{
+		"the log continues the snapshot":  {endOf(4), 5, 25},
+		"the same term within the log":    {endOf(15), 5, 25},
+		"the same term at the end":        {endOf(25), 5, 25},
+		"the log ends earlier":            {endOf(26), 0, 0},
+		"a later term within the log":     {Position{15, 7}, 0, 0},
+		"an earlier term within the log":  {Position{15, 1}, 0, 0},
+		"another term at the first entry": {Position{5, 7}, 0, 0},
+		"another term at the end":         {Position{25, 7}, 0, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := alignedWAL(t, t.TempDir(), 25)
+			must(t, l.DeleteRange(1, 4))
+			must(t, AlignLog(l, l.vote, c.snapshot))
+			if first, last := span(t, l); first != c.first || last != c.last {
+				t.Fatalf("the log has %d to %d, want %d to %d", first, last, c.first, c.last)
+			}
+			next := max(c.last, c.snapshot.Index) + 1
+			must(t, l.StoreLog(testEntry(next)))
+			must(t, sameEntry(l, next))
+		})
+	}
+}
+
+// Release 0.2.0 may have left entries that were never committed anywhere below the snapshot, also after a way back.
+func TestAlignLogOfFormerRelease(t *testing.T) {
+	dir := t.TempDir()
+	l := alignedWAL(t, dir, 25)
+	must(t, l.vote.update(func(s *voteState) { s.Aligned = false }))
+	must(t, AlignLog(l, l.vote, endOf(22)))
+	if first, last := span(t, l); first != 22 || last != 25 {
+		t.Errorf("the log has %d to %d, want 22 to 25", first, last)
+	}
+	if err := l.GetLog(21, new(raft.Log)); err != raft.ErrLogNotFound {
+		t.Errorf("a trimmed entry is read with the error %v", err)
+	}
+	must(t, l.Close())
+
+	l = alignedWAL(t, dir, 0)
+	must(t, AlignLog(l, l.vote, endOf(24)))
+	if first, _ := span(t, l); first != 22 {
+		t.Errorf("the next start has trimmed the log again, up to %d", first)
+	}
+}
+
+func TestTrimBeforeSnapshotSparesNothing(t *testing.T) {
+	l, applied := logUpTo(t, monotonicStore{raft.NewInmemStore()}, 12)
+	l.boundary.SetWritten(Position{Index: 10, Term: 1})
+	*applied = 10
+	l.KeepFrom(3)
+	must(t, l.TrimBeforeSnapshot())
+	wantMissing(t, l, 9)
+	wantTerm(t, l, 11, 1)
+}
