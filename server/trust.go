@@ -12,6 +12,7 @@ func (n *Node) openTrust(context.Context) error {
 	n.trust = trust.New(trust.Config{
 		Identity: n.identity, ClusterID: n.record.ClusterID, View: n.cluster.FSM().View, Propose: n.cluster.ProposeWait,
 		Roster: n.roster, Cells: n.cells, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		HasCaughtUp: n.serves.Load, ScanUnapplied: n.cluster.ScanUnapplied, Addr: n.mgmtAddr, Join: n.cfg.Join,
 		Install: func(s *wire.Succession) { n.fail(n.keys.Install(s)) },
 		CatchUp: func(ctx context.Context) error {
 			if err := n.catchUpBriefly(ctx); err != nil {
@@ -32,7 +33,7 @@ func (n *Node) fetchLockOuts(ctx context.Context) error {
 	}
 	n.keys.OnLockOut(dropFormerKeys)
 	dropFormerKeys() // openKeyring may have installed a lock-out
-	n.trust.FetchLockOuts(ctx, n.mgmtAddr, n.cfg.Join)
+	n.trust.FetchLockOuts(ctx)
 	return n.Err()
 }
 

@@ -44,3 +44,16 @@ func TestForwardedCallerIsCheckedAgain(t *testing.T) {
 		wantCode(t, err, want)
 	}
 }
+
+// TestStartingFollowerServesNoForwardedRequest: the sender takes it for the leader, and its state may lack revocations (P7).
+func TestStartingFollowerServesNoForwardedRequest(t *testing.T) {
+	var peers *peer.Peers
+	log, _ := startOperators(t, func(_ *testLog, c *Config) {
+		c.Local.Ready = func() error { return wire.Errorf(wire.Code_NOT_LEADER, "the node is starting") }
+		peers = c.Roster.Peers
+	})
+	for node, want := range map[string]wire.Code{"n1": wire.Code_UNKNOWN_WORKER, "n2": wire.Code_NOT_LEADER} {
+		_, err := forward(t.Context(), peers, log.addrs[node], admin.MethodFence, admin.NodeRef{Node: "n9"})
+		wantCode(t, err, want)
+	}
+}

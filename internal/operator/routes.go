@@ -31,7 +31,7 @@ func (o *Operator) addRoutes() {
 	addFirstCellRoute(o, admin.MethodSetLimits, whenServing(o, o.setLimits))
 	addUpgradeRoutes(o)
 	addClusterRoute(o, admin.MethodDecideTimeJump, o.decideTimeJump, requireCell(o, admin.MethodDecideTimeJump))
-	addLocalRoute(o, admin.MethodDebug, jsonRoute(o.cfg.Local.Debug)) // also while the node is starting
+	addLocalRoute(o, admin.MethodDebug, jsonRoute(o.debug))
 	addLocalRoute(o, admin.MethodBackup, o.serveBackup)
 
 	addClusterRoute(o, admin.MethodSessions, whenServing(o, o.listSessions), all.listSessions(admin.MethodSessions))
@@ -238,6 +238,24 @@ func whenReady[Req, Resp any](o *Operator, fn handler[Req, Resp]) handler[Req, R
 		}
 		return fn(ctx, req)
 	}
+}
+
+// whenCaughtUp is whenReady, except that a leader serves while it is starting: it has applied all committed entries.
+func whenCaughtUp[Req, Resp any](o *Operator, fn handler[Req, Resp]) handler[Req, Resp] {
+	return func(ctx context.Context, req Req) (Resp, error) {
+		if o.cfg.Group.IsLeader() {
+			return fn(ctx, req)
+		}
+		return whenReady(o, fn)(ctx, req)
+	}
+}
+
+// debug is the only method that a node serves before it has caught up, because it explains a start that hangs.
+func (o *Operator) debug(ctx context.Context, req struct{}) (admin.Debug, error) {
+	if err := o.cfg.Trust.CheckWithPeers(ctx, trust.CallerOf(ctx)); err != nil {
+		return admin.Debug{}, err
+	}
+	return o.cfg.Local.Debug(ctx, req)
 }
 
 // whenServing makes fn fail while this node's cell is recovering, because the state that it uses is that of a backup.

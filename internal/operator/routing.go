@@ -84,7 +84,7 @@ func addLocalRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], serve 
 // executes m in this node's cell.
 func addCellMethod[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp]) handler[Req, Resp] {
 	if m.Leader {
-		serveForwarded(o, m, fn)
+		serveForwarded(o, m, whenCaughtUp(o, fn))
 		fn = viaLeader(o, m, fn)
 	} else {
 		serveForwarded(o, m, whenReady(o, fn))

@@ -109,12 +109,18 @@ func errOtherCell(cell uint32) error {
 	return wire.Errorf(wire.Code_UNAVAILABLE, "this node does not serve cell %d", cell)
 }
 
-// checkCall is the node's peer.CellCheck.
+// checkCall is the node's peer.CellCheck. A node that is starting serves no call as a mere node of its cell, because
+// its state may lack revocations that it had applied before its restart (P7).
 func (c *Client) checkCall(call *wire.CellCall, servedBy peer.Servers, duringRecovery bool) (err error) {
 	c.read(func(cells store.Cells) { err = checkEnvelope(cells, call, duringRecovery) })
-	if err == nil && servedBy == peer.LeaderOfCell && !c.cfg.Log.IsLeader() {
+	switch {
+	case err != nil:
+		return err
+	case servedBy != peer.LeaderOfCell:
+		return c.cfg.CheckReady()
+	case !c.cfg.Log.IsLeader():
 		_, addr := c.cfg.Log.Leader()
 		return &wire.Error{Code: wire.Code_NOT_LEADER, Message: "this node is not the leader of its cell", Leader: addr}
 	}
-	return err
+	return nil
 }

@@ -35,6 +35,7 @@ type testCell struct {
 
 // testNode has a real Client and real Peers, and no worker.
 type testNode struct {
+	starting atomic.Bool
 	*Client
 	cell   *testCell
 	owner  *wire.Owner
@@ -96,7 +97,7 @@ func (c *testCell) addNode(network pipeNetwork) {
 	n.serves.Store(true)
 	n.Client = NewClient(Config{
 		Self: id, Log: nodeLog{n}, View: c.View, Peers: n.peers, Services: services, Clock: bubbleClock{began: c.began}, Logger: slog.New(slog.DiscardHandler),
-		CheckReady: func() error { return nil }, Serves: n.serves.Load,
+		CheckReady: n.checkReady, Serves: n.serves.Load,
 	})
 	MethodLocate.Register(services, func(context.Context, *wire.LocateReq) (*wire.LocateResp, error) {
 		return &wire.LocateResp{Location: &wire.Location{Owner: n.owner}}, nil
@@ -107,6 +108,13 @@ func (c *testCell) addNode(network pipeNetwork) {
 		n.Client.Close()
 		n.peers.Close()
 	})
+}
+
+func (n *testNode) checkReady() error {
+	if n.starting.Load() {
+		return wire.Errorf(wire.Code_NOT_LEADER, "the node is starting")
+	}
+	return nil
 }
 
 // lead runs a Leader on the cell's first node, until stop is called or the test ends.

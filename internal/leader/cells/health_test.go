@@ -85,3 +85,18 @@ func TestWaitingRequestEndsWhenItsCellIsDown(t *testing.T) {
 		}
 	})
 }
+
+// TestStartingNodeServesNoOtherCell: its state may lack revocations (P7).
+func TestStartingNodeServesNoOtherCell(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, second := newCells(t, 3)
+		n, ctx := first.nodes[0], t.Context()
+		preferred, _, _ := n.locate(ctx, second)
+		for _, other := range second.nodes {
+			other.starting.Store(other.owner.GetWorker() == preferred)
+		}
+		if worker, _, err := n.locate(ctx, second); err != nil || worker == preferred {
+			t.Fatalf("the lookup was served by %q, and returned %v", worker, err)
+		}
+	})
+}

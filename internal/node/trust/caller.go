@@ -52,12 +52,16 @@ func (r *Registry) Authenticate(ctx context.Context, cs tls.ConnectionState) (Ca
 		}
 		return c, nil
 	}
-	if h.IsNamedOperator() && r.read().Find(h.ID) == nil {
+	record, err := r.find(h.ID)
+	if err != nil {
+		return c, err
+	}
+	if h.IsNamedOperator() && record == nil {
 		if err := r.cfg.CatchUp(ctx); err != nil {
 			return c, wire.Errorf(wire.Code_NOT_LEADER, "this node does not know operator %s yet, and cannot reach a quorum: try another node", h.Name)
 		}
+		record = r.read().Find(h.ID)
 	}
-	record := r.read().Find(h.ID)
 	if record != nil {
 		c.Name = record.GetName()
 	}
@@ -75,12 +79,18 @@ var errOutdated = wire.Errorf(wire.Code_NOT_LEADER, "the node that received the 
 
 // Check fails if a caller has lost access since a node admitted it, or that node's state was outdated.
 func (r *Registry) Check(c Caller) error {
-	t := r.read()
+	record, err := r.find(c.ID)
 	switch {
-	case t.Find(c.ID).GetRevoked():
-		return wire.Errorf(wire.Code_NOT_AUTHORISED, "this credential of %s was revoked", c.Name)
-	case t.GetSuccession().HasReplaced(c.Authority) || r.cfg.Identity.Succession().HasReplaced(c.Authority):
+	case err != nil:
+		return err
+	case record.GetRevoked():
+		return revokedError(c)
+	case r.read().GetSuccession().HasReplaced(c.Authority) || r.cfg.Identity.Succession().HasReplaced(c.Authority):
 		return errOutdated
 	}
 	return nil
+}
+
+func revokedError(c Caller) error {
+	return wire.Errorf(wire.Code_NOT_AUTHORISED, "this credential of %s was revoked", c.Name)
 }

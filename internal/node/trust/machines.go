@@ -147,24 +147,28 @@ func (r *Registry) findMaker(t *wire.Trust, m machine) string {
 	return maker
 }
 
-// FetchLockOuts asks the nodes at addrs, and all nodes that this node knows, for a newer lock-out, and installs it.
-// A starting node does so before it accepts connections, because its log would bring the lock-out only afterwards.
-func (r *Registry) FetchLockOuts(ctx context.Context, self string, addrs []string) {
-	if !r.cfg.Identity.IsShared() {
-		return
+// FetchLockOuts asks all nodes that this node knows for a newer lock-out, and installs it. A starting node does so
+// before it accepts connections, because its log would bring the lock-out only afterwards.
+func (r *Registry) FetchLockOuts(ctx context.Context) {
+	if r.cfg.Identity.IsShared() {
+		r.forEachPeer(func(addr string) { r.fetchLockOut(ctx, addr) })
 	}
-	addrs = slices.Clone(addrs)
+}
+
+// forEachPeer calls fn concurrently with the address of each other node that this node knows, and waits for the calls.
+func (r *Registry) forEachPeer(fn func(addr string)) {
+	addrs := slices.Clone(r.cfg.Join)
 	for _, s := range r.cfg.Roster.Servers() {
 		addrs = append(addrs, s.Addr)
 	}
 	for _, w := range r.cfg.Roster.ClusterWorkers() {
 		addrs = append(addrs, w.GetEndpoint().MgmtAddr())
 	}
-	addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr == self })
+	addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr == r.cfg.Addr })
 	slices.Sort(addrs)
 	var wg sync.WaitGroup
 	for _, addr := range slices.Compact(addrs) {
-		wg.Go(func() { r.fetchLockOut(ctx, addr) })
+		wg.Go(func() { fn(addr) })
 	}
 	wg.Wait()
 }

@@ -29,6 +29,13 @@ type Config struct {
 	Propose   func(context.Context, ...*wire.Command) ([]*wire.Result, error)
 	// CatchUp returns when this node has applied all entries that were committed before, and Identity has their lock-outs.
 	CatchUp func(context.Context) error
+	// HasCaughtUp reports whether this process has applied all entries that were committed before its start.
+	HasCaughtUp func() bool
+	// ScanUnapplied is that of cluster.Cluster.
+	ScanUnapplied func(visit func(*wire.Command)) error
+	// Addr is this node's management address, and Join has those of other nodes that it knows without its state.
+	Addr string
+	Join []string
 	// Install makes this node use a lock-out that its log may not have yet. An empty record has no effect.
 	Install func(*wire.Succession)
 	Roster  *roster.Roster
@@ -39,12 +46,15 @@ type Config struct {
 
 // Registry reads and changes the cluster's wire.Trust. It is safe for concurrent use.
 type Registry struct {
-	cfg      Config
-	updating chan struct{} // a lock; it keeps a stream of other updates from starving a lock-out
+	cfg       Config
+	updating  chan struct{} // a lock; it keeps a stream of other updates from starving a lock-out
+	unapplied unappliedCredentials
 }
 
 // New returns a Registry. It starts no goroutine.
-func New(cfg Config) *Registry { return &Registry{cfg: cfg, updating: make(chan struct{}, 1)} }
+func New(cfg Config) *Registry {
+	return &Registry{cfg: cfg, updating: make(chan struct{}, 1), unapplied: unappliedCredentials{scan: cfg.ScanUnapplied}}
+}
 
 // Calls between nodes.
 var (
@@ -57,6 +67,7 @@ var (
 // RegisterPeerCalls adds the handlers for the registries of other nodes to s.
 func (r *Registry) RegisterPeerCalls(s *peer.Services) {
 	callRecordMachine.Register(s, r.commitMachine)
+	callIsRevoked.Register(s, r.serveIsRevoked)
 	callCheckInstall.Register(s, func(context.Context, struct{}) (problem string, _ error) {
 		if err := r.cfg.Identity.CheckInstall(); err != nil {
 			problem = err.Error()

@@ -1,0 +1,37 @@
+package cluster
+
+import (
+	"errors"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// ScanUnapplied calls visit for the commands that were in the log when this process started, and that the state lacks.
+// The former process may have applied them, but Raft applies them again only when a leader reports them as committed.
+// Some may never commit.
+func (c *Cluster) ScanUnapplied(visit func(*wire.Command)) error {
+	for index := (machine{c.fsm}).Index() + 1; index <= c.log.LastIndexAtOpen(); index++ {
+		var stored raft.Log
+		err := c.log.GetLog(index, &stored)
+		if errors.Is(err, raft.ErrLogNotFound) { // a snapshot or a leader has replaced the entry meanwhile
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if stored.Type != raft.LogCommand || len(stored.Data) == 0 {
+			continue
+		}
+		entry, err := fsm.DecodeEntry(stored.Data)
+		if err != nil {
+			return err
+		}
+		for _, cmd := range entry.GetCommands() {
+			visit(cmd)
+		}
+	}
+	return nil
+}

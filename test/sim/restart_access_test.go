@@ -1,0 +1,69 @@
+package sim
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/pki"
+)
+
+// adminAt returns a client of one machine, with the credential in dir. The caller closes it.
+func (s *stage) adminAt(m *machine, dir string) *admin.Client {
+	a, err := admin.Dial(context.Background(), admin.Config{
+		Addrs: []string{m.mgmt()}, PKI: dir, Network: s.host(adminIP), Clock: clock{start: s.start, rate: 1},
+	})
+	must(s.t, err)
+	return a
+}
+
+// newOperator returns the directory of a new admin's credential.
+func (s *stage) newOperator(name string) string {
+	dir := s.t.TempDir()
+	_, err := s.admin.CreateOperator(s.c.within(patience), admin.OperatorRequest{Name: name, Role: pki.RoleAdmin, Out: dir})
+	must(s.t, err)
+	return dir
+}
+
+// expectDebug requests a machine's debug data with the credential in dir.
+func (s *stage) expectDebug(m *machine, dir string, want wire.Code) {
+	s.t.Helper()
+	a := s.adminAt(m, dir)
+	defer a.Close()
+	if _, err := a.Debug(s.c.within(patience)); wire.CodeOf(err) != want {
+		s.t.Errorf("debug data of %s: %v, want %v", m.name, err, want)
+	}
+}
+
+// TestRestartedNodeKeepsRevocations: one voter restarts alone after a crash of all nodes. Then the spare starts, which
+// was down during the revocations.
+func TestRestartedNodeKeepsRevocations(t *testing.T) {
+	scene(t, func(s *stage) {
+		voter, spare := s.followers()[0], s.spare()
+		ann := s.newOperator("ann")
+		bob := s.newOperator("bob")
+		spare.stop(true)
+		eve := s.newOperator("eve")
+		certs, err := pki.Show(s.pki())
+		must(t, err)
+		revoker := s.adminAt(voter, ann)
+		defer revoker.Close()
+		for _, name := range []string{"bob", certs[0].ID} {
+			_, err := revoker.RevokeOperator(s.c.within(patience), name)
+			must(t, err)
+		}
+		for _, m := range s.machines {
+			m.stop(false)
+		}
+		for _, m := range []*machine{voter, spare} {
+			m.boot()
+			time.Sleep(10 * time.Second)
+			s.expectDebug(m, ann, wire.Code_OK)
+			s.expectDebug(m, bob, wire.Code_NOT_AUTHORISED)
+			s.expectDebug(m, s.pki(), wire.Code_NOT_AUTHORISED)
+		}
+		s.expectDebug(voter, eve, wire.Code_OK)
+	})
+}
