@@ -174,8 +174,7 @@ func (c *Cluster) groupConfig() group.Config {
 			if err := c.initCluster(commit); err != nil {
 				return err
 			}
-			c.timeKeeper.checkAtElection(r, commit)
-			return nil
+			return c.timeKeeper.checkAtElection(r, commit)
 		},
 		OnDiskOpen: func(log *raftlog.Log, stable raft.StableStore, hadState bool) error {
 			c.log, c.hadState = log, hadState

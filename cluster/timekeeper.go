@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -17,8 +18,10 @@ import (
 const (
 	// clocksAgreeWithin is the largest difference between wall clocks that agree.
 	clocksAgreeWithin = 2 * time.Second
-	// wallDriftMax is the difference from the recorded offset at which a new offset is committed. It is
-	// well below wire.TimeJumpMin, so that drift and elections do not add up to a jump.
+	// wallSlack is how far above the voters' clocks an offset is recorded. It covers what an ordinary election costs log
+	// time, so that a new leader need not record that before it accepts commands. A jump is shorter than its outage by it.
+	wallSlack = 50 * time.Millisecond
+	// wallDriftMax is how much further the recorded offset may lie above the voters' clocks before it is lowered.
 	wallDriftMax = 250 * time.Millisecond
 	// wallCheckEvery is the interval between the leader's checks of the voters' clocks. A check that is
 	// due for another reason waits for at most wallCheckPoll.
@@ -32,8 +35,18 @@ const (
 // methodWallClock reads a voter's wall clock.
 var methodWallClock = peer.Method[*wire.WallClockReq, *wire.WallClockResp]{Name: "wall-clock", ServedBy: peer.NodeOfOwnCell}
 
+// Errors of a check of the voters' clocks.
+var (
+	errClocksSilent   = errors.New("no majority of the voters has reported its clock")
+	errClocksDisagree = errors.New("no majority of the voters' clocks agrees")
+)
+
 // timeKeeper runs on the leader, and commits the time on which a majority of the voters' wall clocks
 // agree. The store derives the jumps of log time from it (S12).
+//
+// A jump must not make up for time that was lost before a deadline was set, or that deadline would end early. So the
+// recorded offset is kept above the fastest clock of a majority, and a jump reaches only the slowest clock of a
+// majority. One clock is in both majorities, so the jump is at most what that clock has measured as the outage.
 type timeKeeper struct {
 	self  string
 	group *group.Group
@@ -58,15 +71,29 @@ func (k *timeKeeper) serveWallClock(context.Context, *wire.WallClockReq) (*wire.
 	return &wire.WallClockResp{UnixUs: k.clock.Wall().UnixMicro()}, nil
 }
 
-// checkAtElection runs before a new leader accepts commands, so that the jump after an outage
-// precedes them. It delays the leader only if its own clock shows an outage.
-func (k *timeKeeper) checkAtElection(r *group.Term, commit commitFunc) {
+// checkAtElection runs before a new leader accepts commands, so that the time which was lost without a leader is recorded
+// before them. It delays the leader only if the record does not cover its own clock. After an error the leader must not
+// accept commands.
+func (k *timeKeeper) checkAtElection(r *group.Term, commit commitFunc) error {
 	var recorded *wire.WallClock
 	k.view(func(s *store.Reader) { recorded, k.sinceUS = s.WallClock(), s.TimeUS() })
 	own := k.clock.Wall().UnixMicro() - int64(r.LogTimeUS(k.clock))
-	if recorded == nil || own-recorded.GetOffsetUs() >= wire.TimeJumpMin.Microseconds() {
-		k.check(k.group.Context(), r, wallReadTimeoutElected, commit)
+	slack := recorded.GetOffsetUs() - own
+	if slack >= 0 && slack < wire.TimeJumpMin.Microseconds() { // a clock that is far behind could hide an outage
+		return nil
 	}
+	err := k.check(k.group.Context(), r, wallReadTimeoutElected, commit)
+	if recorded == nil { // there can be no jump
+		return nil
+	}
+	if errors.Is(err, errClocksSilent) {
+		err = k.check(k.group.Context(), r, wallReadTimeout, commit)
+	}
+	if err == nil || errors.Is(err, errClocksDisagree) { // wrong clocks must not stop the cluster
+		return nil
+	}
+	k.log.Warn("the new leader cannot compare log time with the voters' clocks yet", "err", err)
+	return err
 }
 
 // run checks the clocks until the term ends.
@@ -74,7 +101,7 @@ func (k *timeKeeper) run(ctx context.Context) {
 	r := k.group.LeaderTerm()
 	commit := func(cmds []*wire.Command) ([]*wire.Result, error) { return k.group.ProposeWait(ctx, cmds...) }
 	for pause := wallCheckPoll; r != nil && ctx.Err() == nil; pause = min(2*pause, wallCheckEvery) {
-		if k.check(ctx, r, wallReadTimeout, commit) {
+		if k.check(ctx, r, wallReadTimeout, commit) == nil {
 			pause = wallCheckEvery
 		}
 		due := make(chan struct{})
@@ -97,9 +124,9 @@ func (k *timeKeeper) notifyVotersChanged() {
 	}
 }
 
-// check reads the voters' clocks, and commits their time if the record differs from it. It reports
-// whether a majority agreed and the record is up to date.
-func (k *timeKeeper) check(ctx context.Context, r *group.Term, timeout time.Duration, commit commitFunc) bool {
+// check reads the voters' clocks, and commits their time if the record differs from it. It returns
+// nil if a majority agreed and the record is up to date.
+func (k *timeKeeper) check(ctx context.Context, r *group.Term, timeout time.Duration, commit commitFunc) error {
 	var recorded *wire.WallClock
 	var voters []string
 	var nowUS uint64
@@ -107,21 +134,28 @@ func (k *timeKeeper) check(ctx context.Context, r *group.Term, timeout time.Dura
 		_, voters = s.Voters()
 		recorded, nowUS = s.WallClock(), s.TimeUS()
 	})
-	agreed, ok := k.readClocks(ctx, r, voters, timeout)
-	if !ok {
-		return false
+	agreed, err := k.readClocks(ctx, r, voters, timeout)
+	if err != nil {
+		return err
 	}
-	if c := planSyncTime(recorded, agreed, len(voters) > 1); c != nil {
+	var cmds []*wire.Command
+	for _, c := range planSyncTime(recorded, agreed, len(voters) > 1) {
 		c.SinceUs = k.sinceUS
-		res, err := commit([]*wire.Command{{Kind: &wire.Command_SyncTime{SyncTime: c}}})
-		if err != nil || res[0].GetCode() != wire.Code_OK {
-			return false
+		cmds = append(cmds, &wire.Command{Kind: &wire.Command_SyncTime{SyncTime: c}})
+	}
+	if len(cmds) > 0 {
+		res, err := commit(cmds)
+		if err != nil {
+			return err
+		}
+		if code := res[0].GetCode(); code != wire.Code_OK {
+			return wire.Errorf(code, "the voters' time was not recorded")
 		}
 		nowUS = max(nowUS, res[0].GetTimeUs())
 		k.logOutcome(recorded)
 	}
 	k.sinceUS = nowUS
-	return true
+	return nil
 }
 
 // logOutcome logs a jump or a pending jump that was committed since the record before.
@@ -136,33 +170,38 @@ func (k *timeKeeper) logOutcome(before *wire.WallClock) {
 	}
 }
 
-// planSyncTime returns the command that brings the record up to date, or nil. Of the agreed range it
-// uses the point that is nearest to the recorded offset, so that no single clock causes a change.
-func planSyncTime(recorded *wire.WallClock, agreed wallOffset, several bool) *wire.SyncTime {
+// planSyncTime returns the commands that bring the record up to date, for one entry.
+func planSyncTime(recorded *wire.WallClock, agreed wallOffset, several bool) []*wire.SyncTime {
+	target := agreed.high + wallSlack.Microseconds()
 	if recorded == nil {
-		return &wire.SyncTime{OffsetUs: agreed.high, Several: several}
+		return []*wire.SyncTime{{OffsetUs: target, Several: several}}
 	}
-	c := &wire.SyncTime{ReplacesUs: recorded.GetOffsetUs(), OffsetUs: min(max(recorded.GetOffsetUs(), agreed.low), agreed.high), Several: several}
-	gap, pending := c.OffsetUs-c.ReplacesUs, int64(recorded.GetPendingUs())
+	// The report has the agreed point that is nearest to the recorded offset, so that no single clock causes a jump.
+	report := &wire.SyncTime{ReplacesUs: recorded.GetOffsetUs(), OffsetUs: min(max(recorded.GetOffsetUs(), agreed.low), agreed.high), Several: several}
+	// The adjustment never jumps.
+	adjustment := func(replacesUS int64) *wire.SyncTime {
+		return &wire.SyncTime{ReplacesUs: replacesUS, OffsetUs: target, Several: several, Decision: wire.JumpDecision_JUMP_DECISION_DISMISS}
+	}
+	gap := report.OffsetUs - report.ReplacesUs
+	pending := int64(recorded.GetPendingUs())
+	hasNewGap := max(gap-pending, pending-gap) >= wire.TimeJumpMin.Microseconds()
 	doubtful := recorded.GetSeveral() && !several
-	var changed bool
+	excess := recorded.GetOffsetUs() - target
 	switch {
-	case pending > 0:
-		allowed := !doubtful && gap <= wire.TimeJumpMax.Microseconds()
-		changed = allowed || max(gap-pending, pending-gap) >= wire.TimeJumpMin.Microseconds()
-	case doubtful:
-		changed = gap >= wire.TimeJumpMin.Microseconds()
-	default:
-		changed = max(gap, -gap) >= wallDriftMax.Microseconds() || several != recorded.GetSeveral()
+	case doubtful || gap > wire.TimeJumpMax.Microseconds(): // an operator decides
+		if hasNewGap && (pending > 0 || gap > 0) {
+			return []*wire.SyncTime{report}
+		}
+	case pending > 0 || gap >= wire.TimeJumpMin.Microseconds():
+		return []*wire.SyncTime{report, adjustment(report.OffsetUs)}
+	case excess < -wallSlack.Microseconds()/2 || excess >= wallDriftMax.Microseconds() || several != recorded.GetSeveral():
+		return []*wire.SyncTime{adjustment(recorded.GetOffsetUs())}
 	}
-	if !changed {
-		return nil
-	}
-	return c
+	return nil
 }
 
 // readClocks returns the range of the first majority of voters whose clocks agree.
-func (k *timeKeeper) readClocks(ctx context.Context, r *group.Term, voters []string, timeout time.Duration) (agreed wallOffset, ok bool) {
+func (k *timeKeeper) readClocks(ctx context.Context, r *group.Term, voters []string, timeout time.Duration) (wallOffset, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -177,11 +216,14 @@ func (k *timeKeeper) readClocks(ctx context.Context, r *group.Term, voters []str
 		if o := <-results; o != nil {
 			offsets = append(offsets, *o)
 		}
-		if agreed, ok = findAgreement(offsets, len(voters)/2+1); ok {
-			break
+		if agreed, ok := findAgreement(offsets, len(voters)/2+1); ok {
+			return agreed, nil
 		}
 	}
-	return agreed, ok
+	if len(offsets) <= len(voters)/2 {
+		return wallOffset{}, errClocksSilent
+	}
+	return wallOffset{}, errClocksDisagree
 }
 
 // readClock returns the offset of a voter's clock, or nil if the voter does not respond.

@@ -95,7 +95,13 @@ func (s *stage) changeCells(what string, request func(context.Context) error) {
 // growAndShrink takes a cluster from one cell to three and back, under all kinds of load.
 func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 	probes := newCellProbes()
-	sceneWith(t, seed, lightLAN.sleepy(), probes.install, func(s *stage) {
+	prepare := func(w *world) {
+		w.install = probes.install
+		if seed%2 == 0 {
+			w.useTrueRates()
+		}
+	}
+	preparedScene(t, seed, lightLAN.sleepy(), prepare, func(s *stage) {
 		ledgers, secrets := s.load()
 		accounts, accountIDs := s.openBank(s.c, 12, 2*time.Second)
 		s.loadWhispers()

@@ -44,7 +44,11 @@ func (w *world) ring(tx *server.Tx, name string, payload []byte) error {
 		return err
 	}
 	const clockKept = 5 * time.Second // for so long a node goes by its own clock
-	if passed := time.Now().UnixNano() - set; float64(passed) < float64(after)*(1-2*driftMax)-2*driftMax*float64(clockKept) {
+	earliest := float64(after)*(1-2*driftMax) - 2*driftMax*float64(clockKept)
+	if w.trueRates {
+		earliest = float64(after) - float64(10*time.Microsecond) // log time is rounded to microseconds
+	}
+	if passed := time.Now().UnixNano() - set; float64(passed) < earliest {
 		w.violation("%s: alarm %s runs after %v instead of %v", tx.Session(), name, time.Duration(passed), time.Duration(after))
 	}
 	if !tx.Delete(alarmPrefix + name) {

@@ -33,6 +33,7 @@ type world struct {
 	machines  []*machine
 	clients   []*client
 	jobs      sync.WaitGroup
+	trueRates bool // all clocks run at the true rate, so no alarm may be early
 	realFiles bool // the nodes use realFiles, and not their platters
 	// confirmMove is the ConfirmMove of the nodes that start from now on.
 	confirmMove func(context.Context, server.MoveOffer) server.Confirmation
@@ -70,6 +71,9 @@ func (w *world) addMachine(m *machine) {
 	m.clock = clock{start: w.start, rate: 1 + driftMax*(2*w.rng.Float64()-1), wall: time.Duration(w.rng.Int64N(int64(48*time.Hour))) - 24*time.Hour, steps: &steps{}}
 	must(w.t, pki.Issue(w.pki(), m.name, []string{m.ip}))
 	w.machines = append(w.machines, m)
+	if w.trueRates {
+		m.clock.makeTrue()
+	}
 }
 
 // Three of the machines vote, the fourth is a spare: votes move between them.
