@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // certWarning is how long before a certificate expires Advice begins to warn about it.
@@ -44,7 +46,7 @@ func (st *Status) Advice() (out []string) {
 			out = append(out, fmt.Sprintf("the certificate of %s ends on %s: baton pki renew", n.Name, n.CertificateEnd.Format(time.DateOnly)))
 		}
 		for _, dir := range n.SetAside {
-			out = append(out, fmt.Sprintf("%s had damaged files, and has replaced them: check its disk, then delete %s", n.Name, dir))
+			out = append(out, setAsideAdvice(n.Name, dir))
 		}
 		out = append(out, n.Storage.advice(n.Name)...)
 		if n.ClockAheadUS != 0 {
@@ -76,4 +78,11 @@ func jumpAdvice(us uint64, cell string) string {
 		text += " --cell " + cell
 	}
 	return text
+}
+
+func setAsideAdvice(node, dir string) string {
+	if wire.IsOutvotedDir(dir) {
+		return fmt.Sprintf("%s had another state than most voters, and has set it aside: check that no data is missing, report it, then delete %s", node, dir)
+	}
+	return fmt.Sprintf("%s had damaged files, and has replaced them: check its disk, then delete %s", node, dir)
 }

@@ -122,7 +122,7 @@ type NodeStatus struct {
 	LeaseLeftUS int64   `json:"lease_left_us"`
 	Reachable   bool    `json:"reachable"`
 	Faults      []Fault `json:"faults"` // why it cannot do its work although it responds
-	// SetAside holds the directories in which the node has kept damaged files.
+	// SetAside holds the directories in which the node has kept damaged files, or a database that most voters have disagreed with.
 	SetAside     []string   `json:"set_aside,omitempty"`
 	Endpoint     Endpoint   `json:"endpoint"`
 	Sessions     int        `json:"sessions"`

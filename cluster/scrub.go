@@ -206,8 +206,8 @@ func (s *Scrub) publish(problem error, audit, asked bool) {
 	}
 }
 
-// handle repairs what a pass has found. inUse is false if only a snapshot is damaged. sources are the servers that are
-// known to have a better state, if any.
+// handle repairs what a pass has found. inUse is false if only a snapshot is damaged. sources are the voters that
+// have outvoted this node, if any.
 func (s *Scrub) handle(ctx context.Context, problem error, inUse bool, sources []Server) {
 	defer s.update(func() { s.repairing = false })
 	s.log.Error("the scrub has found damage", "err", problem)
@@ -223,10 +223,9 @@ func (s *Scrub) handle(ctx context.Context, problem error, inUse bool, sources [
 		from, err = s.repair.replaceDatabase(ctx, sources)
 	case sources == nil:
 		s.fsm.RequireFullCheck()
-		sources = s.repair.otherServers()
-		fallthrough
+		from, err = s.repair.replaceDatabase(ctx, s.repair.otherServers())
 	default:
-		from, err = s.repair.replaceDatabase(ctx, sources)
+		from, err = s.repair.replaceOutvoted(ctx, sources)
 	}
 	if err == nil {
 		s.NoteRepair(from)

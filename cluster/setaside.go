@@ -19,7 +19,8 @@ func setAsideName(now time.Time) string {
 	return setAsidePrefix + now.UTC().Format("20060102T150405Z") + "-"
 }
 
-// SetAsideDirs returns the directories in which a node has kept its damaged files.
+// SetAsideDirs returns the directories in which a node has kept its damaged files, or a database that most voters have
+// disagreed with. The oldest comes first.
 func SetAsideDirs(dir string) (paths []string) {
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
@@ -31,10 +32,10 @@ func SetAsideDirs(dir string) (paths []string) {
 }
 
 // makeSetAsideDir creates a directory for damaged files. If there is a log to set aside, it deletes the files of earlier
-// damage, so that they cannot fill the disk.
+// damage, so that they cannot fill the disk. Outvoted databases stay.
 func makeSetAsideDir(dir string, now time.Time) (string, error) {
 	if hasRaftFiles(dir) {
-		for _, former := range SetAsideDirs(dir) {
+		for _, former := range slices.DeleteFunc(SetAsideDirs(dir), wire.IsOutvotedDir) {
 			if err := os.RemoveAll(former); err != nil {
 				return "", setAsideError(err)
 			}

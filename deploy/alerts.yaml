@@ -90,7 +90,7 @@ groups:
         annotations: { summary: "The disk of {{ $labels.instance }} is slow to sync: look for what else writes to it, or give the node a disk of its own." }
       - alert: BatonDiskWasDamaged
         expr: baton_damaged_directories > 0
-        annotations: { summary: "{{ $labels.instance }} had damaged files, and has replaced them: check its disk, then delete the directory that baton status names." }
+        annotations: { summary: "{{ $labels.instance }} had damaged files or another state than most voters, and has set its files aside: follow the advice of baton status." }
       - alert: BatonHandlerPanics
         expr: sum by (job, instance) (increase(baton_handler_panics_total[15m])) > 0
         annotations: { summary: "A handler of the application panicked at {{ $labels.instance }}: the stack is in its log." }

@@ -1,6 +1,7 @@
 package database
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 )
@@ -84,4 +85,14 @@ func (d *Dir) describeFiles(subdir string) (files []File, err error) {
 		files = append(files, f)
 	}
 	return files, err
+}
+
+// Export durably puts a checkpoint, which the caller holds, into the directory of another Dir at path. The two share
+// their large files.
+func (d *Dir) Export(c *Checkpoint, path string) error {
+	to := d.fs.PathJoin(path, c.Name)
+	if err := d.copyFilesTo(d.cfg.FS, c, to); err != nil { // without sums, or CheckFiles would expect the files to stay
+		return err
+	}
+	return errors.Join(d.syncDir(to), d.syncDir(path))
 }

@@ -115,7 +115,11 @@ func (d *Dir) RequireFullCheck() {
 
 // copyFiles creates a subdirectory with the files of a checkpoint, which may be nil.
 func (d *Dir) copyFiles(from *Checkpoint, name string) error {
-	if err := d.fs.MkdirAll(d.path(name), 0o700); err != nil || from == nil {
+	return d.copyFilesTo(d.fs, from, d.path(name))
+}
+
+func (d *Dir) copyFilesTo(fs vfs.FS, from *Checkpoint, path string) error {
+	if err := fs.MkdirAll(path, 0o700); err != nil || from == nil {
 		return err
 	}
 	for _, f := range from.Files {
@@ -123,7 +127,7 @@ func (d *Dir) copyFiles(from *Checkpoint, name string) error {
 		if f.isImmutable() {
 			copyFile = vfs.LinkOrCopy
 		}
-		if err := copyFile(d.fs, d.path(from.Name, f.Name), d.path(name, f.Name)); err != nil {
+		if err := copyFile(fs, d.path(from.Name, f.Name), fs.PathJoin(path, f.Name)); err != nil {
 			return err
 		}
 	}

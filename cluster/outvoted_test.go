@@ -1,0 +1,89 @@
+package cluster
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// divert restarts a node whose last command differs from that of the others, and returns the entry's index.
+func (n *testNode) divert(nodes []*testNode) (index uint64) {
+	n.t.Helper()
+	n.close()
+	n.editLog(func(log raft.LogStore, last raft.Log) {
+		var tail []*raft.Log
+		for index = last.Index; len(tail) == 0 || tail[0].Type != raft.LogCommand; index-- {
+			tail = slices.Insert(tail, 0, new(raft.Log))
+			must(n.t, log.GetLog(index, tail[0]))
+		}
+		index = tail[0].Index
+		tail[0] = strayEntry(n.t, index, tail[0].Term)
+		must(n.t, log.DeleteRange(index, last.Index))
+		must(n.t, log.StoreLogs(tail))
+	})
+	n.mustOpen(len(nodes))
+	waitReady(n.t, nodes...)
+	must(n.t, n.c.Barrier(testCtx(n.t)))
+	must(n.t, n.c.WaitApplied(testCtx(n.t), index))
+	return index
+}
+
+// TestOutvotedNodeKeepsItsDatabaseAside: it takes the state of the others, and hands on no entry that led to its own.
+func TestOutvotedNodeKeepsItsDatabaseAside(t *testing.T) {
+	t.Parallel()
+	nodes := newCluster(t, 3, withoutOwnSnapshots)
+	n := nodes[0]
+	commitEntries(t, nodes, 3)
+	stray := n.divert(nodes)
+	_, err := n.c.ProposeWait(testCtx(t), tick())
+	must(t, err)
+	eventually(t, "a repair", func() bool {
+		n.c.Scrub.wakeUp()
+		return n.c.Scrub.Status().Repairs > 0
+	})
+	commitEntries(t, nodes, 1)
+	if err := n.c.log.GetLog(stray, new(raft.Log)); !errors.Is(err, raft.ErrLogNotFound) {
+		t.Errorf("the log still has the wrong entry: %v", err)
+	}
+	aside := SetAsideDirs(n.dir)
+	if len(aside) != 1 || !wire.IsOutvotedDir(aside[0]) {
+		t.Fatalf("set aside: %v", aside)
+	}
+	n.close()
+	n.mustOpen(3) // a start deletes the databases of earlier processes
+	lock, err := LockDir(aside[0])
+	must(t, err)
+	defer func() { _ = lock.Close() }()
+	off, err := OpenOffline(lock, nil)
+	must(t, err)
+	former, err := off.Read()
+	must(t, err)
+	defer former.Close()
+	if former.Damage != nil || former.State.Worker("stray") == nil {
+		t.Errorf("recover does not find the former state; damage: %v", former.Damage)
+	}
+}
+
+func TestOutvotedDatabasesAreBounded(t *testing.T) {
+	t.Parallel()
+	n := newCluster(t, 1, nil)[0]
+	must(t, n.c.TakeSnapshot())
+	var made []string
+	for range 4 {
+		aside, err := setAsideOutvoted(n.c.fsm, n.dir, n.c.cfg.Clock.Wall())
+		must(t, err)
+		made = append(made, aside)
+	}
+	if kept := SetAsideDirs(n.dir); !slices.Equal(kept, []string{made[0], made[3]}) {
+		t.Errorf("of %v, it has kept %v", made, kept)
+	}
+	_, err := makeSetAsideDir(n.dir, n.c.cfg.Clock.Wall())
+	must(t, err)
+	if kept := SetAsideDirs(n.dir); len(kept) != 3 {
+		t.Errorf("after other damage it has kept %v", kept)
+	}
+}
