@@ -252,26 +252,22 @@ func (con *console) readSessionSecret(ctx context.Context, file string) ([]byte,
 // secret in the prompt. Secrets are never arguments, because other users of the machine can read
 // those.
 func (con *console) readSecret(ctx context.Context, file, what string) (string, error) {
-	if file != "-" {
-		raw, err := os.ReadFile(file)
-		return string(raw), err
-	}
-	if isTerminal(con.Stdin) {
+	if file == "-" && isTerminal(con.Stdin) {
 		fmt.Fprintf(con.Stderr, "enter the %s, then Ctrl-D:\n", what)
 	}
 	var raw []byte
-	var err error
-	done := make(chan struct{})
-	go func() { // in a goroutine, because ctx cannot interrupt the read
-		defer close(done)
-		raw, err = io.ReadAll(io.LimitReader(con.Stdin, 4096))
-	}()
-	select {
-	case <-done:
-		return string(raw), err
-	case <-ctx.Done():
-		return "", ctx.Err()
+	err := untilInterrupted(ctx, func() (err error) {
+		if file == "-" {
+			raw, err = io.ReadAll(io.LimitReader(con.Stdin, 4096))
+		} else {
+			raw, err = os.ReadFile(file)
+		}
+		return err
+	})
+	if err != nil {
+		return "", err
 	}
+	return string(raw), nil
 }
 
 // checkAddrs validates --addr and --user-addr.

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/env/fileowner"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -32,8 +33,16 @@ func newRecoverCmd(con *console) *cobra.Command {
 	}
 	addNewClusterFlags(cmd, &c)
 	cmd.Flags().BoolVar(&yes, "yes", false, "the majority is permanently lost: do it")
-	cmd.RunE = con.wrapRun(func(_ context.Context, _ []string) error {
-		out, err := server.Recover(c, !yes)
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
+		var out server.Recovery
+		err := untilInterrupted(ctx, func() (err error) { // a recovery may end at any point
+			out, err = server.Recover(c, !yes)
+			return err
+		})
+		if errors.Is(err, errInterrupted) {
+			fileowner.InheritAll(c.Data)
+			return localError{errors.New("interrupted: run the command again; a node does not start on a directory whose recovery is half done")}
+		}
 		if err != nil {
 			return toOfflineError(err)
 		}

@@ -182,7 +182,11 @@ func newSessionExportCmd(con *console) *cobra.Command {
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		if from == "" {
 			return cluster.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-				consistent, err := restore.ExportLive(ctx, con.Stdout, a, args[0])
+				var consistent bool
+				err := untilInterrupted(ctx, func() (err error) { // a write to a pipe blocks until it is read
+					consistent, err = restore.ExportLive(ctx, con.Stdout, a, args[0])
+					return err
+				})
 				if err == nil && !consistent {
 					con.logf("the session has changed during the export; for the state of one moment, repeat it or use --from")
 				}
@@ -194,7 +198,7 @@ func newSessionExportCmd(con *console) *cobra.Command {
 			return err
 		}
 		defer extract.Close()
-		return extract.Export(con.Stdout, extract.Sessions[0])
+		return untilInterrupted(ctx, func() error { return extract.Export(con.Stdout, extract.Sessions[0]) })
 	})
 	return cmd
 }

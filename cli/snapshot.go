@@ -140,7 +140,8 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 			"sessions into a running cluster, use `baton session restore`. The new cluster has an identity\n" +
 			"and keys of its own: the former one, should it live, is a stranger to it, and clients of the two must\n" +
 			"not be mixed. What was acknowledged after the backup is lost. Sessions are detached and get owners\n" +
-			"six seconds after the start, when nothing of the former cluster can serve them any more.\n\n" + snapshotSourceHelp,
+			"six seconds after the start, when nothing of the former cluster can serve them any more.\n" +
+			"If the restore fails or is interrupted, run it again.\n\n" + snapshotSourceHelp,
 		Example: "  baton snapshot restore sessions.snap --name n1 --data ./n1 --mgmt-addr 127.0.0.1:7401\n" +
 			"  baton snapshot restore s3://backups/shop --init --name n1 --data /var/lib/baton --mgmt-addr 10.0.0.1:7401",
 		Args: cobra.ExactArgs(1),
@@ -166,10 +167,13 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 		}
 		return r.source.open(ctx, con, args[0], c, func(b openedBackup) error {
 			c.BackupKeys = b.keys
-			info, err := server.Restore(*c, b)
+			info, err := server.RestoreContext(ctx, *c, b)
 			if err == nil {
-				out := restoredJSON{info, r.nextSteps(info, func(cell string) string { return b.sourceOfCell(ctx, args[0], cell) })}
+				out := restoredJSON{info, r.nextSteps(info, func(cell string) string { return b.sourceOfCell(ctx, args[0], cell) }), checkDiskBudget(info, c.Data)}
 				con.print(out, func(w io.Writer) { printRestored(w, out) })
+				if out.Warning != "" && !con.global.json {
+					fmt.Fprintln(con.Stderr, "warning:", out.Warning)
+				}
 			}
 			return toOfflineError(err)
 		})

@@ -36,7 +36,12 @@ func (d download) writeTo(ctx context.Context, f *os.File) (saved savedJSON, err
 	if saved.Bytes, err = d.admin.SaveSnapshot(ctx, f); err != nil {
 		return saved, err
 	}
-	info, err := server.InspectSnapshot(io.NewSectionReader(f, 0, saved.Bytes))
+	content := readUntilInterrupted(ctx, io.NewSectionReader(f, 0, saved.Bytes))
+	defer content.Close()
+	info, err := server.InspectSnapshot(content)
+	if ctx.Err() != nil {
+		return saved, ctx.Err()
+	}
 	if saved.Encrypted = errors.Is(err, backup.ErrNoKey); saved.Encrypted {
 		return saved, checkEncryptedSet(io.NewSectionReader(f, 0, saved.Bytes))
 	}

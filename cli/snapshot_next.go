@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/baton-cluster/baton/internal/node/resources"
+	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
 )
@@ -16,7 +18,19 @@ import (
 // restoredJSON is the output of "snapshot restore".
 type restoredJSON struct {
 	server.SnapshotInfo
-	Next []nextStep `json:"next"`
+	Next    []nextStep `json:"next"`
+	Warning string     `json:"warning,omitempty"`
+}
+
+// checkDiskBudget returns a warning if the disk of a data directory is too small for the restored disk budget, or "".
+func checkDiskBudget(info server.SnapshotInfo, data string) string {
+	disk := resources.Disk(raftlog.DiskBytes(data))
+	if disk == 0 || info.DiskBudget.Limit <= disk.Budget() {
+		return ""
+	}
+	return fmt.Sprintf("the disk budget is %s, but the disk of %s has %s, which holds a budget of %s; the sessions use %s. "+
+		"Enlarge the disk, or lower the budget with `baton limits set disk-budget` or --disk-budget",
+		formatSize(info.DiskBudget.Limit), data, formatSize(uint64(disk)), formatSize(disk.Budget()), formatSize(info.DiskBudget.Used))
 }
 
 // nextStep is a command that the operator runs after "snapshot restore". Words in capitals are placeholders.

@@ -99,13 +99,8 @@ func streamSnapshot(ctx context.Context, d download, write func(io.Reader) error
 	if err != nil {
 		return info, err
 	}
-	written := make(chan error, 1)
-	go func() { written <- write(io.NewSectionReader(f, 0, info.Bytes)) }() // in a goroutine, because a write to a pipe blocks until it is read
-	select {
-	case err = <-written:
-	case <-ctx.Done():
-		err = ctx.Err()
-	}
+	content := io.NewSectionReader(f, 0, info.Bytes)
+	err = untilInterrupted(ctx, func() error { return write(content) }) // a write to a pipe blocks until it is read
 	if err != nil {
 		return info, localError{fmt.Errorf("the backup was not written in full: %w", err)}
 	}

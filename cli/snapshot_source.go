@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -69,46 +70,70 @@ func (b openedBackup) sourceOfCell(ctx context.Context, source, cell string) str
 }
 
 // open calls fn with the backup at source; see snapshotSourceHelp. Of a scheduled backup of several cells, fn gets the
-// file that restore needs, or an archive of all files if restore is nil.
+// file that restore needs, or an archive of all files if restore is nil. Reads of the backup fail when ctx ends.
 func (s *sourceFlags) open(ctx context.Context, con *console, source string, restore *server.NewCluster, fn func(openedBackup) error) error {
-	keys, err := readBackupKeys(s.keyFile)
-	if err != nil {
+	var b openedBackup
+	var content io.ReadCloser
+	err := untilInterrupted(ctx, func() (err error) { // a named pipe blocks until it has a writer
+		if b.keys, err = readBackupKeys(s.keyFile); err == nil {
+			content, err = s.openContent(ctx, con, source, restore, &b)
+		}
 		return err
+	})
+	if err == nil {
+		defer content.Close()
+		r := readUntilInterrupted(ctx, content)
+		defer r.Close()
+		b.Reader = r
+		err = fn(b)
 	}
+	if err != nil && ctx.Err() != nil {
+		return localError{errors.New("interrupted: nothing was changed")}
+	}
+	return err
+}
+
+// openContent returns the bytes of the backup for open. For a single file it describes that file in b.
+func (s *sourceFlags) openContent(ctx context.Context, con *console, source string, restore *server.NewCluster, b *openedBackup) (io.ReadCloser, error) {
 	if source == standardStream {
-		return fn(openedBackup{Reader: con.Stdin, keys: keys})
+		return io.NopCloser(con.Stdin), nil
 	}
 	location, name := splitSnapshotSource(source)
 	target, err := newBackupTarget(location, s.endpoint)
 	if err != nil {
-		return usageError{err, "baton snapshot"}
+		return nil, usageError{err, "baton snapshot"}
 	}
 	if name == "" {
 		set, err := findBackup(ctx, target, restore)
 		if err != nil {
-			return localError{err}
+			return nil, localError{err}
 		}
-		for _, b := range set {
-			con.logf("the newest backup is %s", b.Name())
+		for _, file := range set {
+			con.logf("the newest backup is %s", file.Name())
 		}
-		if name = set[0].Name(); len(set) > 1 {
-			r, w := io.Pipe()
-			defer r.Close()
-			go func() {
-				w.CloseWithError(backup.WriteArchive(w, set, func(b backup.Info) (io.ReadCloser, error) {
-					file, _, err := target.Open(ctx, b.Name())
-					return file, err
-				}))
-			}()
-			return fn(openedBackup{Reader: r, keys: keys})
+		if len(set) > 1 {
+			return openAsArchive(ctx, target, set), nil
 		}
+		name = set[0].Name()
 	}
 	r, size, err := target.Open(ctx, name)
 	if err != nil {
-		return localError{fmt.Errorf("cannot read %s in %v: %w", name, target, err)}
+		return nil, localError{fmt.Errorf("cannot read %s in %v: %w", name, target, err)}
 	}
-	defer r.Close()
-	return fn(openedBackup{r, keys, size, target, name})
+	b.bytes, b.target, b.name = size, target, name
+	return r, nil
+}
+
+// openAsArchive returns the files of a set as one archive.
+func openAsArchive(ctx context.Context, target backup.Target, set backup.Set) io.ReadCloser {
+	r, w := io.Pipe()
+	go func() {
+		w.CloseWithError(backup.WriteArchive(w, set, func(b backup.Info) (io.ReadCloser, error) {
+			file, _, err := target.Open(ctx, b.Name())
+			return file, err
+		}))
+	}()
+	return r
 }
 
 // findBackup returns the newest complete backup at target, or only the file that restore needs. A cell that is

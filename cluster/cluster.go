@@ -87,7 +87,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	}
 	if c.record.d.Recovering != "" {
 		return nil, wire.Errorf(wire.Code_INTERNAL,
-			"a new cluster was being made in %s when that was interrupted: run `baton recover` again (or, after `snapshot restore`, remove the directory and restore again)", cfg.Dir)
+			"a new cluster was being made in %s when that was interrupted: run `baton recover` again", cfg.Dir)
 	}
 	c.keyspace = service.New(service.Config{View: c.fsm.View, Peers: cfg.Peers, Clock: cfg.Clock, CallTimeout: cfg.Timings.Call})
 	c.group = group.New(c.groupConfig(), machine{c.fsm})

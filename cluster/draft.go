@@ -1,10 +1,12 @@
 package cluster
 
 import (
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -19,25 +21,41 @@ import (
 // volume.
 const newDiskDir = "lost+found"
 
-// Draft is a state in a new data directory, into which a backup is read for Offline.Restore.
+// Draft is a state in a new data directory, into which a backup is read for Offline.Restore. No node starts on the
+// directory until Restore has succeeded.
 type Draft struct {
+	// BeforeFinish, if set, is the last step of Restore. Its error leaves the restore unfinished.
+	BeforeFinish func() error
+
 	fsm     *fsm.FSM
 	dir     string
-	failure atomic.Pointer[error] // of a write
+	besides []string
+	// followsKill is set if an earlier restore has left its mark, which stays until a restore succeeds.
+	followsKill bool
+	finished    bool
+	failure     atomic.Pointer[error] // of a write
 }
 
-// NewDraft returns an empty state, which the caller closes. It returns BAD_REQUEST if the directory is not empty.
-// The directory may hold the files or directories at the paths besides.
+// NewDraft returns an empty state, which the caller closes. It deletes the remains of an unfinished restore, and returns
+// BAD_REQUEST if the directory is not empty then. The directory may hold the files or directories at the paths besides.
 func (o *Offline) NewDraft(besides ...string) (*Draft, error) {
-	d := &Draft{fsm: fsm.New(nil), dir: o.lock.Dir()}
+	d := &Draft{fsm: fsm.New(nil), dir: o.lock.Dir(), besides: besides}
+	if err := d.mark().removeFiles(besides); err != nil {
+		return nil, err
+	}
 	held, err := os.ReadDir(d.dir)
 	if err != nil {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory cannot be read: %w", err)
 	}
 	for _, e := range held {
-		if e.Name() != lockFile && e.Name() != newDiskDir && !slices.ContainsFunc(besides, func(path string) bool { return isEntry(path, e) }) {
+		if !slices.Contains([]string{lockFile, newDiskDir, restoreMarkFile}, e.Name()) && !isAnyOf(besides, e) {
 			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%s is not empty (%s): a backup is restored into a new data directory", d.dir, e.Name())
 		}
+	}
+	o.record = &Record{dir: d.dir}
+	d.followsKill = d.mark().exists()
+	if err := d.mark().write(); err != nil {
+		return nil, err
 	}
 	cfg := database.Config{OnFailure: func(err error) { d.failure.CompareAndSwap(nil, &err) }}
 	if _, err := openDatabase(d.fsm, o.disk, d.dir, cfg, raft.NewInmemSnapshotStore(), func() {}); err != nil {
@@ -47,10 +65,43 @@ func (o *Offline) NewDraft(besides ...string) (*Draft, error) {
 	return d, nil
 }
 
-func isEntry(path string, e os.DirEntry) bool {
-	a, errA := os.Stat(path)
-	b, errB := e.Info()
-	return errA == nil && errB == nil && os.SameFile(a, b)
+// isAnyOf reports whether e is the file or directory at one of the paths.
+func isAnyOf(paths []string, e os.DirEntry) bool {
+	return slices.ContainsFunc(paths, func(path string) bool {
+		a, errA := os.Stat(path)
+		b, errB := e.Info()
+		return errA == nil && errB == nil && os.SameFile(a, b)
+	})
+}
+
+func (d *Draft) mark() restoreMark { return restoreMark{d.dir} }
+
+// Claim announces that the caller will create a file or directory as a part of the restore. If its path is in the data
+// directory, it is deleted with the remains of the restore.
+func (d *Draft) Claim(path string) error {
+	dir, errDir := filepath.Abs(d.dir)
+	path, errPath := filepath.Abs(path)
+	if err := errors.Join(errDir, errPath); err != nil {
+		return d.mark().explain(err)
+	}
+	inside, ok := strings.CutPrefix(path, dir+string(filepath.Separator))
+	if !ok {
+		return nil
+	}
+	name, _, _ := strings.Cut(inside, string(filepath.Separator))
+	return d.mark().write(name)
+}
+
+// finish lets a node start on the directory.
+func (d *Draft) finish() error {
+	if d.BeforeFinish != nil {
+		if err := d.BeforeFinish(); err != nil {
+			return err
+		}
+	}
+	err := d.mark().remove()
+	d.finished = err == nil
+	return err
 }
 
 // Store returns the state.
@@ -79,8 +130,11 @@ func (r draftReader) Read(p []byte) (int, error) {
 	return r.r.Read(p)
 }
 
-// Close leaves the directory as it was, unless Restore has written the state.
+// Close leaves the directory as it was, unless Restore has succeeded. If files cannot be deleted, the directory keeps
+// its mark.
 func (d *Draft) Close() {
 	d.fsm.Close()
-	_ = os.Remove(filepath.Join(d.dir, database.DirName)) // only if it is empty
+	if !d.finished && d.mark().removeFiles(d.besides) == nil && !d.followsKill {
+		_ = d.mark().remove()
+	}
 }

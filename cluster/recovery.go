@@ -82,6 +82,9 @@ func (o *Offline) Read() (_ *Survivor, err error) {
 			s.Close()
 		}
 	}()
+	if err := CheckRestoreFinished(o.lock.Dir()); err != nil {
+		return nil, err
+	}
 	if o.record.hasLeft() {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the node of %s has left its cluster permanently: it knows nothing of what came after", o.lock.Dir())
 	}
@@ -323,7 +326,10 @@ func (o *Offline) Restore(d *Draft, name, addr string, b store.Recovery, keys Ke
 	if err := o.recoverState(st, &b, keys); err != nil {
 		return err
 	}
-	return d.Explain(o.writeRecovered(d.fsm, b.Index, restoredTerm, id, addr, true))
+	if err := d.Explain(o.writeRecovered(d.fsm, b.Index, restoredTerm, id, addr, true)); err != nil {
+		return err
+	}
+	return d.finish()
 }
 
 // recoverState changes the state, which no snapshot has yet, and records that a recovery is in progress.

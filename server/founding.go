@@ -31,7 +31,11 @@ const joinInstead = "to join it, run `baton join-token create` on one of its nod
 // the node's certificates are created. It reads the fields Data, PKI, MgmtAddr, Join and Backups of cfg, and changes no file.
 //
 // If Data is empty, it looks for backups at the target, calls onListen, and listens on MgmtAddr for ten seconds.
+// Like Open, it returns INTERNAL if a restore into Data has not finished.
 func CheckFounding(ctx context.Context, cfg Config, onListen func(time.Duration)) error {
+	if err := cluster.CheckRestoreFinished(cfg.Data); err != nil {
+		return err
+	}
 	if len(cfg.Join) > 0 || !cluster.IsNewDir(cfg.Data) {
 		return nil
 	}

@@ -234,6 +234,9 @@ func (n *Node) openIdentity(context.Context) (err error) {
 		}
 		_ = n.lock.Close() // last: no other process may open the data until all goroutines have ended
 	})
+	if err := cluster.CheckRestoreFinished(n.cfg.Data); err != nil {
+		return err
+	}
 	if n.embedding != nil {
 		if n.identity, err = issueOwnCertificate(n.cfg); err != nil {
 			return err

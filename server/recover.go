@@ -2,12 +2,14 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"fmt"
 	"io"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/baton-cluster/baton/admin"
@@ -216,9 +218,18 @@ func Recover(c NewCluster, dry bool) (Recovery, error) {
 // nodes of the former cluster and of other clusters restored from the same
 // backup. With several cells it restores one cell; see NewCluster.ClusterID.
 //
+// A restore is all or nothing. After an error the directory is as it was. If the process is killed, [Open] refuses
+// the directory, and the next Restore replaces its content.
+//
 // Errors: SNAPSHOT_BAD, BAD_REQUEST (the directory is not empty, or a field
 // is invalid), UNKNOWN_CELL, WRONG_CLUSTER, UNAVAILABLE.
 func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
+	return RestoreContext(context.Background(), c, r)
+}
+
+// RestoreContext is like [Restore], but fails if ctx ends before the restore is complete. To end it promptly, also make
+// the reads of r fail.
+func RestoreContext(ctx context.Context, c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	host, port, err := net.SplitHostPort(c.MgmtAddr)
 	if err != nil || host == "" || port == "" || port == "0" {
 		return SnapshotInfo{}, wire.Errorf(wire.Code_BAD_REQUEST, "the management address %q must be HOST:PORT as others reach it", c.MgmtAddr)
@@ -242,11 +253,7 @@ func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
-	var existing []string
-	if !c.InitPKI {
-		existing = append(existing, c.PKI)
-	}
-	draft, err := off.NewDraft(existing...)
+	draft, err := c.newDraft(off)
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
@@ -263,10 +270,33 @@ func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 			return SnapshotInfo{}, err
 		}
 	}
+	draft.BeforeFinish = func() error { return cmp.Or(rememberLimits(lock, st.Reader), ctx.Err()) }
 	if err := off.Restore(draft, c.Name, c.MgmtAddr, recovery, keys); err != nil {
 		return SnapshotInfo{}, err
 	}
-	return snapshotInfo(st), rememberLimits(lock, st.Reader)
+	return snapshotInfo(st), nil
+}
+
+// newDraft returns the draft of a restore, which has claimed the files that this package adds to it.
+func (c NewCluster) newDraft(off *cluster.Offline) (*cluster.Draft, error) {
+	var existing []string
+	created := []string{filepath.Join(c.Data, limitsFile)}
+	if c.InitPKI {
+		created = append(created, c.PKI)
+	} else {
+		existing = append(existing, c.PKI)
+	}
+	draft, err := off.NewDraft(existing...)
+	if err != nil {
+		return nil, err
+	}
+	for _, path := range created {
+		if err := draft.Claim(path); err != nil {
+			draft.Close()
+			return nil, err
+		}
+	}
+	return draft, nil
 }
 
 // readCell fills an empty store with the state that Restore begins with.

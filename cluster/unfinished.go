@@ -1,0 +1,87 @@
+package cluster
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/baton-cluster/baton/internal/database"
+	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// restoreMarkFile exists from before a restore's first write until after its last. Its lines name the entries of the
+// directory that the restore creates besides restoredFiles.
+const restoreMarkFile = "restore-unfinished"
+
+// restoredFiles are the entries of a data directory that every restore creates.
+var restoredFiles = []string{database.DirName, raftlog.LogDir, raftlog.SnapshotDir, nodeFile, recordFile}
+
+// CheckRestoreFinished fails if a restore into a data directory has begun and not finished. It changes nothing.
+func CheckRestoreFinished(dir string) error {
+	if !(restoreMark{dir}).exists() {
+		return nil
+	}
+	return wire.Errorf(wire.Code_INTERNAL, "a restore into %s has not finished: wait for it if it still runs, or else run `baton snapshot restore` again", dir)
+}
+
+// restoreMark makes a restore into a data directory all or nothing.
+type restoreMark struct{ dir string }
+
+func (m restoreMark) path() string { return filepath.Join(m.dir, restoreMarkFile) }
+
+func (m restoreMark) exists() bool {
+	_, err := os.Lstat(m.path())
+	return err == nil
+}
+
+// write creates the mark if necessary, and adds names to it.
+func (m restoreMark) write(names ...string) error {
+	f, err := os.OpenFile(m.path(), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return m.explain(err)
+	}
+	_, err = f.WriteString(strings.Join(names, "\n") + "\n")
+	return m.explain(errors.Join(err, f.Sync(), f.Close(), raftlog.SyncDir(m.dir)))
+}
+
+// removeFiles deletes what the restore has written, except the files or directories at the paths besides. The mark
+// stays. Without a mark it does nothing.
+func (m restoreMark) removeFiles(besides []string) error {
+	lines, err := os.ReadFile(m.path())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return m.explain(err)
+	}
+	written := slices.Concat(restoredFiles, strings.Split(string(lines), "\n"))
+	entries, err := os.ReadDir(m.dir)
+	for _, e := range entries {
+		if slices.Contains(written, strings.TrimSuffix(e.Name(), ".tmp")) && !isAnyOf(besides, e) {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(m.dir, e.Name())))
+		}
+	}
+	return m.explain(err)
+}
+
+// remove deletes the mark, after all earlier changes of the directory are durable.
+func (m restoreMark) remove() error {
+	if err := raftlog.SyncDir(m.dir); err != nil {
+		return m.explain(err)
+	}
+	if err := os.Remove(m.path()); err != nil {
+		return m.explain(err)
+	}
+	return m.explain(raftlog.SyncDir(m.dir))
+}
+
+func (m restoreMark) explain(err error) error {
+	if err == nil {
+		return nil
+	}
+	return wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be written: %w", m.dir, err)
+}
