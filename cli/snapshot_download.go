@@ -7,10 +7,13 @@ import (
 	"errors"
 	"io"
 	"os"
+	"path/filepath"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/resources"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
 )
@@ -26,6 +29,24 @@ type savedJSON struct {
 type download struct {
 	admin *admin.Client
 	keys  backup.PublicKeys // to which the command encrypts
+	// data is the data directory of this machine's node, whose disk must keep its reserve. It may be empty.
+	data string
+}
+
+// guard returns the writer for the file f.
+func (d download) guard(f *os.File) io.Writer {
+	return localWriter{resources.KeepReserve(f, filepath.Dir(f.Name()), d.data)}
+}
+
+// localWriter marks the errors of a writer as failures of this machine.
+type localWriter struct{ w io.Writer }
+
+func (w localWriter) Write(p []byte) (int, error) {
+	n, err := w.w.Write(p)
+	if err != nil {
+		err = localError{errors.New(wire.AsError(err).Message)}
+	}
+	return n, err
 }
 
 // writeTo writes a verified backup to the empty file f.
@@ -33,7 +54,7 @@ func (d download) writeTo(ctx context.Context, f *os.File) (saved savedJSON, err
 	if len(d.keys) > 0 {
 		return d.encryptTo(ctx, f)
 	}
-	if saved.Bytes, err = d.admin.SaveSnapshot(ctx, f); err != nil {
+	if saved.Bytes, err = d.admin.SaveSnapshot(ctx, d.guard(f)); err != nil {
 		return saved, err
 	}
 	content := readUntilInterrupted(ctx, io.NewSectionReader(f, 0, saved.Bytes))
@@ -59,7 +80,7 @@ func (d download) encryptTo(ctx context.Context, f *os.File) (savedJSON, error) 
 		_, _ = io.Copy(io.Discard, r) // so that an error of the download is always its own
 		return err
 	})
-	err := d.keys.Encrypt(f, func(plain io.Writer) error {
+	err := d.keys.Encrypt(d.guard(f), func(plain io.Writer) error {
 		_, err := d.admin.SaveSnapshot(ctx, io.MultiWriter(plain, w))
 		return err
 	})

@@ -186,12 +186,19 @@ func (f *FSM) HashAt(index uint64) (hash uint64, at uint64, ok bool) {
 	return p.hash, p.index, ok
 }
 
-// WriteBackup writes a snapshot file of the current state to w. Entries continue to be
-// applied meanwhile.
-func (f *FSM) WriteBackup(w io.Writer) (store.BackupPart, error) {
+// Backup is the state of one moment. Entries continue to be applied while it is open.
+type Backup struct {
+	Part store.BackupPart
+	// Write writes the state as a snapshot file. It can be called once.
+	Write func(io.Writer) error
+	// Close releases the state.
+	Close func()
+}
+
+// OpenBackup returns the current state. The caller closes it.
+func (f *FSM) OpenBackup() Backup {
 	f.mu.Lock() // a write lock, because a snapshot marks the store's trees as shared
 	s := f.store.Snapshot().SingleUse()
 	f.mu.Unlock()
-	defer s.Close()
-	return s.Part(), WriteSnapshot(w, s)
+	return Backup{Part: s.Part(), Write: func(w io.Writer) error { return WriteSnapshot(w, s) }, Close: s.Close}
 }

@@ -3,9 +3,11 @@ package server
 import (
 	"cmp"
 	"context"
+	"io"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/leader/autobackup"
+	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/store"
 )
@@ -39,6 +41,11 @@ func (b *Backups) isValid() bool {
 	return b.To != nil && (b.Every == 0 || b.Every >= BackupEveryMin) && b.Timeout >= 0
 }
 
+// keepReserve is resources.KeepReserve for this node.
+func (n *Node) keepReserve(w io.Writer, dir string) io.Writer {
+	return resources.KeepReserve(w, dir, n.cfg.Data)
+}
+
 // scheduleBackups starts the scheduler, if backups are configured.
 func (n *Node) scheduleBackups(context.Context) error {
 	b := n.cfg.Backups
@@ -47,7 +54,8 @@ func (n *Node) scheduleBackups(context.Context) error {
 	}
 	n.backups = autobackup.New(autobackup.Config{
 		Target: b.To, Every: cmp.Or(b.Every, BackupEveryDefault), Keep: cmp.Or(b.Keep, BackupKeepDefault), Timeout: cmp.Or(b.Timeout, BackupTimeoutDefault),
-		Encrypted: len(n.cfg.BackupKeys) > 0, ClusterID: n.record.ClusterID(), Spool: n.operator.SpoolBackup, Wall: n.wall, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		Encrypted: len(n.cfg.BackupKeys) > 0, ClusterID: n.record.ClusterID(), Open: n.operator.OpenBackup, KeepReserve: n.keepReserve,
+		Wall: n.wall, Clock: n.cfg.Clock, Log: n.cfg.Log,
 		Cells: func() (own string, all []string) {
 			n.cluster.FSM().View(func(st *store.Reader) {
 				own = st.Cells().Own().GetName()

@@ -34,8 +34,8 @@ type cellFile struct {
 	offset int64
 }
 
-// cellBackups collects the snapshots of cells on this node's disk. It cannot pass them on as they arrive, because all
-// are taken at once, and a node does not wait for a slow reader.
+// cellBackups serves the backups of a cluster with several cells. It collects the snapshots for an archive on this
+// node's disk, because they are taken at once, and an archive has the size of a file before its content.
 type cellBackups struct{ o *Operator }
 
 // serve responds with the snapshot of the cell that the path names, or else with an archive of all cells.
@@ -44,7 +44,7 @@ func (c cellBackups) serve(w http.ResponseWriter, r *http.Request, req backupReq
 	if name == "" {
 		files, err := c.fetchAll(ctx)
 		if err == nil {
-			sendFiles(w, files, true)
+			sendArchive(w, files)
 		}
 		return err
 	}
@@ -52,26 +52,59 @@ func (c cellBackups) serve(w http.ResponseWriter, r *http.Request, req backupReq
 	if err != nil {
 		return err
 	}
-	if req.Part && cell != c.o.cells.id() {
+	switch own := cell == c.o.cells.id(); {
+	case req.Part && !own:
 		return wire.Errorf(wire.Code_UNAVAILABLE, "this node does not serve cell %s", name)
+	case !own:
+		return c.relay(ctx, w, cell)
+	case !req.Part:
+		return c.o.streamOwnBackup(w)
 	}
-	f, err := c.fetch(ctx, cell)
+	f, err := c.fetchOwn(ctx)
 	if err == nil {
-		sendFiles(w, []cellFile{f}, req.Part)
+		sendArchive(w, []cellFile{f})
 	}
 	return err
 }
 
-// sendFiles sends an archive, or the only file as it is, and closes the files.
-func sendFiles(w http.ResponseWriter, files []cellFile, archive bool) {
+// relay passes the snapshot of another cell on as it arrives.
+func (c cellBackups) relay(ctx context.Context, w http.ResponseWriter, cell uint32) error {
+	addr, _, err := c.o.cfg.Cells.Health().FindNode(ctx, cell)
+	if err != nil {
+		return err
+	}
+	response := readOutput(func(w io.Writer) error { return c.request(ctx, addr, cell, backupRequest{}, w) })
+	defer response.Close()
+	content := bufio.NewReader(response)
+	if _, err := content.Peek(1); err != nil {
+		return err
+	}
+	if err := c.checkEncrypted(content, addr); err != nil {
+		return err
+	}
+	return streamBackup(w, content)
+}
+
+// request copies the backup of a cell from the node at addr to w.
+func (c cellBackups) request(ctx context.Context, addr string, cell uint32, req backupRequest, w io.Writer) error {
+	body, _ := json.Marshal(req) // it always encodes
+	return c.o.cfg.HTTP.Post(ctx, addr, admin.CellPathPrefix+c.o.cfg.Cells.Name(cell)+admin.MethodBackup.Path, body, w)
+}
+
+// checkEncrypted fails if this node encrypts backups, and the node at addr has sent a plain one.
+func (c cellBackups) checkEncrypted(content *bufio.Reader, addr string) error {
+	if len(c.o.cfg.BackupKeys) > 0 && !backup.IsEncrypted(content) {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the node at %s does not encrypt its backups: start every node with --backup-encrypt-to", addr)
+	}
+	return nil
+}
+
+// sendArchive sends the files as an archive, and closes them.
+func sendArchive(w http.ResponseWriter, files []cellFile) {
 	defer closeFiles(files)
 	open := func(info backup.Info) (io.ReadCloser, error) {
 		f := files[slices.IndexFunc(files, func(f cellFile) bool { return f.info == info })]
 		return io.NopCloser(io.NewSectionReader(f.file, f.offset, info.Bytes)), nil
-	}
-	if !archive {
-		sendBackup(w, io.NewSectionReader(files[0].file, files[0].offset, files[0].info.Bytes))
-		return
 	}
 	w.Header().Set("Content-Type", "application/x-tar")
 	_ = backup.WriteArchive(w, setOf(files), open) // after an error the client finds the archive incomplete
@@ -98,7 +131,7 @@ func (c cellBackups) fetchAll(ctx context.Context) ([]cellFile, error) {
 		at := c.o.cfg.Clock.Wall().UTC().Truncate(time.Second)
 		for _, r := range forEachCell(c.o.cells.members(), func(cell uint32) (cellFile, error) { return c.fetch(ctx, cell) }) {
 			if r.resp.info.Time = at; r.err != nil {
-				err = wire.Errorf(wire.Code_RETRY, "no backup of cell %s: %s; with --cell, the other cells can be saved one by one", r.cell.GetName(), wire.AsError(r.err).Message)
+				err = wire.Errorf(wire.Code_RETRY, "no backup of cell %s: %s; with --cell, the cells can be saved one by one, which needs no room on the nodes", r.cell.GetName(), wire.AsError(r.err).Message)
 			}
 			files = append(files, r.resp)
 		}
@@ -114,34 +147,65 @@ func (c cellBackups) fetchAll(ctx context.Context) ([]cellFile, error) {
 
 // fetch returns a snapshot of a cell with all writes that were acknowledged before the call.
 func (c cellBackups) fetch(ctx context.Context, cell uint32) (f cellFile, err error) {
-	cfg := &c.o.cfg
 	if cell == c.o.cells.id() {
-		if err = cfg.CatchUp(ctx); err == nil {
-			var index uint64
-			cfg.State.View(func(st *store.Reader) { index = st.Index() })
-			f.file, f.info, err = c.o.SpoolBackup(ctx)
-			f.info.Time, f.info.ClusterID, f.info.Index = cfg.Clock.Wall(), hex.EncodeToString(cfg.ClusterID()), index
-		}
-		return f, err
+		return c.fetchOwn(ctx)
 	}
 	addr, _, err := c.o.cfg.Cells.Health().FindNode(ctx, cell)
 	if err != nil {
 		return f, err
 	}
-	body, _ := json.Marshal(backupRequest{Part: true})
-	file, size, err := c.o.spool(ctx, func(w io.Writer) error {
-		return cfg.HTTP.Post(ctx, addr, admin.CellPathPrefix+cfg.Cells.Name(cell)+admin.MethodBackup.Path, body, w)
-	})
+	file, size, err := c.spool(func(w io.Writer) error { return c.request(ctx, addr, cell, backupRequest{Part: true}, w) })
 	if err != nil {
 		return f, err
 	}
 	f.info, f.offset, err = backup.FirstInArchive(io.NewSectionReader(file, 0, size))
 	f.file = file
-	if err == nil && len(cfg.BackupKeys) > 0 && !backup.IsEncrypted(bufio.NewReader(io.NewSectionReader(file, f.offset, f.info.Bytes))) {
-		err = wire.Errorf(wire.Code_BAD_REQUEST, "the node at %s does not encrypt its backups: start every node with --backup-encrypt-to", addr)
+	if err == nil {
+		err = c.checkEncrypted(bufio.NewReader(io.NewSectionReader(file, f.offset, f.info.Bytes)), addr)
 	}
 	if err != nil {
 		_ = file.Close()
 	}
 	return f, err
+}
+
+// fetchOwn is fetch for this node's cell.
+func (c cellBackups) fetchOwn(ctx context.Context) (f cellFile, err error) {
+	cfg := &c.o.cfg
+	if err := cfg.CatchUp(ctx); err != nil {
+		return f, err
+	}
+	var index uint64
+	cfg.State.View(func(st *store.Reader) { index = st.Index() })
+	content, info, err := c.o.OpenBackup()
+	if err != nil {
+		return f, err
+	}
+	defer content.Close()
+	defer context.AfterFunc(ctx, func() { _ = content.Close() })()
+	f.info = backup.Info{Time: cfg.Clock.Wall(), ClusterID: hex.EncodeToString(cfg.ClusterID()), Index: index, Cell: info.Cell, Sum: info.Sum}
+	f.file, f.info.Bytes, err = c.spool(func(w io.Writer) error {
+		_, err := io.Copy(w, content)
+		return err
+	})
+	return f, err
+}
+
+// spool returns a file with the output of write. The file is unlinked, so that a crash leaves nothing behind.
+func (c cellBackups) spool(write func(io.Writer) error) (f *os.File, size int64, err error) {
+	cfg := &c.o.cfg
+	f, err = os.CreateTemp(cfg.Data, "backup-*")
+	if err != nil {
+		return nil, 0, wire.Errorf(wire.Code_INTERNAL, "no room for a backup: %v", err)
+	}
+	_ = os.Remove(f.Name())
+	err = write(cfg.KeepReserve(f, cfg.Data))
+	if err == nil {
+		size, err = f.Seek(0, io.SeekEnd)
+	}
+	if err != nil {
+		_ = f.Close()
+		return nil, 0, err
+	}
+	return f, size, nil
 }

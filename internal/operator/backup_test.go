@@ -1,29 +1,56 @@
 package operator
 
 import (
-	"context"
 	"errors"
 	"io"
+	"strings"
 	"testing"
+
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// TestBackupLeavesRoom: a node stops when its log has no room, so a backup must not take it.
-func TestBackupLeavesRoom(t *testing.T) {
-	part := make([]byte, 1<<20)
-	for _, c := range []struct {
-		free, size uint64 // MiB
-		fits       bool
-	}{
-		{1000, 400, true}, {1000, 600, false}, {200, 50, true}, {200, 100, false}, {5, 4, true},
-	} {
-		var w *backupWriter
-		w = &backupWriter{ctx: context.Background(), file: io.Discard, free: func() (uint64, error) { return c.free<<20 - w.size, nil }}
-		var err error
-		for w.size < c.size<<20 && err == nil {
-			_, err = w.Write(part)
+// fullDisk refuses every write.
+type fullDisk struct{}
+
+func (fullDisk) Write([]byte) (int, error) { return 0, wire.Errorf(wire.Code_UNAVAILABLE, "no room") }
+
+func fillDisk(c *Config) { c.KeepReserve = func(io.Writer, string) io.Writer { return fullDisk{} } }
+
+func TestBackupNeedsNoRoom(t *testing.T) {
+	_, client := startOperators(t, func(log *testLog, c *Config) {
+		fillDisk(c)
+		log.backup = func(w io.Writer) error {
+			_, err := io.WriteString(w, "state")
+			return err
 		}
-		if errors.Is(err, errNoRoom) == c.fits {
-			t.Errorf("%d MiB where %d are free: %v", c.size, c.free, err)
+	})
+	var out strings.Builder
+	if _, err := client.SaveSnapshot(t.Context(), &out); err != nil || out.String() != "state" {
+		t.Errorf("saved %q: %v", &out, err)
+	}
+}
+
+// TestFailedBackupIsNotTakenForComplete: the client cannot verify an encrypted backup, so it relies on the response.
+func TestFailedBackupIsNotTakenForComplete(t *testing.T) {
+	for _, sent := range []int{0, 5, 1 << 20} {
+		_, client := startOperators(t, func(log *testLog, _ *Config) {
+			log.backup = func(w io.Writer) error {
+				_, _ = w.Write(make([]byte, sent))
+				return errors.New("a row cannot be read")
+			}
+		})
+		if n, err := client.SaveSnapshot(t.Context(), io.Discard); err == nil {
+			t.Errorf("%d of %d bytes were saved without an error", n, sent)
 		}
 	}
+}
+
+func TestFilesOfCellsKeepTheReserve(t *testing.T) {
+	o := &Operator{cfg: Config{Data: t.TempDir()}}
+	fillDisk(&o.cfg)
+	_, _, err := cellBackups{o}.spool(func(w io.Writer) error {
+		_, err := io.WriteString(w, "state")
+		return err
+	})
+	wantCode(t, err, wire.Code_UNAVAILABLE)
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/leader/director"
@@ -54,7 +55,7 @@ type Group interface {
 type State interface {
 	View(func(*store.Reader))
 	HashAt(index uint64) (hash, at uint64, ok bool)
-	WriteBackup(w io.Writer) (store.BackupPart, error)
+	OpenBackup() fsm.Backup
 }
 
 // Director is this node's director. It is active only on the leader.
@@ -135,6 +136,8 @@ type Config struct {
 	ForgetAfter time.Duration
 	// BackupKeys encrypts all backups that this node writes. It may be empty.
 	BackupKeys backup.PublicKeys
+	// KeepReserve is resources.KeepReserve for this node.
+	KeepReserve func(w io.Writer, dir string) io.Writer
 	// HTTP fetches backups from other cells.
 	HTTP *peer.HTTPClient
 	// Services receives the handlers for the Operators of other nodes.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/lab/pkitest"
 	"github.com/baton-cluster/baton/internal/leader/director"
@@ -48,9 +49,7 @@ func (l *testLog) View(fn func(*store.Reader)) {
 
 func (l *testLog) HashAt(uint64) (hash, at uint64, ok bool) { return 0, 0, true }
 
-func (l *testLog) WriteBackup(w io.Writer) (store.BackupPart, error) {
-	return store.BackupPart{}, l.backup(w)
-}
+func (l *testLog) OpenBackup() fsm.Backup { return fsm.Backup{Write: l.backup, Close: func() {}} }
 
 func (l *testLog) apply(cmds ...*wire.Command) []*wire.Result {
 	l.mu.Lock()
@@ -223,7 +222,7 @@ func TestEveryMethodIsServed(t *testing.T) {
 	}
 }
 
-// Each backup is a copy of the whole state on the disk of the log, so only a few run at once.
+// Each backup keeps a version of the whole state, so only a few run at once.
 func TestFewBackupsAtOnce(t *testing.T) {
 	t.Parallel()
 	begun, release := make(chan struct{}, backupsMax+1), make(chan struct{})

@@ -3,6 +3,7 @@ package operator
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 
@@ -136,9 +137,15 @@ func (o *Operator) registerPeerCalls() {
 	})
 }
 
-// A route writes the response to a request, or returns an error before it has written anything. It decodes the
-// request with readRequest.
+// A route writes the response to a request, or returns an error before it has written anything, or else an
+// abortedResponse. It decodes the request with readRequest.
 type route func(http.ResponseWriter, *http.Request) error
+
+// abortedResponse is the error of a route that has sent a part of its response. The connection is closed, so that the
+// client cannot take that part for the whole.
+type abortedResponse struct{ error }
+
+func (e abortedResponse) Unwrap() error { return e.error }
 
 // A handler executes one method.
 type handler[Req, Resp any] = func(context.Context, Req) (Resp, error)
@@ -158,6 +165,10 @@ func (o *Operator) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = wire.Errorf(wire.Code_BAD_REQUEST, "use POST, not %s", r.Method)
 	default:
 		err = o.serveGuarded(w, r, serve)
+	}
+	if errors.As(err, new(abortedResponse)) {
+		o.cfg.Log.Warn("a response was not sent in full", "path", r.URL.Path, "err", err)
+		panic(http.ErrAbortHandler)
 	}
 	if err != nil {
 		peer.WriteError(w, err)

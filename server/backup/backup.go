@@ -20,7 +20,8 @@ import (
 // Target is a flat set of files that holds backups. Its methods must be safe for concurrent use.
 type Target interface {
 	// Put stores data durably under name. List and Open must not see the file before it is complete.
-	Put(ctx context.Context, name string, data *io.SectionReader) error
+	// If a read of data fails, Put fails and stores nothing.
+	Put(ctx context.Context, name string, data io.Reader) error
 	// Open returns the content of a file, and its size in bytes.
 	Open(ctx context.Context, name string) (io.ReadCloser, int64, error)
 	// List returns the sizes of the complete files in bytes, by name. It may omit names that do not

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 )
 
@@ -35,7 +36,7 @@ func TestNewest(t *testing.T) {
 
 func TestFailedPutLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
-	err := Folder(dir).Put(t.Context(), "short", io.NewSectionReader(strings.NewReader("state"), 0, 6))
+	err := Folder(dir).Put(t.Context(), "short", io.MultiReader(strings.NewReader("state"), iotest.ErrReader(io.ErrUnexpectedEOF)))
 	if left, _ := os.ReadDir(dir); err == nil || len(left) > 0 {
 		t.Errorf("error %v, files %v", err, left)
 	}

@@ -29,7 +29,7 @@ func (f Folder) String() string { return string(f) }
 func (f Folder) path(name string) string { return filepath.Join(string(f), name) }
 
 // Put implements [Target]. It writes and syncs a temporary file, and then renames it.
-func (f Folder) Put(ctx context.Context, name string, data *io.SectionReader) error {
+func (f Folder) Put(ctx context.Context, name string, data io.Reader) error {
 	if err := os.MkdirAll(string(f), 0o700); err != nil {
 		return err
 	}
@@ -51,16 +51,19 @@ func (f Folder) Put(ctx context.Context, name string, data *io.SectionReader) er
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-func copyAndSync(ctx context.Context, to *os.File, from *io.SectionReader) error {
-	for left := from.Size(); left > 0; left -= copyStep {
+func copyAndSync(ctx context.Context, to *os.File, from io.Reader) error {
+	for {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if _, err := io.CopyN(to, from, min(left, copyStep)); err != nil {
+		_, err := io.CopyN(to, from, copyStep)
+		if err == io.EOF {
+			return to.Sync()
+		}
+		if err != nil {
 			return err
 		}
 	}
-	return to.Sync()
 }
 
 // Open implements [Target].

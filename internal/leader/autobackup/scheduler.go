@@ -18,7 +18,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
 	"slices"
 	"sync"
 	"time"
@@ -46,12 +45,14 @@ type Config struct {
 	Keep      int           // number of backups; negative: all
 	Timeout   time.Duration // of one attempt
 	ClusterID []byte
-	Encrypted bool // Spool encrypts; only for the status
+	Encrypted bool // Open encrypts; only for the status
 	// CatchUp returns the applied log index, once this node has applied all entries that were
 	// committed before the call. It fails without a majority.
 	CatchUp func(context.Context) (index uint64, err error)
-	// Spool writes the node's state to a temporary file, which the caller closes. info has Bytes, Cell and Sum.
-	Spool func(context.Context) (f *os.File, info backup.Info, err error)
+	// Open returns the node's state as a backup, which the caller closes. info has Cell and Sum.
+	Open func() (content io.ReadCloser, info backup.Info, err error)
+	// KeepReserve is resources.KeepReserve for this node.
+	KeepReserve func(w io.Writer, dir string) io.Writer
 	// Cells returns the names of this node's cell and of all cells. own is empty if the cluster has never had a second cell.
 	Cells func() (own string, all []string)
 	Wall  func() time.Time
@@ -217,18 +218,30 @@ func (s *Scheduler) writeBackup(ctx context.Context, info backup.Info) (backup.I
 	}
 	info.Time, info.ClusterID, info.Index = info.Time.UTC().Truncate(time.Second), s.cluster, index
 	s.removePartial(ctx, info)
-	file, content, err := s.cfg.Spool(ctx)
+	content, part, err := s.cfg.Open()
 	if err != nil {
 		return backup.Info{}, err
 	}
-	defer file.Close()
-	size := content.Bytes
-	info.Cell, info.Sum = content.Cell, content.Sum
-	if err := s.callTarget(ctx, func() error { return s.cfg.Target.Put(ctx, info.Name(), io.NewSectionReader(file, 0, size)) }); err != nil {
+	defer content.Close()
+	info.Cell, info.Sum = part.Cell, part.Sum
+	var size byteCounter
+	var sink io.Writer = &size
+	if dir, ok := s.cfg.Target.(backup.Folder); ok {
+		sink = s.cfg.KeepReserve(sink, string(dir))
+	}
+	if err := s.callTarget(ctx, func() error { return s.cfg.Target.Put(ctx, info.Name(), io.TeeReader(content, sink)) }); err != nil {
 		return backup.Info{}, fmt.Errorf("cannot write to %v: %w", s.cfg.Target, err)
 	}
-	s.cfg.Log.Info("wrote a backup", "target", s.cfg.Target.String(), "name", info.Name(), "bytes", size, "took", s.cfg.Clock.Now()-began)
+	s.cfg.Log.Info("wrote a backup", "target", s.cfg.Target.String(), "name", info.Name(), "bytes", int64(size), "took", s.cfg.Clock.Now()-began)
 	return info, nil
+}
+
+// byteCounter counts the bytes that are written to it.
+type byteCounter int64
+
+func (c *byteCounter) Write(p []byte) (int, error) {
+	*c += byteCounter(len(p))
+	return len(p), nil
 }
 
 // removePartial deletes the unfinished uploads of next's cluster and cell below its log index. A failure is only

@@ -48,7 +48,7 @@ func runHook(hook *atomic.Pointer[func() error]) error {
 	return nil
 }
 
-func (f *fixture) Put(ctx context.Context, name string, data *io.SectionReader) error {
+func (f *fixture) Put(ctx context.Context, name string, data io.Reader) error {
 	if err := runHook(&f.beforePut); err != nil {
 		return err
 	}
@@ -60,17 +60,11 @@ func (f *fixture) startNode() *Scheduler { return f.startNodeOf("", nil, func() 
 
 // startNodeOf is startNode for one of several cells. sum returns the checksum of the cell's next snapshot.
 func (f *fixture) startNodeOf(cell string, cells []string, sum func() uint64) *Scheduler {
-	dir := f.t.TempDir()
 	s := New(Config{
 		Target: f, Every: time.Hour, Keep: 3, Timeout: 20 * time.Minute, ClusterID: []byte{0xaa},
 		CatchUp: func(context.Context) (uint64, error) { return f.index.Add(1), runHook(&f.beforeCatchUp) },
-		Spool: func(context.Context) (*os.File, backup.Info, error) {
-			file, err := os.CreateTemp(dir, "")
-			if err != nil {
-				return nil, backup.Info{}, err
-			}
-			n, err := file.WriteString("state")
-			return file, backup.Info{Bytes: int64(n), Cell: cell, Sum: sum()}, err
+		Open: func() (io.ReadCloser, backup.Info, error) {
+			return io.NopCloser(strings.NewReader("state")), backup.Info{Cell: cell, Sum: sum()}, nil
 		},
 		Cells: func() (string, []string) { return cell, cells },
 		Wall:  time.Now, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
@@ -249,4 +243,25 @@ func TestCellsWriteSets(t *testing.T) {
 			t.Fatalf("status with all cells: %+v", st)
 		}
 	})
+}
+
+func TestBackupToAFolderKeepsTheReserve(t *testing.T) {
+	dir := t.TempDir()
+	noRoom := errors.New("no room")
+	s := New(Config{
+		Target: backup.Folder(dir), Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
+		CatchUp: func(context.Context) (uint64, error) { return 1, nil },
+		Open: func() (io.ReadCloser, backup.Info, error) {
+			return io.NopCloser(strings.NewReader("state")), backup.Info{}, nil
+		},
+		KeepReserve: func(io.Writer, string) io.Writer {
+			r, full := io.Pipe()
+			r.CloseWithError(noRoom)
+			return full
+		},
+	})
+	_, err := s.writeBackup(t.Context(), backup.Info{Time: time.Now()})
+	if left, _ := os.ReadDir(dir); !errors.Is(err, noRoom) || len(left) > 0 {
+		t.Errorf("error %v, files %v", err, left)
+	}
 }

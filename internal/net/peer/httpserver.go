@@ -118,7 +118,11 @@ func (s *HTTPServer) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
 	defer func() {
-		if p := recover(); p != nil {
+		p := recover()
+		if p == http.ErrAbortHandler {
+			panic(p) // net/http closes the connection
+		}
+		if p != nil {
 			s.log.Error("a request panicked", "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
 			WriteError(w, wire.Errorf(wire.Code_INTERNAL, "%s panicked: %v", r.URL.Path, p))
 		}

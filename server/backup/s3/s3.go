@@ -85,13 +85,6 @@ func (b *Bucket) String() string {
 	return strings.TrimSuffix(Scheme+b.name+"/"+b.prefix, "/")
 }
 
-// Put implements [backup.Target]. It sends one part of 16 MiB at a time, with a checksum that the
-// store verifies.
-func (b *Bucket) Put(ctx context.Context, name string, data *io.SectionReader) error {
-	_, err := b.client.PutObject(ctx, b.name, b.prefix+name, data, data.Size(), minio.PutObjectOptions{SendContentMd5: true})
-	return err
-}
-
 // Open implements [backup.Target]. Reads fail once ctx has ended.
 func (b *Bucket) Open(ctx context.Context, name string) (io.ReadCloser, int64, error) {
 	body, info, _, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
