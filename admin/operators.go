@@ -29,6 +29,8 @@ type OperatorCertificate struct {
 // OperatorRef names all credentials of an operator, or one credential by its id.
 type OperatorRef struct {
 	Name string `json:"name"`
+	// Force revokes an id that is not on record, as a certificate of the built-in operator.
+	Force bool `json:"force,omitempty"`
 }
 
 // OperatorInfo describes a credential of an operator.
@@ -70,7 +72,13 @@ func (a *Client) Operators(ctx context.Context) ([]OperatorInfo, error) {
 }
 
 // RevokeOperator revokes all credentials with a name, or the one with an id. Their next requests fail, also on open
-// connections. It fails with BAD_REQUEST for an unknown name and for the caller's own credential.
+// connections. It fails with BAD_REQUEST for an unknown name or id, and for the caller's own credential.
 func (a *Client) RevokeOperator(ctx context.Context, name string) (OperatorChange, error) {
-	return call(ctx, a, MethodRevokeOperator, OperatorRef{name})
+	return call(ctx, a, MethodRevokeOperator, OperatorRef{Name: name})
+}
+
+// RevokeUnknownOperator is like RevokeOperator, but takes an id that is not on record for a certificate of the built-in
+// operator, which `baton pki` issues without the cluster. So it cannot notice a mistyped id.
+func (a *Client) RevokeUnknownOperator(ctx context.Context, id string) (OperatorChange, error) {
+	return call(ctx, a, MethodRevokeOperator, OperatorRef{Name: id, Force: true})
 }

@@ -71,15 +71,21 @@ func newOperatorListCmd(con *console) *cobra.Command {
 }
 
 func newOperatorRevokeCmd(con *console) *cobra.Command {
-	return bindAdminCall(con, &cobra.Command{
+	var force bool
+	cmd := bindAdminCall(con, &cobra.Command{
 		Use:     "revoke NAME|ID",
 		Short:   "Revoke all credentials of an operator, or one",
 		Long:    "Revokes credentials at once. The tokens and credentials that were made with them stay valid.",
 		Example: "  baton operator revoke ada",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) (admin.OperatorChange, error) {
+		if force {
+			return a.RevokeUnknownOperator(ctx, args[0])
+		}
 		return a.RevokeOperator(ctx, args[0])
 	}, printOperatorChange)
+	cmd.Flags().BoolVar(&force, "force", false, "revoke an id that the cluster has no record of, such as that of an admin.crt from baton pki")
+	return cmd
 }
 
 func printOperatorChange(con *console, c admin.OperatorChange) {

@@ -17,7 +17,7 @@ import (
 // either for all commands or as "COMMAND FLAG". For example, in a node's container BATON_NAME is
 // that node's name, and must not become the --name of "pki issue".
 var commandLineOnly = map[string]bool{
-	"help": true, "config": true, "baton help all": true,
+	"help": true, "config": true, "force": true, "baton help all": true,
 	"baton session restore overwrite": true, "baton session restore prefix": true, "baton session restore as": true,
 	"baton session restore run-alarms-and-tasks": true, "baton session export from": true,
 	"baton pki issue name": true, "baton pki renew name": true, "baton join-token create name": true,

@@ -65,13 +65,16 @@ func TestOperatorsEnd(t *testing.T) {
 		wantCode(t, err, wire.Code_NOT_AUTHORISED)
 	}
 	revoke := func(name string) error { _, err := ann.RevokeOperator(ctx, name); return err }
-	for _, name := range []string{"ann", "admin", "nobody"} {
+	for _, name := range []string{"ann", "admin", "nobody", strings.Repeat("0", 2*wire.IDBytes)} {
 		wantCode(t, revoke(name), wire.Code_BAD_REQUEST)
 	}
 	certs, err := pki.Show(c.pki)
 	must(t, err)
 	ends(bob, func() { must(t, revoke("bob")) })
-	ends(builtIn, func() { must(t, revoke(certs[0].ID)) })
+	ends(builtIn, func() {
+		_, err := ann.RevokeUnknownOperator(ctx, certs[0].ID)
+		must(t, err)
+	})
 	ends(ann, func() { clock.ahead.Store(int64(admin.OperatorLife + time.Minute)) })
 
 	dir := t.TempDir()

@@ -50,10 +50,10 @@ func TestRestartedNodeKeepsRevocations(t *testing.T) {
 		must(t, err)
 		revoker := s.adminAt(voter, ann)
 		defer revoker.Close()
-		for _, name := range []string{"bob", certs[0].ID} {
-			_, err := revoker.RevokeOperator(s.c.within(patience), name)
-			must(t, err)
-		}
+		_, err = revoker.RevokeOperator(s.c.within(patience), "bob")
+		must(t, err)
+		_, err = revoker.RevokeUnknownOperator(s.c.within(patience), certs[0].ID)
+		must(t, err)
 		for _, m := range s.machines {
 			m.stop(false)
 		}

@@ -27,12 +27,16 @@ func (r *Registry) CreateOperator(ctx context.Context, req admin.OperatorCertifi
 }
 
 // RevokeOperator revokes credentials by name or id. With certificates that were issued by hand, the built-in operator has no
-// record, so an unknown id is taken for one of its certificates. It runs on the first cell's leader.
+// record, so with req.Force an unknown id is taken for one of its certificates. It runs on the first cell's leader.
 func (r *Registry) RevokeOperator(ctx context.Context, req admin.OperatorRef) (admin.OperatorChange, error) {
 	return r.changeOperators(ctx, func(t *wire.Trust) (revoked []*wire.Credential, _ error) {
 		name := req.Name
 		if id, err := hex.DecodeString(name); err == nil && len(id) == wire.IDBytes && !r.cfg.Identity.IsShared() {
 			name = hex.EncodeToString(id)
+			if t.Find(name) == nil && !req.Force && name != CallerOf(ctx).ID {
+				return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the cluster has no record of the id %s, and nothing was revoked: check it with `baton operator list`. "+
+					"If it is a certificate of the built-in operator, which `baton pki show` lists, add --force", name)
+			}
 			h := pki.Holder{ID: name, Name: string(pki.RoleAdmin), Role: pki.RoleAdmin, Authority: r.cfg.Identity.Authority()}
 			if c, added := put(t, h, unknownMaker, r.cfg.Clock.Wall()); added {
 				c.BuiltIn = true
