@@ -127,11 +127,7 @@ func useLocalNode(con *console, flags *pflag.FlagSet, configuredData string) err
 	if flags.Lookup("addr") == nil || flags.Lookup("pki") == nil || flags.Changed("pki") || isDir(defaultPKI) {
 		return nil
 	}
-	data, _ := con.Env(envName("data"))
-	for _, dir := range []string{data, configuredData, defaultDataDir(con), systemDataDir} {
-		if dir == "" {
-			continue
-		}
+	for _, dir := range localNodeDirs(con, configuredData) {
 		n, err := readLocalNode(dir)
 		if errors.Is(err, fs.ErrPermission) {
 			// The node belongs to another user. A command that needs certificates then reports that.
@@ -146,4 +142,20 @@ func useLocalNode(con *console, flags *pflag.FlagSet, configuredData string) err
 		return errors.Join(err, flags.Set("pki", n.PKI))
 	}
 	return nil
+}
+
+// localNodeDirs returns the directories that may hold the localNode of this machine, the likeliest first.
+func localNodeDirs(con *console, configuredData string) []string {
+	data, _ := con.Env(envName("data"))
+	return slices.DeleteFunc([]string{data, configuredData, defaultDataDir(con), systemDataDir}, func(dir string) bool { return dir == "" })
+}
+
+// findLocalData returns the data directory of this machine's node, or "".
+func findLocalData(con *console) string {
+	for _, dir := range localNodeDirs(con, "") {
+		if n, err := readLocalNode(dir); err == nil {
+			return n.Data
+		}
+	}
+	return ""
 }

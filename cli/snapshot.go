@@ -83,8 +83,7 @@ func newSnapshotSaveCmd(con *console) *cobra.Command {
 			return usageError{fmt.Errorf("--encrypt-to: %w", cmp.Or(err, errors.New("no key is given"))), "baton snapshot save"}
 		}
 		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-			node, _ := readLocalNode(defaultDataDir(con)) // this machine may have none
-			return saveSnapshot(ctx, con, download{a, keys, node.Data}, args[0])
+			return saveSnapshot(ctx, con, download{a, keys, findLocalData(con)}, args[0])
 		})
 	})
 	return cmd
