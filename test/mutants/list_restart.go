@@ -25,7 +25,7 @@ var restartRules = []Mutant{
 		Edits: []Edit{{"cluster/timekeeper.go", "case excess < -wallSlack.Microseconds()/2 ||", "case excess < -wallDriftMax.Microseconds() ||"}},
 	},
 	{
-		Name: "jump-from-slowest-clock", Fault: "a jump includes the difference between the voters' clocks", Package: "test/sim", Tests: "TestOutagesEndNoAlarmEarly",
+		Name: "jump-from-slowest-clock", Fault: "a jump includes the difference between the voters' clocks", Package: "cluster", Tests: "TestJumpIsAtMostItsOutage",
 		Edits: []Edit{{"cluster/timekeeper.go", "target := agreed.high + wallSlack.Microseconds()", "target := agreed.low + wallSlack.Microseconds()"}},
 	},
 	{

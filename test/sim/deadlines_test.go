@@ -117,20 +117,22 @@ func TestOutagesEndNoAlarmEarly(t *testing.T) {
 	}
 }
 
-// TestJumpPrecedesAlarmsOnASlowNetwork: the voters' clocks take long to read after an outage. The spare has
-// stayed up, and has a write ready for the new leader.
+// TestJumpPrecedesAlarmsOnASlowNetwork: the voters' clocks take long to read after an outage. The former leader has
+// stayed up, and has a write ready when it is elected again.
 func TestJumpPrecedesAlarmsOnASlowNetwork(t *testing.T) {
 	exactScene(t, 0, func(s *stage, alarms *exactAlarms, _ *rand.Rand) {
-		spare := s.spare()
-		voters := append(s.followers(), s.leader())
-		s.openAt("s", spare, time.Hour)
-		for _, from := range s.machines {
-			for _, to := range s.machines {
-				s.net.shape(from.ip, to.ip, func(l *link) { l.delay = 130 * time.Millisecond })
-			}
+		leader, followers := s.leader(), s.followers()
+		s.openAt("s", leader, time.Hour)
+		other := s.openAt("other", leader, time.Hour)
+		for _, m := range followers {
+			m.stop(true)
+			s.net.shape(m.ip, leader.ip, func(l *link) { l.delay = 300 * time.Millisecond })
 		}
-		restart(voters, time.Minute)
-		alarms.setOn(s, []*machine{spare}, "s", 2*time.Minute)
+		_, _ = other.Call(s.c.within(time.Second), "bump", nil) // the leader's log becomes the longest
+		time.Sleep(time.Minute)
+		followers[0].boot()
+		alarms.setOn(s, []*machine{leader}, "s", 2*time.Minute)
+		s.net.heal()
 	})
 }
 

@@ -1,0 +1,86 @@
+package server_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/server"
+)
+
+func newClusterIn(data string) server.NewCluster {
+	return server.NewCluster{Data: data, PKI: filepath.Join(data, "pki"), InitPKI: true, Name: "n1", MgmtAddr: "127.0.0.1:7401"}
+}
+
+// copyDir returns what a kill would leave of a directory.
+func copyDir(t *testing.T, dir string) string {
+	to := filepath.Join(t.TempDir(), "copy")
+	must(t, os.CopyFS(to, os.DirFS(dir)))
+	return to
+}
+
+// atEnd is a reader that calls a function, and is empty.
+type atEnd func()
+
+func (fn atEnd) Read([]byte) (int, error) {
+	fn()
+	return 0, io.EOF
+}
+
+// atLastStep is a context that calls a function when a restore has written everything, and then reports its end.
+type atLastStep struct {
+	context.Context
+	fn func()
+}
+
+func (c atLastStep) Err() error {
+	c.fn()
+	return context.Canceled
+}
+
+// TestKilledRestore: a restore is killed while it reads the backup, and after it has written all of its files.
+func TestKilledRestore(t *testing.T) {
+	t.Parallel()
+	ctx, c := testContext(t), newClusterIn(filepath.Join(t.TempDir(), "n1"))
+	var remains []string
+	kill := func() { remains = append(remains, copyDir(t, c.Data)) }
+	_, err := server.RestoreContext(atLastStep{ctx, kill}, c, io.MultiReader(emptyBackup(t), atEnd(kill)))
+	if _, statErr := os.Stat(c.Data); !errors.Is(err, context.Canceled) || statErr == nil || len(remains) != 2 {
+		t.Fatalf("an interrupted restore returned %v after %d steps; its directory: %v", err, len(remains), statErr)
+	}
+	certs := t.TempDir()
+	must(t, pki.InitShared(certs, "n1", "127.0.0.1"))
+	for _, dir := range remains {
+		cfg := server.Config{Name: "n1", Data: dir, PKI: certs, UserAddr: freeAddr(t), MgmtAddr: freeAddr(t), Expect: 1, Profile: "local", Mux: server.KV()}
+		wantCode(t, server.CheckFounding(ctx, cfg, func(time.Duration) {}), wire.Code_INTERNAL)
+		n, err := server.Open(ctx, cfg)
+		if err == nil {
+			_ = n.Close()
+		}
+		wantCode(t, err, wire.Code_INTERNAL)
+		_, err = server.Recover(newClusterIn(dir), true)
+		wantCode(t, err, wire.Code_INTERNAL)
+
+		own := filepath.Join(dir, "sessions.snap")
+		must(t, os.WriteFile(own, nil, 0o600))
+		_, err = server.Restore(newClusterIn(dir), emptyBackup(t))
+		wantCode(t, err, wire.Code_BAD_REQUEST)
+		must(t, os.Remove(own)) // the restore has left it alone
+
+		_, err = server.Restore(newClusterIn(dir), io.LimitReader(emptyBackup(t), 20))
+		wantCode(t, err, wire.Code_SNAPSHOT_BAD)
+		wantCode(t, server.CheckFounding(ctx, cfg, func(time.Duration) {}), wire.Code_INTERNAL)
+
+		_, err = server.Restore(newClusterIn(dir), emptyBackup(t))
+		must(t, err)
+		must(t, server.CheckFounding(ctx, cfg, func(time.Duration) {}))
+		_, err = server.Restore(newClusterIn(dir), emptyBackup(t))
+		wantCode(t, err, wire.Code_BAD_REQUEST)
+	}
+}
