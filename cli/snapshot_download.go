@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/node/resources"
-	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
 )
@@ -38,13 +38,14 @@ func (d download) guard(f *os.File) io.Writer {
 	return localWriter{resources.KeepReserve(f, filepath.Dir(f.Name()), d.data)}
 }
 
-// localWriter marks the errors of a writer as failures of this machine.
+// localWriter marks the refusals of a writer as failures of this machine.
 type localWriter struct{ w io.Writer }
 
 func (w localWriter) Write(p []byte) (int, error) {
 	n, err := w.w.Write(p)
-	if err != nil {
-		err = localError{errors.New(wire.AsError(err).Message)}
+	var refusal *baton.Error
+	if errors.As(err, &refusal) { // its code would make the client try the next node
+		err = localError{errors.New(refusal.Message)}
 	}
 	return n, err
 }

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton/internal/node/resources"
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
 )
@@ -24,7 +23,7 @@ type restoredJSON struct {
 
 // checkDiskBudget returns a warning if the disk of a data directory is too small for the restored disk budget, or "".
 func checkDiskBudget(info server.SnapshotInfo, data string) string {
-	disk := resources.Disk(raftlog.DiskBytes(data))
+	disk := resources.DiskOf(data)
 	if disk == 0 || info.DiskBudget.Limit <= disk.Budget() {
 		return ""
 	}

@@ -84,7 +84,7 @@ var importTable = map[string]string{
 	"internal/observe/dashboard":          "internal/node/admission admin internal/net/httppace internal/net/peer internal/wire",
 	"internal/node/admission":             "internal/env internal/wire store",
 	"internal/node/departure":             "admin cluster internal/env internal/net/peer internal/observe/journal internal/operator internal/wire store",
-	"internal/node/resources":             "internal/database internal/env internal/wire store",
+	"internal/node/resources":             "internal/database internal/env internal/wire store internal/raft/raftlog",
 	"internal/node/roster":                "cluster internal/net/peer internal/wire store",
 	"internal/observe/histogram":          "",
 	"internal/observe/meter":              "internal/observe/histogram internal/wire",
@@ -93,7 +93,7 @@ var importTable = map[string]string{
 	"internal/node/keyring":               "internal/node/trust admin internal/leader/cells internal/env internal/net/peer internal/node/roster internal/wire internal/worker migrate pki store",
 	"internal/node/incarnation":           "cluster internal/env internal/raft/lease internal/net/peer internal/node/roster internal/node/supervise internal/wire membership store",
 	"internal/observe/monitor":            "internal/worker/room internal/node/admission internal/observe/histogram admin cluster internal/worker/app internal/leader/cells internal/gateway/httpapi internal/worker/task internal/worker internal/net/connlimit internal/leader/director internal/env internal/observe/journal internal/observe/meter internal/net/httphost internal/net/httppace internal/raft/raftlog internal/wire rpcnet store",
-	"internal/operator":                   "internal/node/trust admin cluster internal/worker/backend internal/leader/cells internal/leader/director internal/env internal/observe/journal internal/raft/lease internal/net/peer internal/raft/raftlog internal/node/roster internal/wire internal/worker membership migrate rpcnet store store/state server/backup internal/worker/streams",
+	"internal/operator":                   "internal/node/trust admin cluster internal/worker/backend internal/leader/cells internal/leader/director internal/env internal/observe/journal internal/raft/lease internal/net/peer internal/raft/raftlog internal/node/roster internal/wire internal/worker membership migrate rpcnet store store/state server/backup internal/worker/streams fsm",
 	"server":                              "internal/node/trust internal/worker/room internal/node/admission internal/node/departure internal/node/resources admin internal/leader/cells internal/observe/dashboard cluster fsm internal/env/gctune internal/env/livefile internal/worker/app internal/worker/backend internal/wire/codec internal/worker/task internal/wire/topic internal/gateway/httpapi internal/gateway/redis internal/gateway/web internal/leader/director internal/env internal/observe/journal internal/observe/meter internal/env/gopool internal/net/httphost internal/node/incarnation internal/node/keyring internal/gateway/redis/service internal/wire/kv internal/raft/lease internal/observe/monitor internal/worker/muxparts internal/operator internal/net/peer internal/raft/raftlog internal/node/roster internal/env/steady internal/node/supervise internal/observe/tracing internal/wire internal/worker membership pki rpcnet store internal/leader/autobackup server/backup internal/worker/handler internal/worker/locate",
 	"internal/gateway/redis":              "store/keyspace internal/gateway/redis/lua internal/wire",
 	"internal/operator/restore":           "admin fsm internal/env internal/wire server/backup store/state",
@@ -111,7 +111,7 @@ var importTable = map[string]string{
 	"internal/lab/commands":               "internal/lab/cliext internal/lab/demo internal/lab/localcluster internal/lab/scaffold",
 	"internal/lab/scaffold":               "",
 	"internal/lab/demo":                   "admin internal/lab/checker internal/lab/localcluster internal/lab/workload",
-	"cli":                                 "admin internal/operator/restore internal/observe/dashboard internal/lab/cliext server/auth internal/lab/checker internal/lab/localcluster internal/lab/workload internal/gateway/redis internal/net/httphost internal/env/livefile internal/env/steady internal/node/supervise pki server server/backup server/backup/s3",
+	"cli":                                 "admin internal/operator/restore internal/observe/dashboard internal/lab/cliext server/auth internal/lab/checker internal/lab/localcluster internal/lab/workload internal/gateway/redis internal/net/httphost internal/env/livefile internal/env/steady internal/node/supervise pki server server/backup server/backup/s3 internal/env/fileowner internal/node/resources",
 	"examples":                            "cli pki server",
 }
 

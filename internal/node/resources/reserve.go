@@ -11,15 +11,18 @@ import (
 // reserveCheckBytes is how much a reserveWriter writes between two checks of the free space.
 const reserveCheckBytes = 1 << 20
 
+// DiskOf returns the disk that holds a directory.
+func DiskOf(dir string) Disk { return Disk(raftlog.DiskBytes(dir)) }
+
 // KeepReserve returns a writer for a backup that w stores in dir. If dir shares its disk with the data directory of a
 // node, the writer fails before that disk reaches its reserve, below which the cluster would refuse growth. The error
 // is UNAVAILABLE, so that a client tries another node.
 //
 // File systems of equal size count as one disk, because subvolumes and overlays share space under different device numbers.
 func KeepReserve(w io.Writer, dir, data string) io.Writer {
-	disk := Disk(raftlog.DiskBytes(data))
+	disk := DiskOf(data)
 	return &reserveWriter{w: w, dir: dir, reserve: disk.Reserve(), free: func() (uint64, error) {
-		if disk == 0 || Disk(raftlog.DiskBytes(dir)) != disk {
+		if disk == 0 || DiskOf(dir) != disk {
 			return math.MaxUint64, nil
 		}
 		return raftlog.FreeBytes(dir)
