@@ -122,16 +122,16 @@ func TestOutagesEndNoAlarmEarly(t *testing.T) {
 func TestJumpPrecedesAlarmsOnASlowNetwork(t *testing.T) {
 	exactScene(t, 0, func(s *stage, alarms *exactAlarms, _ *rand.Rand) {
 		leader, followers := s.leader(), s.followers()
-		s.openAt("s", leader, time.Hour)
-		other := s.openAt("other", leader, time.Hour)
+		session := s.openAt("s", leader, time.Hour)
 		for _, m := range followers {
 			m.stop(true)
 			s.net.shape(m.ip, leader.ip, func(l *link) { l.delay = 300 * time.Millisecond })
 		}
-		_, _ = other.Call(s.c.within(time.Second), "bump", nil) // the leader's log becomes the longest
 		time.Sleep(time.Minute)
 		followers[0].boot()
-		alarms.setOn(s, []*machine{leader}, "s", 2*time.Minute)
+		_, err := session.Call(s.c.within(time.Minute), "exact", []byte("2m"))
+		must(t, err)
+		alarms.sessions = append(alarms.sessions, "s")
 		s.net.heal()
 	})
 }
