@@ -116,6 +116,9 @@ func applyCall(tx *state.Tx, s *state.Session, c *wire.Write, from call, res *wi
 	}
 	client := from.window.Client
 	reply := &state.Reply{Client: client, Seq: from.seq, Code: c.Reply.Code, Message: c.Reply.Message, Payload: c.Reply.Payload, Digest: c.GetDigest()}
+	if c.GetNode() != nil && tx.FeatureLevel() >= 2 {
+		reply.MadeUS = tx.EntryTimeUS()
+	}
 	p, code := planWrite(tx, s, c, pushesReceived(s, client, from.pushAck))
 	if code != wire.Code_OK {
 		res.Code = code
@@ -147,7 +150,7 @@ func applyCall(tx *state.Tx, s *state.Session, c *wire.Write, from call, res *wi
 	recordReply(tx, s, w, from.ack, acked, reply, res)
 	p.apply(tx, s, c, res)
 	if key := c.GetNode().GetRecord(); key != nil {
-		tx.RecordReply(s.ID, s.FirstEpoch, key, c.GetReply())
+		tx.RecordReply(s.ID, s.FirstEpoch, key, c.GetReply(), p.overdraft)
 	}
 	if c.GetNode().GetRenew() && s.ExpiresUS != 0 {
 		s.ExpiresUS = max(s.ExpiresUS, state.SaturatingAdd(tx.TimeUS(), s.TTLUS))

@@ -51,7 +51,7 @@ type world struct {
 // newWorld returns a cluster of one cell.
 func newWorld(t *testing.T, seed uint64) *world {
 	w := &world{t: t, rnd: rand.New(rand.NewPCG(seed, 0)), ledger: newLedger(), seen: map[string]int{}}
-	w.startCell(&wire.InitCluster{FeatureLevel: 1})
+	w.startCell(&wire.InitCluster{FeatureLevel: wire.FeatureLevel})
 	return w
 }
 
@@ -66,7 +66,7 @@ func (w *world) startCell(init *wire.InitCluster) *testCell {
 	return c
 }
 
-// addCell adds a cell, and raises the feature level if necessary.
+// addCell adds a cell.
 func (w *world) addCell() *testCell {
 	first, name := w.cells[0], fmt.Sprint("cell", w.next())
 	res := w.mustApply(first, &wire.AddCell{Name: name, LogId: []byte(name)})

@@ -111,7 +111,7 @@ func applyBindClose(tx *state.Tx, c *wire.BindClose, res *wire.Result) {
 	case firstEpoch != 0 && used >= closeKeyBytesMax:
 		res.Code = wire.Code_TOO_MANY_KEYS
 	default: // whatever the byte budget, so that a full cluster can be emptied (S9)
-		tx.RecordReply(id, firstEpoch, k, nil)
+		tx.RecordReply(id, firstEpoch, k, nil, false)
 		res.Epoch = firstEpoch
 	}
 }

@@ -60,11 +60,13 @@ func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 	old, keys := tx.Cluster(), c.GetKeyQuota()
 	next := limits{
 		cmp.Or(c.GetByteBudget(), old.GetByteBudget()), cmp.Or(c.GetDiskBudget(), old.GetDiskBudget()),
-		old.GetLeaseUs(), cmp.Or(c.GetItemBytesMax(), old.GetItemBytesMax()),
+		old.GetLeaseUs(), cmp.Or(c.GetItemBytesMax(), old.GetItemBytesMax()), cmp.Or(c.GetEraseWithinUs(), old.GetEraseWithinUs()),
 		cmp.Or(c.GetIdentityQuota(), old.GetIdentityQuota()), cmp.Or(c.GetAddressQuota(), old.GetAddressQuota()),
 	}
 	switch {
-	case cmp.Or(c.GetByteBudget(), c.GetDiskBudget(), c.GetItemBytesMax()) == 0 && c.GetIdentityQuota() == nil && c.GetAddressQuota() == nil && keys == nil, len(keys.GetPrefix()) > wire.KeyBytesMax:
+	case cmp.Or(c.GetByteBudget(), c.GetDiskBudget(), c.GetItemBytesMax(), c.GetEraseWithinUs()) == 0 && c.GetIdentityQuota() == nil && c.GetAddressQuota() == nil && keys == nil, len(keys.GetPrefix()) > wire.KeyBytesMax:
+		res.Code = wire.Code_BAD_REQUEST
+	case !isValidEraseWithin(c.GetEraseWithinUs()):
 		res.Code = wire.Code_BAD_REQUEST
 	case keys != nil && !tx.Keyspace().SetQuota(keys):
 		res.Code = wire.Code_TOO_MANY
@@ -75,10 +77,14 @@ func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 	}
 }
 
+func isValidEraseWithin(us uint64) bool {
+	return us == 0 || uint64(wire.EraseWithinMin.Microseconds()) <= us && us <= uint64(wire.EraseWithinMax.Microseconds())
+}
+
 // limits holds the limits in the cluster's row.
 type limits struct {
-	byteBudget, diskBudget, leaseUS, itemBytesMax uint64
-	identity, address                             *wire.Quota
+	byteBudget, diskBudget, leaseUS, itemBytesMax, eraseWithinUS uint64
+	identity, address                                            *wire.Quota
 }
 
 // set stores the limits, and reports whether they have changed. It stores a quota without any limit as nil.
@@ -90,12 +96,12 @@ func (l limits) set(tx *state.Tx) (changed bool) {
 	}
 	old := tx.Cluster()
 	if old.ByteBudget == l.byteBudget && old.DiskBudget == l.diskBudget && old.LeaseUs == l.leaseUS && old.ItemBytesMax == l.itemBytesMax &&
-		proto.Equal(old.IdentityQuota, l.identity) && proto.Equal(old.AddressQuota, l.address) {
+		old.EraseWithinUs == l.eraseWithinUS && proto.Equal(old.IdentityQuota, l.identity) && proto.Equal(old.AddressQuota, l.address) {
 		return false
 	}
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
 		row.ByteBudget, row.LeaseUs, row.IdentityQuota, row.AddressQuota = l.byteBudget, l.leaseUS, l.identity, l.address
-		row.DiskBudget, row.ItemBytesMax = l.diskBudget, l.itemBytesMax
+		row.DiskBudget, row.ItemBytesMax, row.EraseWithinUs = l.diskBudget, l.itemBytesMax, l.eraseWithinUS
 	})
 	return true
 }

@@ -37,9 +37,10 @@ func TestEmptyCommands(t *testing.T) {
 			w.reload(w.cells[i])
 		}
 		switch h := newHarness(t); c.Kind.(type) {
-		case *wire.Command_Tick, *wire.Command_Locate:
+		case *wire.Command_Tick, *wire.Command_Locate, *wire.Command_BeginErasure:
 			h.ok(c)
-		case *wire.Command_PauseHandoffs, *wire.Command_RemoveCell, *wire.Command_SettleMessages, *wire.Command_ReconcileCell, *wire.Command_PurgeSessions:
+		case *wire.Command_PauseHandoffs, *wire.Command_RemoveCell, *wire.Command_SettleMessages, *wire.Command_ReconcileCell, *wire.Command_PurgeSessions,
+			*wire.Command_SweepErasure:
 			h.duplicate(c)
 		default:
 			if res := h.do(c); res.Code == wire.Code_OK {

@@ -83,7 +83,11 @@ func adoptLimits(tx *state.Tx, p *wire.Settings) {
 	for _, q := range p.GetKeyQuotas() {
 		tx.Keyspace().SetQuota(&wire.KeyQuota{Prefix: q.GetPrefix(), Bytes: q.GetBytes()})
 	}
-	if (limits{p.GetByteBudget(), p.GetDiskBudget(), state.ClampLease(p.GetLeaseUs()), p.GetItemBytesMax(), p.GetIdentityQuota(), p.GetAddressQuota()}).set(tx) {
+	next := limits{
+		p.GetByteBudget(), p.GetDiskBudget(), state.ClampLease(p.GetLeaseUs()), p.GetItemBytesMax(), p.GetEraseWithinUs(),
+		p.GetIdentityQuota(), p.GetAddressQuota(),
+	}
+	if next.set(tx) {
 		tx.EmitCopied(Event{Kind: EventCluster})
 	}
 }

@@ -91,6 +91,8 @@ type writePlan struct {
 	isExact bool
 	// itemBytes is the part of grown that the items of collections make up.
 	itemBytes int
+	// overdraft is set if the Write only deletes, and its idempotency record does not fit the budgets.
+	overdraft bool
 }
 
 // makeExact subtracts the replaced values from the growth. It reports false if it has done so before.
@@ -120,6 +122,9 @@ func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p w
 	}
 	if !sawState(tx, s, c) {
 		return p, wire.Code_SEQ_MISMATCH
+	}
+	if c.GetNoRoom() {
+		return p, wire.Code_BUDGET_EXCEEDED
 	}
 	if code := checkMembers(tx, s, c.GetMembers()); code != wire.Code_OK {
 		return p, code
@@ -185,6 +190,10 @@ func (p *writePlan) checkRoom(tx *state.Tx, s *state.Session, c *wire.Write) wir
 	}
 	if code != wire.Code_OK && !s.HasAttachedReceiver() && p.checkBudgetAndQuota(tx, s, c, p.grown-s.Pushes.Charge(p.outbox)) == wire.Code_OK {
 		p.outbox, code = state.Size{}, wire.Code_OK
+	}
+	if code == wire.Code_BUDGET_EXCEEDED && deletesOnly(c) && tx.AllowsOverdraft(c.GetNode().GetRecord(), c.GetReply()) {
+		p.overdraft = true
+		return wire.Code_OK
 	}
 	return code
 }

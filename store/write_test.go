@@ -413,7 +413,7 @@ func TestResultsAreNotAliased(t *testing.T) {
 
 // A new effect of a Write must be added to several functions, none of which fails to compile without it.
 func TestEveryEffectOfAWriteIsKnown(t *testing.T) {
-	known := []protoreflect.Name{"session", "epoch", "owner", "seen", "follows", "digest", "reply", "changes", "pushes", "recipients", "timers", "sends", "members", "close", "collections", "expel"}
+	known := []protoreflect.Name{"session", "epoch", "owner", "seen", "follows", "digest", "reply", "changes", "pushes", "recipients", "timers", "sends", "members", "close", "collections", "expel", "no_room"}
 	fields := (&wire.Write{}).ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		if f := fields.Get(i); f.ContainingOneof() == nil && !slices.Contains(known, f.Name()) {

@@ -12,7 +12,12 @@ const newestLevel = 2
 // fieldLevels holds the level of each field that was added to the message of a command after the first release. A node
 // refuses to propose a command that has a field above the cluster's level. A new command declares its level in
 // package store instead.
-var fieldLevels = map[protoreflect.FullName]uint32{}
+var fieldLevels = map[protoreflect.FullName]uint32{
+	"baton.wire.v1.KeyWrite.no_room":          2,
+	"baton.wire.v1.SetLimits.erase_within_us": 2,
+	"baton.wire.v1.Settings.erase_within_us":  2,
+	"baton.wire.v1.Write.no_room":             2,
+}
 
 // CheckLevel returns UPGRADE_NOT_FINAL if a command has a field that a cluster of the given level must
 // not write.

@@ -87,7 +87,7 @@ func TestFormatsOnlyGrow(t *testing.T) {
 
 func TestCheckLevel(t *testing.T) {
 	fieldLevels["baton.wire.v1.Change.delete"] = 2
-	defer clear(fieldLevels)
+	defer delete(fieldLevels, "baton.wire.v1.Change.delete")
 	write := func(c *Change) *Command { return &Command{Kind: &Command_Write{Write: &Write{Changes: []*Change{c}}}} }
 	if err := CheckLevel(write(&Change{Delete: true}), 1); CodeOf(err) != Code_UPGRADE_NOT_FINAL {
 		t.Errorf("a field of the next level: %v", err)

@@ -907,6 +907,8 @@ type Command struct {
 	//	*Command_StageRestore
 	//	*Command_EndRestore
 	//	*Command_SetTrust
+	//	*Command_BeginErasure
+	//	*Command_SweepErasure
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1592,6 +1594,24 @@ func (x *Command) GetSetTrust() *SetTrust {
 	return nil
 }
 
+func (x *Command) GetBeginErasure() *BeginErasure {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_BeginErasure); ok {
+			return x.BeginErasure
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSweepErasure() *SweepErasure {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SweepErasure); ok {
+			return x.SweepErasure
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1884,6 +1904,14 @@ type Command_SetTrust struct {
 	SetTrust *SetTrust `protobuf:"bytes,623,opt,name=set_trust,json=setTrust,proto3,oneof"`
 }
 
+type Command_BeginErasure struct {
+	BeginErasure *BeginErasure `protobuf:"bytes,624,opt,name=begin_erasure,json=beginErasure,proto3,oneof"`
+}
+
+type Command_SweepErasure struct {
+	SweepErasure *SweepErasure `protobuf:"bytes,625,opt,name=sweep_erasure,json=sweepErasure,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -2027,6 +2055,10 @@ func (*Command_StageRestore) isCommand_Kind() {}
 func (*Command_EndRestore) isCommand_Kind() {}
 
 func (*Command_SetTrust) isCommand_Kind() {}
+
+func (*Command_BeginErasure) isCommand_Kind() {}
+
+func (*Command_SweepErasure) isCommand_Kind() {}
 
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
@@ -4154,19 +4186,22 @@ type Write struct {
 	// Every Write names the state that its handler saw, and is refused with SEQ_MISMATCH on any other state (R1). That is
 	// the state with the change position seen or, if follows is set, the state that the preceding command of the
 	// entry has produced.
-	Seen          uint64              `protobuf:"varint,13,opt,name=seen,proto3" json:"seen,omitempty"`
-	Follows       bool                `protobuf:"varint,14,opt,name=follows,proto3" json:"follows,omitempty"`
-	Digest        uint64              `protobuf:"varint,12,opt,name=digest,proto3" json:"digest,omitempty"` // of the effects and the reply; see Digest
-	Reply         *Reply              `protobuf:"bytes,10,opt,name=reply,proto3" json:"reply,omitempty"`    // only for a client or a node
-	Expel         []string            `protobuf:"bytes,36,rep,name=expel,proto3" json:"expel,omitempty"`    // identities whose logins must be authorized again
-	Changes       []*Change           `protobuf:"bytes,8,rep,name=changes,proto3" json:"changes,omitempty"`
-	Pushes        [][]byte            `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
-	Recipients    []string            `protobuf:"bytes,31,rep,name=recipients,proto3" json:"recipients,omitempty"` // as in Push, one for each push; empty if no push is private
-	Timers        []*TimerChange      `protobuf:"bytes,15,rep,name=timers,proto3" json:"timers,omitempty"`
-	Sends         []*Message          `protobuf:"bytes,16,rep,name=sends,proto3" json:"sends,omitempty"` // with the fields to, method, payload, traceparent and open
-	Members       []*MemberChange     `protobuf:"bytes,17,rep,name=members,proto3" json:"members,omitempty"`
-	Close         bool                `protobuf:"varint,18,opt,name=close,proto3" json:"close,omitempty"`            // sets SessionRow.closing
-	Collections   []*CollectionChange `protobuf:"bytes,30,rep,name=collections,proto3" json:"collections,omitempty"` // sorted by name
+	Seen        uint64              `protobuf:"varint,13,opt,name=seen,proto3" json:"seen,omitempty"`
+	Follows     bool                `protobuf:"varint,14,opt,name=follows,proto3" json:"follows,omitempty"`
+	Digest      uint64              `protobuf:"varint,12,opt,name=digest,proto3" json:"digest,omitempty"` // of the effects and the reply; see Digest
+	Reply       *Reply              `protobuf:"bytes,10,opt,name=reply,proto3" json:"reply,omitempty"`    // only for a client or a node
+	Expel       []string            `protobuf:"bytes,36,rep,name=expel,proto3" json:"expel,omitempty"`    // identities whose logins must be authorized again
+	Changes     []*Change           `protobuf:"bytes,8,rep,name=changes,proto3" json:"changes,omitempty"`
+	Pushes      [][]byte            `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
+	Recipients  []string            `protobuf:"bytes,31,rep,name=recipients,proto3" json:"recipients,omitempty"` // as in Push, one for each push; empty if no push is private
+	Timers      []*TimerChange      `protobuf:"bytes,15,rep,name=timers,proto3" json:"timers,omitempty"`
+	Sends       []*Message          `protobuf:"bytes,16,rep,name=sends,proto3" json:"sends,omitempty"` // with the fields to, method, payload, traceparent and open
+	Members     []*MemberChange     `protobuf:"bytes,17,rep,name=members,proto3" json:"members,omitempty"`
+	Close       bool                `protobuf:"varint,18,opt,name=close,proto3" json:"close,omitempty"`            // sets SessionRow.closing
+	Collections []*CollectionChange `protobuf:"bytes,30,rep,name=collections,proto3" json:"collections,omitempty"` // sorted by name
+	// no_room is set if the leader has removed the Write's effects, because the disks have no room for them. The Write
+	// is then refused with BUDGET_EXCEEDED, unless it is a duplicate.
+	NoRoom        bool `protobuf:"varint,37,opt,name=no_room,json=noRoom,proto3" json:"no_room,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4358,6 +4393,13 @@ func (x *Write) GetCollections() []*CollectionChange {
 		return x.Collections
 	}
 	return nil
+}
+
+func (x *Write) GetNoRoom() bool {
+	if x != nil {
+		return x.NoRoom
+	}
+	return false
 }
 
 type isWrite_Origin interface {
@@ -8192,6 +8234,7 @@ type KeyWrite struct {
 	// The key prefix of the writing user. With seq 0 it binds the writer to that user.
 	User          []byte `protobuf:"bytes,6,opt,name=user,proto3" json:"user,omitempty"`
 	WorkMax       uint64 `protobuf:"varint,7,opt,name=work_max,json=workMax,proto3" json:"work_max,omitempty"` // how much work the operations may take; 0: keyspace.WorkMax
+	NoRoom        bool   `protobuf:"varint,8,opt,name=no_room,json=noRoom,proto3" json:"no_room,omitempty"`    // as in Write; the operations are empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8268,6 +8311,13 @@ func (x *KeyWrite) GetWorkMax() uint64 {
 		return x.WorkMax
 	}
 	return 0
+}
+
+func (x *KeyWrite) GetNoRoom() bool {
+	if x != nil {
+		return x.NoRoom
+	}
+	return false
 }
 
 // KeyOp is one operation on the key space. ttl_us is in log time, 0: none. flags
@@ -8854,8 +8904,9 @@ type SetLimits struct {
 	// The quotas per identity and per address; absent: unchanged.
 	IdentityQuota *Quota    `protobuf:"bytes,141,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
 	AddressQuota  *Quota    `protobuf:"bytes,142,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
-	KeyQuota      *KeyQuota `protobuf:"bytes,143,opt,name=key_quota,json=keyQuota,proto3" json:"key_quota,omitempty"`                // changes or adds the quota of one prefix
-	ItemBytesMax  uint64    `protobuf:"varint,160,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"` // as in ClusterRow; 0: unchanged
+	KeyQuota      *KeyQuota `protobuf:"bytes,143,opt,name=key_quota,json=keyQuota,proto3" json:"key_quota,omitempty"`                   // changes or adds the quota of one prefix
+	ItemBytesMax  uint64    `protobuf:"varint,160,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"`    // as in ClusterRow; 0: unchanged
+	EraseWithinUs uint64    `protobuf:"varint,161,opt,name=erase_within_us,json=eraseWithinUs,proto3" json:"erase_within_us,omitempty"` // as in ClusterRow; 0: unchanged
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8930,6 +8981,13 @@ func (x *SetLimits) GetKeyQuota() *KeyQuota {
 func (x *SetLimits) GetItemBytesMax() uint64 {
 	if x != nil {
 		return x.ItemBytesMax
+	}
+	return 0
+}
+
+func (x *SetLimits) GetEraseWithinUs() uint64 {
+	if x != nil {
+		return x.EraseWithinUs
 	}
 	return 0
 }
@@ -10167,8 +10225,9 @@ type ClusterRow struct {
 	Acts          []*OperatorAct         `protobuf:"bytes,120,rep,name=acts,proto3" json:"acts,omitempty"`                                          // audit records, oldest first, bounded
 	IdentityQuota *Quota                 `protobuf:"bytes,141,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
 	AddressQuota  *Quota                 `protobuf:"bytes,142,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
-	WallClock     *WallClock             `protobuf:"bytes,200,opt,name=wall_clock,json=wallClock,proto3" json:"wall_clock,omitempty"`             // absent before the first SyncTime
-	ItemBytesMax  uint64                 `protobuf:"varint,220,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"` // bounds the items of one session; 0: ItemBytesDefault
+	WallClock     *WallClock             `protobuf:"bytes,200,opt,name=wall_clock,json=wallClock,proto3" json:"wall_clock,omitempty"`                // absent before the first SyncTime
+	ItemBytesMax  uint64                 `protobuf:"varint,220,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"`    // bounds the items of one session; 0: ItemBytesDefault
+	EraseWithinUs uint64                 `protobuf:"varint,221,opt,name=erase_within_us,json=eraseWithinUs,proto3" json:"erase_within_us,omitempty"` // how long deleted data may stay in the files of a node; 0: EraseWithinDefault
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10299,6 +10358,13 @@ func (x *ClusterRow) GetWallClock() *WallClock {
 func (x *ClusterRow) GetItemBytesMax() uint64 {
 	if x != nil {
 		return x.ItemBytesMax
+	}
+	return 0
+}
+
+func (x *ClusterRow) GetEraseWithinUs() uint64 {
+	if x != nil {
+		return x.EraseWithinUs
 	}
 	return 0
 }
@@ -13055,6 +13121,7 @@ type Settings struct {
 	KeyQuotas      []*KeyQuota            `protobuf:"bytes,7,rep,name=key_quotas,json=keyQuotas,proto3" json:"key_quotas,omitempty"`
 	RevocationsSum uint64                 `protobuf:"varint,8,opt,name=revocations_sum,json=revocationsSum,proto3" json:"revocations_sum,omitempty"` // digest of the revocations that name no session
 	ItemBytesMax   uint64                 `protobuf:"varint,20,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"`
+	EraseWithinUs  uint64                 `protobuf:"varint,21,opt,name=erase_within_us,json=eraseWithinUs,proto3" json:"erase_within_us,omitempty"`
 	DiskBudget     uint64                 `protobuf:"varint,9,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -13151,6 +13218,13 @@ func (x *Settings) GetRevocationsSum() uint64 {
 func (x *Settings) GetItemBytesMax() uint64 {
 	if x != nil {
 		return x.ItemBytesMax
+	}
+	return 0
+}
+
+func (x *Settings) GetEraseWithinUs() uint64 {
+	if x != nil {
+		return x.EraseWithinUs
 	}
 	return 0
 }
@@ -15201,6 +15275,185 @@ func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
+// BeginErasure begins an erasure (P10), in place of one whose sweep has not ended. The result's position names it.
+type BeginErasure struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The replies and pushes of ended sessions stay if they are younger than this, in the time of entries.
+	SpareUs       uint64 `protobuf:"varint,1,opt,name=spare_us,json=spareUs,proto3" json:"spare_us,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BeginErasure) Reset() {
+	*x = BeginErasure{}
+	mi := &file_wire_log_proto_msgTypes[172]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BeginErasure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BeginErasure) ProtoMessage() {}
+
+func (x *BeginErasure) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[172]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *BeginErasure) GetSpareUs() uint64 {
+	if x != nil {
+		return x.SpareUs
+	}
+	return 0
+}
+
+// SweepErasure does one bounded step of the sweep, which removes the copies of deleted data from the replicated state.
+// It is a duplicate if the sweep has ended.
+type SweepErasure struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Begun         uint64                 `protobuf:"varint,1,opt,name=begun,proto3" json:"begun,omitempty"` // the position of the BeginErasure
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SweepErasure) Reset() {
+	*x = SweepErasure{}
+	mi := &file_wire_log_proto_msgTypes[173]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SweepErasure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SweepErasure) ProtoMessage() {}
+
+func (x *SweepErasure) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[173]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SweepErasure) GetBegun() uint64 {
+	if x != nil {
+		return x.Begun
+	}
+	return 0
+}
+
+// Erasure is the state of a cell's erasures.
+type Erasure struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Begun    uint64                 `protobuf:"varint,1,opt,name=begun,proto3" json:"begun,omitempty"`                       // the position of the newest BeginErasure
+	BegunUs  uint64                 `protobuf:"varint,2,opt,name=begun_us,json=begunUs,proto3" json:"begun_us,omitempty"`    // its log time
+	CutoffUs uint64                 `protobuf:"varint,3,opt,name=cutoff_us,json=cutoffUs,proto3" json:"cutoff_us,omitempty"` // the time of entries up to which its sweep removes the replies and pushes of ended sessions
+	Stage    uint32                 `protobuf:"varint,4,opt,name=stage,proto3" json:"stage,omitempty"`                       // of the sweep
+	Next     []byte                 `protobuf:"bytes,5,opt,name=next,proto3" json:"next,omitempty"`                          // the key at which that stage goes on
+	// The newest erasure whose sweep has ended. Each node then removes from its files what was deleted up to swept_index.
+	Swept         uint64 `protobuf:"varint,6,opt,name=swept,proto3" json:"swept,omitempty"`                    // as begun
+	SweptUs       uint64 `protobuf:"varint,7,opt,name=swept_us,json=sweptUs,proto3" json:"swept_us,omitempty"` // as begun_us
+	SweptIndex    uint64 `protobuf:"varint,8,opt,name=swept_index,json=sweptIndex,proto3" json:"swept_index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Erasure) Reset() {
+	*x = Erasure{}
+	mi := &file_wire_log_proto_msgTypes[174]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Erasure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Erasure) ProtoMessage() {}
+
+func (x *Erasure) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[174]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Erasure) GetBegun() uint64 {
+	if x != nil {
+		return x.Begun
+	}
+	return 0
+}
+
+func (x *Erasure) GetBegunUs() uint64 {
+	if x != nil {
+		return x.BegunUs
+	}
+	return 0
+}
+
+func (x *Erasure) GetCutoffUs() uint64 {
+	if x != nil {
+		return x.CutoffUs
+	}
+	return 0
+}
+
+func (x *Erasure) GetStage() uint32 {
+	if x != nil {
+		return x.Stage
+	}
+	return 0
+}
+
+func (x *Erasure) GetNext() []byte {
+	if x != nil {
+		return x.Next
+	}
+	return nil
+}
+
+func (x *Erasure) GetSwept() uint64 {
+	if x != nil {
+		return x.Swept
+	}
+	return 0
+}
+
+func (x *Erasure) GetSweptUs() uint64 {
+	if x != nil {
+		return x.SweptUs
+	}
+	return 0
+}
+
+func (x *Erasure) GetSweptIndex() uint64 {
+	if x != nil {
+		return x.SweptIndex
+	}
+	return 0
+}
+
 type Suspects_Run struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cause         uint64                 `protobuf:"varint,1,opt,name=cause,proto3" json:"cause,omitempty"` // a hash of the handler's idempotency key
@@ -15212,7 +15465,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15224,7 +15477,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15264,7 +15517,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xc9\"\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xd3#\n" +
 	"\aCommand\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
 	"\x0fregister_worker\x18\x03 \x01(\v2\x1d.baton.wire.v1.RegisterWorkerH\x00R\x0eregisterWorker\x12?\n" +
@@ -15355,7 +15608,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rstage_restore\x18\xed\x04 \x01(\v2\x1b.baton.wire.v1.StageRestoreH\x00R\fstageRestore\x12=\n" +
 	"\vend_restore\x18\xee\x04 \x01(\v2\x19.baton.wire.v1.EndRestoreH\x00R\n" +
 	"endRestore\x127\n" +
-	"\tset_trust\x18\xef\x04 \x01(\v2\x17.baton.wire.v1.SetTrustH\x00R\bsetTrustB\x06\n" +
+	"\tset_trust\x18\xef\x04 \x01(\v2\x17.baton.wire.v1.SetTrustH\x00R\bsetTrust\x12C\n" +
+	"\rbegin_erasure\x18\xf0\x04 \x01(\v2\x1b.baton.wire.v1.BeginErasureH\x00R\fbeginErasure\x12C\n" +
+	"\rsweep_erasure\x18\xf1\x04 \x01(\v2\x1b.baton.wire.v1.SweepErasureH\x00R\fsweepErasureB\x06\n" +
 	"\x04kind\"\xe2\x05\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
@@ -15559,7 +15814,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\akey_low\x18\x02 \x01(\x04R\x06keyLow\x12\x14\n" +
 	"\x05share\x18\x03 \x01(\x04R\x05share\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\x04R\x06digest\x12\x16\n" +
-	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\xd4\x06\n" +
+	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\xed\x06\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -15584,7 +15839,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05sends\x18\x10 \x03(\v2\x16.baton.wire.v1.MessageR\x05sends\x125\n" +
 	"\amembers\x18\x11 \x03(\v2\x1b.baton.wire.v1.MemberChangeR\amembers\x12\x14\n" +
 	"\x05close\x18\x12 \x01(\bR\x05close\x12A\n" +
-	"\vcollections\x18\x1e \x03(\v2\x1f.baton.wire.v1.CollectionChangeR\vcollectionsB\b\n" +
+	"\vcollections\x18\x1e \x03(\v2\x1f.baton.wire.v1.CollectionChangeR\vcollections\x12\x17\n" +
+	"\ano_room\x18% \x01(\bR\x06noRoomB\b\n" +
 	"\x06origin\"}\n" +
 	"\fClientOrigin\x12\x1a\n" +
 	"\binstance\x18\x01 \x01(\fR\binstance\x12\x10\n" +
@@ -15935,7 +16191,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x19\n" +
 	"\bkey_hash\x18\x04 \x01(\fR\akeyHash\"!\n" +
 	"\x0fRevokeJoinToken\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\fR\x02id\"\xb3\x01\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\"\xcc\x01\n" +
 	"\bKeyWrite\x12\x16\n" +
 	"\x06writer\x18\x01 \x01(\x04R\x06writer\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -15943,7 +16199,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x03ops\x18\x04 \x03(\v2\x14.baton.wire.v1.KeyOpR\x03ops\x12\x14\n" +
 	"\x05again\x18\x05 \x01(\bR\x05again\x12\x12\n" +
 	"\x04user\x18\x06 \x01(\fR\x04user\x12\x19\n" +
-	"\bwork_max\x18\a \x01(\x04R\aworkMax\"\xf1\x01\n" +
+	"\bwork_max\x18\a \x01(\x04R\aworkMax\x12\x17\n" +
+	"\ano_room\x18\b \x01(\bR\x06noRoom\"\xf1\x01\n" +
 	"\x05KeyOp\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.baton.wire.v1.KeyOpKindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x12\n" +
@@ -15996,7 +16253,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04user\x18\x05 \x01(\fR\x04user\"Q\n" +
 	"\vKeyAnswered\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x120\n" +
-	"\x06answer\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\"\xb5\x02\n" +
+	"\x06answer\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\"\xde\x02\n" +
 	"\tSetLimits\x12\x1f\n" +
 	"\vbyte_budget\x18\x01 \x01(\x04R\n" +
 	"byteBudget\x12\x0e\n" +
@@ -16006,7 +16263,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0eidentity_quota\x18\x8d\x01 \x01(\v2\x14.baton.wire.v1.QuotaR\ridentityQuota\x12:\n" +
 	"\raddress_quota\x18\x8e\x01 \x01(\v2\x14.baton.wire.v1.QuotaR\faddressQuota\x125\n" +
 	"\tkey_quota\x18\x8f\x01 \x01(\v2\x17.baton.wire.v1.KeyQuotaR\bkeyQuota\x12%\n" +
-	"\x0eitem_bytes_max\x18\xa0\x01 \x01(\x04R\fitemBytesMax\"O\n" +
+	"\x0eitem_bytes_max\x18\xa0\x01 \x01(\x04R\fitemBytesMax\x12'\n" +
+	"\x0ferase_within_us\x18\xa1\x01 \x01(\x04R\reraseWithinUs\"O\n" +
 	"\x05Quota\x12\x1a\n" +
 	"\bsessions\x18\x01 \x01(\x04R\bsessions\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x14\n" +
@@ -16124,7 +16382,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04last\x18\x03 \x01(\bR\x04last\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"\x80\x05\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"\xa9\x05\n" +
 	"\n" +
 	"ClusterRow\x12\x1d\n" +
 	"\n" +
@@ -16146,7 +16404,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\raddress_quota\x18\x8e\x01 \x01(\v2\x14.baton.wire.v1.QuotaR\faddressQuota\x128\n" +
 	"\n" +
 	"wall_clock\x18\xc8\x01 \x01(\v2\x18.baton.wire.v1.WallClockR\twallClock\x12%\n" +
-	"\x0eitem_bytes_max\x18\xdc\x01 \x01(\x04R\fitemBytesMax\"\xd7\x01\n" +
+	"\x0eitem_bytes_max\x18\xdc\x01 \x01(\x04R\fitemBytesMax\x12'\n" +
+	"\x0ferase_within_us\x18\xdd\x01 \x01(\x04R\reraseWithinUs\"\xd7\x01\n" +
 	"\tWallClock\x12\x1b\n" +
 	"\toffset_us\x18\x01 \x01(\x03R\boffsetUs\x12\x18\n" +
 	"\aseveral\x18\x02 \x01(\bR\aseveral\x12\x1b\n" +
@@ -16441,7 +16700,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rfeature_level\x18\x15 \x01(\rR\ffeatureLevel\x12\x1e\n" +
 	"\breleased\x18\x16 \x03(\rB\x02\x10\x00R\breleased\x12\x16\n" +
 	"\x06epochs\x18\x17 \x01(\x04R\x06epochs\x124\n" +
-	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\xfc\x03\n" +
+	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\xa4\x04\n" +
 	"\bSettings\x120\n" +
 	"\x04keys\x18\x01 \x03(\v2\x1c.baton.wire.v1.KeyGenerationR\x04keys\x126\n" +
 	"\n" +
@@ -16456,7 +16715,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"key_quotas\x18\a \x03(\v2\x17.baton.wire.v1.KeyQuotaR\tkeyQuotas\x12'\n" +
 	"\x0frevocations_sum\x18\b \x01(\x04R\x0erevocationsSum\x12$\n" +
-	"\x0eitem_bytes_max\x18\x14 \x01(\x04R\fitemBytesMax\x12\x1f\n" +
+	"\x0eitem_bytes_max\x18\x14 \x01(\x04R\fitemBytesMax\x12&\n" +
+	"\x0ferase_within_us\x18\x15 \x01(\x04R\reraseWithinUs\x12\x1f\n" +
 	"\vdisk_budget\x18\t \x01(\x04R\n" +
 	"diskBudget\"x\n" +
 	"\x0fRevocationRange\x12\x14\n" +
@@ -16630,7 +16890,21 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rReconcileCell\x123\n" +
 	"\areports\x18\x01 \x03(\v2\x19.baton.wire.v1.CellReportR\areports\x121\n" +
 	"\x06former\x18\x02 \x01(\v2\x19.baton.wire.v1.CellRecordR\x06former\"\x0f\n" +
-	"\rPurgeSessions*x\n" +
+	"\rPurgeSessions\")\n" +
+	"\fBeginErasure\x12\x19\n" +
+	"\bspare_us\x18\x01 \x01(\x04R\aspareUs\"$\n" +
+	"\fSweepErasure\x12\x14\n" +
+	"\x05begun\x18\x01 \x01(\x04R\x05begun\"\xd3\x01\n" +
+	"\aErasure\x12\x14\n" +
+	"\x05begun\x18\x01 \x01(\x04R\x05begun\x12\x19\n" +
+	"\bbegun_us\x18\x02 \x01(\x04R\abegunUs\x12\x1b\n" +
+	"\tcutoff_us\x18\x03 \x01(\x04R\bcutoffUs\x12\x14\n" +
+	"\x05stage\x18\x04 \x01(\rR\x05stage\x12\x12\n" +
+	"\x04next\x18\x05 \x01(\fR\x04next\x12\x14\n" +
+	"\x05swept\x18\x06 \x01(\x04R\x05swept\x12\x19\n" +
+	"\bswept_us\x18\a \x01(\x04R\asweptUs\x12\x1f\n" +
+	"\vswept_index\x18\b \x01(\x04R\n" +
+	"sweptIndex*x\n" +
 	"\vWorkerState\x12\x1c\n" +
 	"\x18WORKER_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13WORKER_STATE_ACTIVE\x10\x01\x12\x19\n" +
@@ -16735,7 +17009,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 173)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 176)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
@@ -16922,10 +17196,13 @@ var file_wire_log_proto_goTypes = []any{
 	(*CellReport)(nil),       // 182: baton.wire.v1.CellReport
 	(*ReconcileCell)(nil),    // 183: baton.wire.v1.ReconcileCell
 	(*PurgeSessions)(nil),    // 184: baton.wire.v1.PurgeSessions
-	(*Suspects_Run)(nil),     // 185: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 186: baton.wire.v1.Code
-	(*Login)(nil),            // 187: baton.wire.v1.Login
-	(Permission)(0),          // 188: baton.wire.v1.Permission
+	(*BeginErasure)(nil),     // 185: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),     // 186: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),          // 187: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),     // 188: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 189: baton.wire.v1.Code
+	(*Login)(nil),            // 190: baton.wire.v1.Login
+	(Permission)(0),          // 191: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -17001,231 +17278,233 @@ var file_wire_log_proto_depIdxs = []int32{
 	66,  // 70: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
 	68,  // 71: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
 	115, // 72: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	186, // 73: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	38,  // 74: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	136, // 75: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	137, // 76: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	16,  // 77: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	138, // 78: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	97,  // 79: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	158, // 80: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	18,  // 81: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	19,  // 82: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	186, // 83: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	17,  // 84: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	165, // 85: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	19,  // 86: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	23,  // 87: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 88: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	18,  // 89: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	18,  // 90: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	187, // 91: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
-	18,  // 92: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	18,  // 93: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	34,  // 94: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	35,  // 95: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	54,  // 96: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	31,  // 97: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	32,  // 98: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	186, // 99: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	18,  // 100: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	41,  // 101: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	42,  // 102: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	43,  // 103: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	44,  // 104: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	45,  // 105: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	38,  // 106: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	31,  // 107: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	52,  // 108: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	46,  // 109: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	49,  // 110: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	33,  // 111: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	18,  // 112: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	39,  // 113: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	54,  // 114: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	50,  // 115: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	186, // 116: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	186, // 117: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	47,  // 118: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
-	48,  // 119: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 120: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	50,  // 121: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	55,  // 122: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	53,  // 123: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	50,  // 124: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	55,  // 125: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	53,  // 126: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	18,  // 127: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	50,  // 128: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	38,  // 129: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	57,  // 130: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	38,  // 131: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	56,  // 132: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	38,  // 133: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	50,  // 134: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 135: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	54,  // 136: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 137: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	56,  // 138: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	54,  // 139: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	18,  // 140: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 141: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 142: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	67,  // 143: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	31,  // 144: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	52,  // 145: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	33,  // 146: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	141, // 147: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	39,  // 148: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 149: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	18,  // 150: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 151: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 152: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	73,  // 153: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	18,  // 154: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	86,  // 155: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 156: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 157: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 158: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 159: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 160: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 161: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 162: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	86,  // 163: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 164: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	85,  // 165: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 166: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 167: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	85,  // 168: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 169: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	186, // 170: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	110, // 171: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	95,  // 172: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 173: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	186, // 174: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	96,  // 175: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	96,  // 176: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	100, // 177: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	102, // 178: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	97,  // 179: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	104, // 180: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	104, // 181: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	105, // 182: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 183: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	188, // 184: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	104, // 185: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	108, // 186: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	110, // 187: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	112, // 188: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	113, // 189: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	114, // 190: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	111, // 191: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	116, // 192: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	90,  // 193: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	18,  // 194: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	185, // 195: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 196: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	129, // 197: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	126, // 198: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	104, // 199: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	104, // 200: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	124, // 201: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	125, // 202: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	128, // 203: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 204: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 205: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 206: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 207: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	132, // 208: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 209: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 210: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	131, // 211: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 212: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	133, // 213: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	134, // 214: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	135, // 215: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	51,  // 216: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	48,  // 217: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 218: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	32,  // 219: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 220: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 221: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 222: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 223: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	73,  // 224: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 225: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 226: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	85,  // 227: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 228: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	186, // 229: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	139, // 230: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	86,  // 231: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 232: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	186, // 233: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	144, // 234: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	142, // 235: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	105, // 236: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	101, // 237: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	99,  // 238: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	98,  // 239: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	145, // 240: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 241: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	149, // 242: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	147, // 243: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	148, // 244: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	148, // 245: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	150, // 246: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	147, // 247: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	156, // 248: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	130, // 249: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	152, // 250: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	129, // 251: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	108, // 252: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	111, // 253: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	104, // 254: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	104, // 255: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	105, // 256: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	141, // 257: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	151, // 258: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	176, // 259: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	155, // 260: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	157, // 261: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	158, // 262: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	186, // 263: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	46,  // 264: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	46,  // 265: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	141, // 266: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 267: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	142, // 268: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	142, // 269: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	148, // 270: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	148, // 271: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 272: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	151, // 273: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	153, // 274: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	148, // 275: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	148, // 276: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	148, // 277: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	164, // 278: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	159, // 279: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	160, // 280: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	142, // 281: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	141, // 282: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	161, // 283: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	148, // 284: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	148, // 285: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	148, // 286: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	46,  // 287: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	158, // 288: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	151, // 289: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	156, // 290: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	182, // 291: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	151, // 292: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	293, // [293:293] is the sub-list for method output_type
-	293, // [293:293] is the sub-list for method input_type
-	293, // [293:293] is the sub-list for extension type_name
-	293, // [293:293] is the sub-list for extension extendee
-	0,   // [0:293] is the sub-list for field type_name
+	185, // 73: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	186, // 74: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	189, // 75: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	38,  // 76: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	136, // 77: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	137, // 78: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	16,  // 79: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	138, // 80: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	97,  // 81: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	158, // 82: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	18,  // 83: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	19,  // 84: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	189, // 85: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	17,  // 86: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
+	165, // 87: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	19,  // 88: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	23,  // 89: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 90: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	18,  // 91: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	18,  // 92: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	190, // 93: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	18,  // 94: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	18,  // 95: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	34,  // 96: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	35,  // 97: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	54,  // 98: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 99: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	32,  // 100: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	189, // 101: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	18,  // 102: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	41,  // 103: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	42,  // 104: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	43,  // 105: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	44,  // 106: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	45,  // 107: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	38,  // 108: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	31,  // 109: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	52,  // 110: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	46,  // 111: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	49,  // 112: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	33,  // 113: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	18,  // 114: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	39,  // 115: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	54,  // 116: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	50,  // 117: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	189, // 118: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	189, // 119: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	47,  // 120: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	48,  // 121: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 122: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	50,  // 123: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	55,  // 124: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	53,  // 125: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	50,  // 126: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	55,  // 127: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	53,  // 128: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 129: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	50,  // 130: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 131: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	57,  // 132: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	38,  // 133: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	56,  // 134: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	38,  // 135: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	50,  // 136: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 137: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	54,  // 138: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 139: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	56,  // 140: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	54,  // 141: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	18,  // 142: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 143: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 144: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	67,  // 145: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 146: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	52,  // 147: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 148: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	141, // 149: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 150: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 151: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	18,  // 152: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 153: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 154: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	73,  // 155: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	18,  // 156: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	86,  // 157: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 158: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 159: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 160: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 161: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 162: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 163: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 164: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	86,  // 165: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 166: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	85,  // 167: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 168: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 169: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	85,  // 170: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 171: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	189, // 172: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	110, // 173: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	95,  // 174: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 175: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	189, // 176: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	96,  // 177: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	96,  // 178: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	100, // 179: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	102, // 180: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	97,  // 181: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	104, // 182: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	104, // 183: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	105, // 184: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 185: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	191, // 186: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	104, // 187: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	108, // 188: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	110, // 189: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	112, // 190: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	113, // 191: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	114, // 192: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	111, // 193: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	116, // 194: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	90,  // 195: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	18,  // 196: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	188, // 197: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 198: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	129, // 199: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	126, // 200: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	104, // 201: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	104, // 202: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	124, // 203: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	125, // 204: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	128, // 205: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 206: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 207: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 208: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 209: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	132, // 210: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 211: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 212: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	131, // 213: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 214: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	133, // 215: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	134, // 216: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	135, // 217: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	51,  // 218: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	48,  // 219: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 220: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	32,  // 221: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 222: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 223: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 224: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 225: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	73,  // 226: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 227: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 228: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	85,  // 229: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 230: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	189, // 231: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	139, // 232: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	86,  // 233: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 234: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	189, // 235: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	144, // 236: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	142, // 237: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	105, // 238: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	101, // 239: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	99,  // 240: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	98,  // 241: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	145, // 242: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 243: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	149, // 244: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	147, // 245: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	148, // 246: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	148, // 247: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	150, // 248: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	147, // 249: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	156, // 250: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	130, // 251: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	152, // 252: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	129, // 253: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	108, // 254: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	111, // 255: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	104, // 256: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	104, // 257: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	105, // 258: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	141, // 259: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	151, // 260: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	176, // 261: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	155, // 262: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	157, // 263: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	158, // 264: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	189, // 265: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	46,  // 266: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	46,  // 267: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	141, // 268: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 269: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	142, // 270: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	142, // 271: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	148, // 272: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	148, // 273: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 274: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	151, // 275: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	153, // 276: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	148, // 277: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	148, // 278: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	148, // 279: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	164, // 280: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	159, // 281: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	160, // 282: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	142, // 283: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	141, // 284: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	161, // 285: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	148, // 286: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	148, // 287: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	148, // 288: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	46,  // 289: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	158, // 290: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	151, // 291: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	156, // 292: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	182, // 293: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	151, // 294: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	295, // [295:295] is the sub-list for method output_type
+	295, // [295:295] is the sub-list for method input_type
+	295, // [295:295] is the sub-list for extension type_name
+	295, // [295:295] is the sub-list for extension extendee
+	0,   // [0:295] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -17308,6 +17587,8 @@ func file_wire_log_proto_init() {
 		(*Command_StageRestore)(nil),
 		(*Command_EndRestore)(nil),
 		(*Command_SetTrust)(nil),
+		(*Command_BeginErasure)(nil),
+		(*Command_SweepErasure)(nil),
 	}
 	file_wire_log_proto_msgTypes[27].OneofWrappers = []any{
 		(*Write_Client)(nil),
@@ -17331,7 +17612,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   173,
+			NumMessages:   176,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -639,6 +639,7 @@ type FindResp struct {
 	Leads        bool                   `protobuf:"varint,513,opt,name=leads,proto3" json:"leads,omitempty"`                                   // the node is its cell's leader, and has applied all earlier entries
 	Damaged      bool                   `protobuf:"varint,700,opt,name=damaged,proto3" json:"damaged,omitempty"`                               // the node's files are damaged, so it runs no Raft; its id is random
 	HasCells     bool                   `protobuf:"varint,701,opt,name=has_cells,json=hasCells,proto3" json:"has_cells,omitempty"`             // its cluster has had a second cell; only from a leader
+	DiskState    uint32                 `protobuf:"varint,702,opt,name=disk_state,json=diskState,proto3" json:"disk_state,omitempty"`          // a DiskState
 	// Only for a requester of another cell:
 	CellListed    bool     `protobuf:"varint,514,opt,name=cell_listed,json=cellListed,proto3" json:"cell_listed,omitempty"` // the cluster has a cell of the requester's name
 	Referrals     []string `protobuf:"bytes,515,rep,name=referrals,proto3" json:"referrals,omitempty"`                      // addresses of that cell's nodes or, if none is known, of the first cell's
@@ -817,6 +818,13 @@ func (x *FindResp) GetHasCells() bool {
 		return x.HasCells
 	}
 	return false
+}
+
+func (x *FindResp) GetDiskState() uint32 {
+	if x != nil {
+		return x.DiskState
+	}
+	return 0
 }
 
 func (x *FindResp) GetCellListed() bool {
@@ -4709,7 +4717,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04addr\x18\x03 \x01(\tR\x04addr\x12\x16\n" +
 	"\x06expect\x18\x04 \x01(\rR\x06expect\x12\x14\n" +
 	"\x05empty\x18\x05 \x01(\bR\x05empty\x12\x13\n" +
-	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\"\x83\x05\n" +
+	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\"\xa3\x05\n" +
 	"\bFindResp\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -4733,7 +4741,9 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\fcell_removed\x18\x80\x04 \x01(\bR\vcellRemoved\x12\x15\n" +
 	"\x05leads\x18\x81\x04 \x01(\bR\x05leads\x12\x19\n" +
 	"\adamaged\x18\xbc\x05 \x01(\bR\adamaged\x12\x1c\n" +
-	"\thas_cells\x18\xbd\x05 \x01(\bR\bhasCells\x12 \n" +
+	"\thas_cells\x18\xbd\x05 \x01(\bR\bhasCells\x12\x1e\n" +
+	"\n" +
+	"disk_state\x18\xbe\x05 \x01(\rR\tdiskState\x12 \n" +
 	"\vcell_listed\x18\x82\x04 \x01(\bR\n" +
 	"cellListed\x12\x1d\n" +
 	"\treferrals\x18\x83\x04 \x03(\tR\treferrals\x12\x1e\n" +

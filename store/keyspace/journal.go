@@ -53,6 +53,9 @@ func (t *Table) undoJournal() {
 // would otherwise lose both.
 func (t *Table) runWrite(c *wire.KeyWrite, now uint64, room int64) *wire.KeyAnswer {
 	e := eval{t: t, now: now, clock: now, write: true, room: room, meter: newMeter(c.GetWorkMax())}
+	if c.GetNoRoom() {
+		return e.refuseAll(c.GetOps(), wire.Code_BUDGET_EXCEEDED)
+	}
 	events := len(t.events)
 	t.journaling = true
 	a := e.runOps(c.GetOps())

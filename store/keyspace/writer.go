@@ -225,6 +225,28 @@ func (t *Table) evictWriter(cost func(*writer) int) {
 	t.chargeAnswers(w, -1)
 }
 
+// EraseAnswers drops the answers of one writer that has sent nothing since a log position. Answers may hold values that
+// were deleted, and only the writer's next write would drop them. A retry then fails with REPLY_GONE. EraseAnswers reports
+// true if no such writer has an answer.
+func (t *Table) EraseAnswers(idleSince uint64) (done bool) {
+	for _, id := range slices.Sorted(maps.Keys(t.writers)) {
+		w := t.writers[id]
+		if w.used >= idleSince || len(w.answers) == 0 {
+			continue
+		}
+		t.changed.noteWriter(w)
+		t.sum ^= w.hash()
+		t.chargeAnswers(w, -1)
+		w.dropAckedAnswers(slices.Max(slices.Collect(maps.Keys(w.answers))) + 1)
+		clear(w.answers) // also after the highest possible seq
+		w.sum, w.bytes = 0, 0
+		t.chargeAnswers(w, 1)
+		t.sum ^= w.hash()
+		return false
+	}
+	return true
+}
+
 // HasWriters reports whether any writer is known.
 func (t *Table) HasWriters() bool { return len(t.writers) > 0 }
 

@@ -62,13 +62,35 @@ func (r *Reader) DiskBudget() (used, limit uint64) {
 // left returns the unused part of a budget, which is negative if the budget is exceeded.
 func left(used, limit uint64) int64 { return int64(min(limit, math.MaxInt64)) - int64(used) }
 
-// diskLeft returns the unused part of the disk budget. There is none while the disk of any worker is low.
+// diskLeft returns the unused part of the disk budget. There is none while the cell is short of disk.
 func (r *Reader) diskLeft() int64 {
 	n := left(r.DiskBudget())
-	if slices.ContainsFunc(r.cluster.GetLowDisks(), r.IsValidOwner) {
+	if r.IsShortOfDisk() {
 		return min(n, 0)
 	}
 	return n
+}
+
+// IsShortOfDisk reports whether the cell refuses growth because of low disks: a voter is low, and the voters that serve
+// and are not low are no majority. A voter that is down does not count, because the cell would then stop when the low
+// voter's disk is full. At feature level 1 any low worker suffices.
+func (r *Reader) IsShortOfDisk() bool {
+	if !slices.ContainsFunc(r.cluster.GetLowDisks(), r.IsValidOwner) {
+		return false
+	}
+	if r.FeatureLevel() < 2 {
+		return true
+	}
+	low, sound := 0, 0
+	for _, id := range r.cluster.GetVoters() {
+		switch w := r.Worker(id); {
+		case r.HasLowDisk(id):
+			low++
+		case w != nil && w.State != wire.WorkerState_WORKER_STATE_FENCED:
+			sound++
+		}
+	}
+	return low > 0 && sound <= len(r.cluster.GetVoters())/2
 }
 
 // HasLowDisk reports whether the current incarnation of a worker has reported that its free disk is below the reserve.

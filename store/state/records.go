@@ -33,6 +33,9 @@ type Record struct {
 	Code    wire.Code
 	Message string
 	Payload []byte
+
+	// Overdraft is set if the record of a deletion was stored although a budget had no room for it.
+	Overdraft bool
 }
 
 // Records holds the idempotency records.
@@ -54,11 +57,12 @@ var Records = table.Declare(&table.Table[Record]{
 		c.Bytes(&v.Payload)
 		codeErrorCode(c, &v.Code)
 		c.String(&v.Message)
+		c.Bool(&v.Overdraft)
 	},
 	Charge:  (*Record).charge,
 	Expiry:  &table.Expiry[Record]{Clock: table.EntryTime, At: func(v *Record) *uint64 { return &v.UntilUS }, GraceUS: 1},
 	Indexes: []*table.Index[Record]{recordsBySecret},
-	Sums:    []*table.Sum[Record]{recordsOfShare, recordsOfCaller, allRecords},
+	Sums:    []*table.Sum[Record]{recordsOfShare, recordsOfCaller, allRecords, overdraftOfCaller},
 })
 
 var (
@@ -74,6 +78,13 @@ var (
 	}}
 	// recordsOfCaller has the bytes of one caller's records in all sessions, including ended sessions.
 	recordsOfCaller = &table.Sum[Record]{ID: 45, Term: func(k table.Key, v *Record) (table.Key, table.Counts) {
+		return k.Uint(v.Share), table.Counts{int64(v.charge())}
+	}}
+	// overdraftOfCaller has the bytes of one caller's records with Overdraft.
+	overdraftOfCaller = &table.Sum[Record]{ID: 151, Term: func(k table.Key, v *Record) (table.Key, table.Counts) {
+		if !v.Overdraft {
+			return nil, table.Counts{}
+		}
 		return k.Uint(v.Share), table.Counts{int64(v.charge())}
 	}}
 	allRecords = &table.Sum[Record]{ID: 46, Term: func(k table.Key, v *Record) (table.Key, table.Counts) { return k, table.Counts{1, int64(v.charge())} }}
@@ -98,12 +109,20 @@ func RecordCharge(reply *wire.Reply) int {
 	return (&Record{Message: reply.GetMessage(), Payload: reply.GetPayload()}).charge()
 }
 
-// RecordReply records a reply under its idempotency key.
-func (tx *Tx) RecordReply(session string, firstEpoch uint64, k *wire.KeyedCall, reply *wire.Reply) {
+// AllowsOverdraft reports whether the record of a deletion may be stored beyond a budget. The record must be small, and
+// each caller has an allowance of the size of its share.
+func (r *Reader) AllowsOverdraft(k *wire.KeyedCall, reply *wire.Reply) bool {
+	charge := RecordCharge(reply)
+	used := int(overdraftOfCaller.Get(r, table.NewKey().Uint(k.GetShare()))[0])
+	return r.FeatureLevel() >= 2 && charge <= wire.OverdraftRecordBytesMax && used+charge <= k.ShareBytes()
+}
+
+// RecordReply records a reply under its idempotency key. For overdraft see Record.
+func (tx *Tx) RecordReply(session string, firstEpoch uint64, k *wire.KeyedCall, reply *wire.Reply, overdraft bool) {
 	Records.Put(tx, &Record{
 		Session: session, FirstEpoch: firstEpoch, UntilUS: tx.EntryTimeUS() + RecordLifeUS,
 		KeyHigh: k.GetKeyHigh(), KeyLow: k.GetKeyLow(), Share: k.GetShare(), Digest: k.GetDigest(), Secret: k.GetSecret(),
-		Code: reply.GetCode(), Message: reply.GetMessage(), Payload: reply.GetPayload(),
+		Code: reply.GetCode(), Message: reply.GetMessage(), Payload: reply.GetPayload(), Overdraft: overdraft,
 	})
 }
 

@@ -136,6 +136,8 @@ type Reply struct {
 	Message string
 	Payload []byte
 	Digest  uint64
+	// MadeUS is the time of entries of a reply to a node, from feature level 2 on. It is 0 for a client.
+	MadeUS uint64
 }
 
 var replies = table.Declare(&table.Table[Reply]{
@@ -150,7 +152,9 @@ var replies = table.Declare(&table.Table[Reply]{
 		c.Bytes(&p.Payload)
 		codeErrorCode(c, &p.Code)
 		c.String(&p.Message)
+		c.Uint(&p.MadeUS)
 	},
+	Rebase: func(p *Reply, shift table.Shift) { p.MadeUS = shift.Apply(table.EntryTime, p.MadeUS) },
 	Charge: func(p *Reply) int { return p.Size().Charge() },
 })
 

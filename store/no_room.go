@@ -1,0 +1,48 @@
+package store
+
+import (
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// A command that Apply refuses has already taken its bytes in the log of each node. So while a cell is short of disk, its
+// leader removes the data from the commands that it has no room for. Apply still decides whether such a command is a
+// duplicate, and otherwise refuses it.
+
+// StoredBytes returns the size of a command that stores data of a user. It returns 0 for a command that a cell without
+// room still needs: one that only deletes or records a refusal, and all commands other than Write and KeyWrite.
+func StoredBytes(c *wire.Command) int {
+	w := c.GetWrite()
+	if w != nil && !deletesOnly(w) && !w.GetNode().GetRefused() || slices.ContainsFunc(c.GetKeyWrite().GetOps(), storesValue) {
+		return proto.Size(c)
+	}
+	return 0
+}
+
+func storesValue(op *wire.KeyOp) bool {
+	switch op.GetKind() {
+	case wire.KeyOpKind_KEY_OP_KIND_SET, wire.KeyOpKind_KEY_OP_KIND_APPEND, wire.KeyOpKind_KEY_OP_KIND_INCR,
+		wire.KeyOpKind_KEY_OP_KIND_HSET, wire.KeyOpKind_KEY_OP_KIND_HINCR, wire.KeyOpKind_KEY_OP_KIND_SADD,
+		wire.KeyOpKind_KEY_OP_KIND_LPUSH, wire.KeyOpKind_KEY_OP_KIND_ZADD, wire.KeyOpKind_KEY_OP_KIND_PUBLISH:
+		return true
+	}
+	return false
+}
+
+// WithoutRoom returns the command that takes the place of c, whose StoredBytes are not 0. It needs feature level 2.
+func WithoutRoom(c *wire.Command) *wire.Command {
+	if k := c.GetKeyWrite(); k != nil {
+		return &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{
+			Writer: k.Writer, Seq: k.Seq, Ack: k.Ack, Again: k.Again, User: k.User, WorkMax: k.WorkMax,
+			Ops: slices.Repeat([]*wire.KeyOp{{}}, len(k.Ops)), NoRoom: true,
+		}}}
+	}
+	w := c.GetWrite()
+	return &wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{
+		Session: w.Session, Epoch: w.Epoch, Owner: w.Owner, Origin: w.Origin, Seen: w.Seen, Follows: w.Follows, Digest: w.Digest,
+		Reply: &wire.Reply{}, NoRoom: true,
+	}}}
+}
