@@ -1,6 +1,9 @@
 package fsm
 
-import "sync"
+import (
+	"sync"
+	"time"
+)
 
 // entryCost is the fixed cost of storing and replaying an entry, expressed as extra
 // bytes.
@@ -10,6 +13,8 @@ const entryCost = 256
 type Backlog struct {
 	Entries uint64
 	Bytes   uint64 // size of the entries, plus entryCost for each
+	// Work is how long the entries took to apply. A small entry may take long, as one that changes a large set does.
+	Work time.Duration
 	// Snapshot is the size of that snapshot's checkpoint in bytes, 0 without one.
 	Snapshot uint64
 }
@@ -21,10 +26,11 @@ type backlog struct {
 	covered Backlog // the part of applied that the newest snapshot covers
 }
 
-func (b *backlog) addEntry(bytes int) {
+func (b *backlog) addEntry(bytes int, work time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.applied.Entries++
+	b.applied.Work += work
 	b.applied.Bytes += uint64(bytes) + entryCost
 }
 
@@ -49,7 +55,8 @@ func (b *backlog) sinceSnapshot() Backlog {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return Backlog{
-		Entries: b.applied.Entries - b.covered.Entries, Bytes: b.applied.Bytes - b.covered.Bytes, Snapshot: b.covered.Snapshot,
+		Entries: b.applied.Entries - b.covered.Entries, Bytes: b.applied.Bytes - b.covered.Bytes,
+		Work: b.applied.Work - b.covered.Work, Snapshot: b.covered.Snapshot,
 	}
 }
 

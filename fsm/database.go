@@ -38,6 +38,9 @@ func (f *FSM) OpenDatabase(cfg database.Config, snaps raft.SnapshotStore, onDama
 	if f.dir, err = database.OpenDir(cfg); err != nil {
 		return nil, err
 	}
+	if cfg.Clock != nil {
+		f.now = cfg.Clock.Now
+	}
 	f.snapshots = &snapshotStore{SnapshotStore: snaps, dir: f.dir, onDamage: onDamage}
 	if err := f.snapshots.holdNewest(false); err != nil || f.snapshots.newest() != nil {
 		return f.snapshots, err
@@ -114,4 +117,25 @@ func (f *FSM) Close() {
 	f.mu.Unlock()
 	old.close()
 	f.dir.Close()
+}
+
+// NewCompaction returns a compaction of the present database, which the caller closes. It fails if the FSM is closed.
+func (f *FSM) NewCompaction() (*database.Compaction, error) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	if f.db == nil {
+		return nil, errors.New("the state is not on disk")
+	}
+	return f.db.NewCompaction(), nil
+}
+
+// Erased returns the database.Checkpoint.Erased of the present database, and the lowest of all databases and
+// checkpoints on the disk.
+func (f *FSM) Erased() (present, all uint64) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	if f.db == nil {
+		return 0, 0
+	}
+	return f.db.Erased(), f.dir.Erased()
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -20,6 +21,7 @@ import (
 // for concurrent use.
 type FSM struct {
 	log *slog.Logger
+	now func() time.Duration // the database's clock, which measures Backlog.Work; constant without a database
 
 	// changing is held while the state changes, or is replaced. Its holder may read replica without mu.
 	changing sync.Mutex
@@ -53,7 +55,7 @@ func New(log *slog.Logger) *FSM {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &FSM{log: log, replica: replica{store: store.New()}}
+	return &FSM{log: log, now: func() time.Duration { return 0 }, replica: replica{store: store.New()}}
 }
 
 // Apply applies one log entry and returns a []*wire.Result with one result per command.
@@ -78,8 +80,9 @@ func (f *FSM) Apply(l *raft.Log) any {
 	if f.db != nil {
 		f.db.AwaitRoom() // before readers are locked out
 	}
+	began := f.now()
 	results, events, keys := f.apply(l.Index, e)
-	f.backlog.addEntry(len(l.Data))
+	f.backlog.addEntry(len(l.Data), f.now()-began)
 	f.subs.notify(l.Index, events)
 	f.watchers.wake(f.store.PushedSessions(), events)
 	if len(keys) > 0 {

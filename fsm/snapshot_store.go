@@ -202,7 +202,7 @@ func (r *receiver) Write(p []byte) (int, error) {
 		return 0, err
 	}
 	if r.manifest = m; m.FilesFollow {
-		if r.files, err = r.dir.NewReceiver(m.Checkpoint.Files); err == nil {
+		if r.files, err = r.dir.NewReceiver(&m.Checkpoint); err == nil {
 			_, err = r.files.Write(rest)
 		}
 	}

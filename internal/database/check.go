@@ -112,7 +112,7 @@ func (d *Dir) CheckAtStart(c *Checkpoint, all bool) error {
 // CheckFiles reads all complete files of the databases and checkpoints. It returns the first *FileError among the
 // files of db, or else among the others, or the error of pace. inUse is set in the first case.
 func (d *Dir) CheckFiles(db *DB, pace Pace) (inUse bool, err error) {
-	files, own := d.fs.all(), d.path(db.name)
+	files, own := d.fs.all(), d.path(db.newest.Load().name)
 	rank := func(path string) int {
 		if d.fs.PathDir(path) == own {
 			return 0

@@ -11,6 +11,8 @@ import (
 type Checkpoint struct {
 	Name  string `json:"name"` // of its subdirectory
 	Files []File `json:"files"`
+	// Erased is the mark of the last Compaction.Erase that the files have been through, or 0.
+	Erased uint64 `json:"erased,omitempty"`
 }
 
 // Bytes returns the size of the checkpoint's files.
@@ -24,6 +26,7 @@ func (c *Checkpoint) Bytes() (n int64) {
 // Hold keeps a checkpoint until Release. The checkpoint is held already, or an earlier process has written it.
 func (d *Dir) Hold(c *Checkpoint) {
 	d.hold(c.Name)
+	d.setErased(c.Name, c.Erased)
 	for _, f := range c.Files {
 		d.fs.record(d.path(c.Name, f.Name), f)
 	}
@@ -60,18 +63,25 @@ func (p *PendingCheckpoint) Wait() (*Checkpoint, error) {
 }
 
 func (p *PendingCheckpoint) write() (err error) {
-	d := p.db.dir
-	c := &Checkpoint{Name: d.newName("checkpoint")}
-	if err = p.db.pebble.Checkpoint(d.path(c.Name)); err == nil {
+	if p.checkpoint, err = p.db.writeCheckpoint(); err == nil {
+		close(p.done)
+	}
+	return err
+}
+
+// writeCheckpoint returns a checkpoint of what pebble has flushed. The caller holds it.
+func (db *DB) writeCheckpoint() (_ *Checkpoint, err error) {
+	d, in := db.dir, db.newest.Load()
+	c := &Checkpoint{Name: d.newName("checkpoint"), Erased: in.erased}
+	d.setErased(c.Name, c.Erased)
+	if err = in.Checkpoint(d.path(c.Name)); err == nil {
 		c.Files, err = d.describeFiles(c.Name)
 	}
 	if err != nil {
 		d.Release(c)
-		return err
+		return nil, err
 	}
-	p.checkpoint = c
-	close(p.done)
-	return nil
+	return c, nil
 }
 
 func (d *Dir) describeFiles(subdir string) (files []File, err error) {

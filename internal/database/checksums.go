@@ -50,6 +50,22 @@ func (s *summingFS) all() map[string]File {
 	return maps.Clone(s.files)
 }
 
+// sizes returns the bytes of the complete files in dir, and of those in other directories that dir does not share.
+func (s *summingFS) sizes(dir string) (own, others uint64) {
+	inDir := map[File]bool{}
+	for path, f := range s.all() {
+		inDir[f] = inDir[f] || s.PathDir(path) == dir
+	}
+	for f, isOwn := range inDir {
+		if isOwn {
+			own += uint64(f.Bytes)
+		} else {
+			others += uint64(f.Bytes)
+		}
+	}
+	return own, others
+}
+
 func (s *summingFS) Unwrap() vfs.FS { return s.FS }
 
 func (s *summingFS) Create(path string, category vfs.DiskWriteCategory) (vfs.File, error) {

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"time"
+	"math"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/baton-cluster/baton/internal/env"
 )
 
 // CacheBytesDefault is the default of Config.CacheBytes.
@@ -32,6 +34,9 @@ type Config struct {
 	// Abort is called when a read has failed, and must not return: there is no result with which the reader could go
 	// on (D7). The default ends the process.
 	Abort func(error)
+
+	Room  Room      // nil: the disk always has room
+	Clock env.Clock // nil: the operating system's
 	Log   *slog.Logger
 }
 
@@ -46,6 +51,12 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Abort == nil {
 		c.Abort = endProcess
+	}
+	if c.Room == nil {
+		c.Room = ampleRoom{}
+	}
+	if c.Clock == nil {
+		c.Clock = env.OSClock{}
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
@@ -70,7 +81,7 @@ const cacheBytesPerFile = 256 << 10
 
 func (db *DB) pebbleOptions() *pebble.Options {
 	o := &pebble.Options{
-		FS: db.dir.fs, Cache: db.dir.blocks, Logger: pebbleLogger{db}, DisableWAL: true,
+		FS: compactionFS{db.dir.fs, db}, Cache: db.dir.blocks, Logger: pebbleLogger{db}, DisableWAL: true,
 		FormatMajorVersion: pebble.FormatValueSeparation, // a newer format needs a new feature level
 		// Each batch is flushed at once. Those above half a memtable are not copied into one.
 		MemTableSize:          uint64(min(max(db.dir.cfg.ChangedBytes, 64<<10), 1<<20)),
@@ -79,7 +90,7 @@ func (db *DB) pebbleOptions() *pebble.Options {
 		MaxOpenFiles:          max(db.dir.cfg.CacheBytes/cacheBytesPerFile, 1), // pebble raises it to 74
 		EventListener: &pebble.EventListener{
 			BackgroundError: func(err error) {
-				if !errors.Is(err, pebble.ErrCancelledCompaction) {
+				if !errors.Is(err, pebble.ErrCancelledCompaction) && !errors.Is(err, ErrNoRoom) {
 					db.fail(err) // pebble would try again for ever
 				}
 			},
@@ -99,12 +110,36 @@ func (db *DB) pebbleOptions() *pebble.Options {
 	o.Levels[len(o.Levels)-1].FilterPolicy = pebble.NoFilterPolicy // it has most keys, and Get does not use its filters
 	o.Experimental.FileCacheShards = 4                             // one for each processor would leave each only a few files
 	o.Experimental.EnableColumnarBlocks = func() bool { return true }
-	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy {
-		return pebble.ValueSeparationPolicy{
-			Enabled: true, MinimumSize: separatedBytesMin, MaxBlobReferenceDepth: 10, RewriteMinimumAge: 5 * time.Minute, TargetGarbageRatio: 0.2,
-		}
-	}
+	o.Experimental.ValueSeparationPolicy = db.valueSeparationPolicy
 	return o
+}
+
+// Which separated values a compaction copies to new files.
+const (
+	copyScatteredValues = iota // those of a table that refers to many overlapping files, which slows its scans
+	copyNoValues
+	copyAllValues
+)
+
+// valueSeparationPolicy is called by pebble before each compaction.
+func (db *DB) valueSeparationPolicy() pebble.ValueSeparationPolicy {
+	p := pebble.ValueSeparationPolicy{
+		Enabled: true, MinimumSize: separatedBytesMin, MaxBlobReferenceDepth: 10,
+		// Pebble rewrites files of values while this part of their bytes is unused. Their age does not matter, because data
+		// may be deleted as soon as it was written.
+		TargetGarbageRatio: 1. / 3, RewriteMinimumAge: 0,
+	}
+	low := db.dir.cfg.Room.IsLow()
+	if low {
+		p.TargetGarbageRatio = 1. / 20
+	}
+	switch copying := db.copying.Load(); {
+	case copying == copyAllValues:
+		p.MaxBlobReferenceDepth = 0
+	case copying == copyNoValues || low:
+		p.MaxBlobReferenceDepth = math.MaxInt32
+	}
+	return p
 }
 
 type pebbleLogger struct{ db *DB }

@@ -2,6 +2,7 @@ package database
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -14,9 +15,11 @@ import (
 
 // DB is a table.Engine on pebble. Checkpoint and Close count as changes. Stats may be called at any time before Close.
 type DB struct {
-	dir    *Dir
-	name   string
-	pebble *pebble.DB
+	dir *Dir
+	// pebble is the instance that readers use, and newest the instance that takes the write-backs. They differ from the
+	// end of an erasure until a change finds its layer written.
+	pebble *instance
+	newest atomic.Pointer[instance]
 
 	changed *layer
 	frozen  []*layer       // the oldest first. They stay until a change finds them written
@@ -24,14 +27,19 @@ type DB struct {
 	cache   cache
 	gaps    gaps
 
-	queue     chan *layer   // to the goroutine that writes back
-	compacted chan struct{} // signals the end of a compaction
-	stopped   chan struct{} // closed by a failure, or by Close
+	queue     chan *layer     // to the goroutine that writes back
+	compacted chan struct{}   // signals the end of a compaction
+	running   context.Context // ends at a failure, or at Close
+	stopped   <-chan struct{} // that of running
 	stop      func()
 	writer    sync.WaitGroup
+	writing   sync.Mutex // held while a batch is written to pebble
 	counters  counters
 
-	users  atomic.Int64 // the open views, and one until Close
+	copying atomic.Int32   // which separated values compactions copy; see copyScatteredValues
+	erasing atomic.Uint64  // the mark of an erasure that the next checkpoint completes, or 0
+	retired sync.WaitGroup // the releases of former instances
+
 	closed atomic.Bool
 	trying bool // see Try
 }
@@ -41,21 +49,17 @@ var _ table.Engine = (*DB)(nil)
 // Open returns a new database with the rows of a checkpoint, or without rows if from is nil. It reads none of them. The
 // caller holds the checkpoint.
 func (d *Dir) Open(from *Checkpoint) (_ *DB, err error) {
-	db := &DB{dir: d, name: d.newName("working"), queue: make(chan *layer, frozenMax), compacted: make(chan struct{}, 1), stopped: make(chan struct{})}
-	db.stop = sync.OnceFunc(func() { close(db.stopped) })
+	db := &DB{dir: d, queue: make(chan *layer, frozenMax), compacted: make(chan struct{}, 1)}
+	db.running, db.stop = context.WithCancel(context.Background())
+	db.stopped = db.running.Done()
 	db.cache.bytesMax = d.cfg.ChangedBytes / 2
 	db.cache.reset()
 	db.beginLayer()
-	db.users.Store(1)
-	if err = d.copyFiles(from, db.name); err == nil {
-		options := db.pebbleOptions()
-		options.ErrorIfNotExists = from != nil
-		db.pebble, err = pebble.Open(d.path(db.name), options)
-	}
-	if err != nil {
-		d.release(db.name)
+	if db.pebble, err = db.openInstance(from); err != nil {
+		db.stop()
 		return nil, err
 	}
+	db.newest.Store(db.pebble)
 	db.writer.Go(db.writeBackLayers)
 	return db, nil
 }
@@ -65,15 +69,12 @@ func (db *DB) Close() {
 	db.closed.Store(true)
 	db.stop()
 	db.writer.Wait()
-	db.release()
-}
-
-func (db *DB) release() {
-	if db.users.Add(-1) == 0 {
-		if err := db.pebble.Close(); err != nil {
-			db.dir.cfg.Log.Warn("the database was not closed cleanly", "err", err)
+	db.retired.Wait()
+	db.pebble.release()
+	for _, l := range db.frozen {
+		if l.renewed != nil {
+			l.renewed.release()
 		}
-		db.dir.release(db.name)
 	}
 }
 
@@ -245,13 +246,17 @@ func (db *DB) put(at *table.Slot, key, value []byte, isNew bool) {
 
 // View implements table.Engine.
 func (db *DB) View() table.View {
-	db.users.Add(1)
-	return &view{db, append([]table.Source{db.changed.rows.View()}, db.layers[1:]...), db.pebble.NewSnapshot()}
+	v := &view{db: db, on: db.pebble.acquire(), layers: append([]table.Source{db.changed.rows.View()}, db.layers[1:]...)}
+	v.number = v.on.views.add() // before the snapshot, so that an erasure misses no older one
+	v.snapshot = v.on.NewSnapshot()
+	return v
 }
 
 // view is the state of a DB at one moment. Its snapshot may have the rows of some of its layers too.
 type view struct {
 	db       *DB
+	on       *instance
+	number   uint64 // in on.views
 	layers   []table.Source
 	snapshot *pebble.Snapshot
 }
@@ -276,5 +281,6 @@ func (v *view) Scan(from, to []byte, yield func(key, value []byte) bool) {
 
 func (v *view) Close() {
 	_ = v.snapshot.Close() // it cannot fail
-	v.db.release()
+	v.on.views.remove(v.number)
+	v.on.release()
 }

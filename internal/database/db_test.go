@@ -289,7 +289,7 @@ func TestTransfer(t *testing.T) {
 	c := filled(t, from, 500)
 	stream := must(io.ReadAll(from.NewSender(c)))
 	receive := func(stream []byte) (*Checkpoint, error) {
-		r := must(to.NewReceiver(c.Files))
+		r := must(to.NewReceiver(c))
 		_, err := r.Write(bytes.Clone(stream)) // under the race detector, a MemFS changes what it is given
 		var got *Checkpoint
 		if err == nil {
@@ -314,7 +314,7 @@ func TestTransfer(t *testing.T) {
 	if sent, err := io.ReadAll(from.NewSender(c)); !errors.As(err, new(*FileError)) || len(sent) == len(stream) {
 		t.Errorf("a damaged checkpoint is sent with %d of %d bytes, and the error %v", len(sent), len(stream), err)
 	}
-	if _, err := to.NewReceiver([]File{{Name: "../other"}}); err == nil {
+	if _, err := to.NewReceiver(&Checkpoint{Files: []File{{Name: "../other"}}}); err == nil {
 		t.Error("a file outside the checkpoint is accepted")
 	}
 }

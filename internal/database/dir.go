@@ -3,6 +3,8 @@ package database
 import (
 	"crypto/rand"
 	"errors"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 
@@ -25,12 +27,14 @@ type Dir struct {
 
 	mu    sync.Mutex
 	holds map[string]int // by the name of the subdirectory
+	// erased has the Checkpoint.Erased of each subdirectory that is held, or is being deleted.
+	erased map[string]uint64
 }
 
 // OpenDir creates the directory if necessary. It changes no file.
 func OpenDir(cfg Config) (*Dir, error) {
 	cfg = cfg.withDefaults()
-	d := &Dir{cfg: cfg, fs: newSummingFS(cfg.FS), holds: map[string]int{}}
+	d := &Dir{cfg: cfg, fs: newSummingFS(cfg.FS), holds: map[string]int{}, erased: map[string]uint64{}}
 	if err := d.fs.MkdirAll(cfg.Path, 0o700); err != nil {
 		return nil, err
 	}
@@ -60,7 +64,24 @@ func (d *Dir) syncDir(path string) error {
 func (d *Dir) newName(kind string) string {
 	name := kind + "-" + strings.ToLower(rand.Text()[:12])
 	d.hold(name)
+	d.setErased(name, 0)
 	return name
+}
+
+func (d *Dir) setErased(name string, mark uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.erased[name] = mark
+}
+
+// Erased returns the lowest Checkpoint.Erased of all databases and checkpoints in the directory.
+func (d *Dir) Erased() uint64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.erased) == 0 {
+		return 0
+	}
+	return slices.Min(slices.Collect(maps.Values(d.erased)))
 }
 
 func (d *Dir) hold(name string) {
@@ -91,7 +112,11 @@ func (d *Dir) release(name string) {
 func (d *Dir) remove(name string) {
 	if err := d.fs.RemoveAll(d.path(name)); err != nil {
 		d.cfg.Log.Warn("unused files could not be deleted", "path", d.path(name), "err", err)
+		return
 	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.erased, name)
 }
 
 // RemoveUnused deletes what earlier processes have left, except the checkpoints that are held. That includes their

@@ -25,7 +25,11 @@ type layer struct {
 	// These are set when the layer is frozen.
 	frozenRows table.Source
 	checkpoint *PendingCheckpoint // of the state with this layer; may be nil
+	erased     uint64             // the mark of the erasure that the checkpoint completes, or 0
 	written    chan struct{}      // closed when pebble has the layer
+
+	// renewed is the instance that the erasure has opened. It is set before written is closed.
+	renewed *instance
 }
 
 // put sets the key of a slot. isNew is set if the key does not exist.

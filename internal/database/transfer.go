@@ -51,14 +51,19 @@ type Receiver struct {
 	left       int64 // of that file
 }
 
-// NewReceiver returns a receiver for the files of another node's checkpoint. The caller closes it.
-func (d *Dir) NewReceiver(files []File) (*Receiver, error) {
-	for _, f := range files {
+// NewReceiver returns a receiver for another node's checkpoint. The caller closes it. It returns ErrNoRoom if the files
+// would fill the disk.
+func (d *Dir) NewReceiver(from *Checkpoint) (*Receiver, error) {
+	for _, f := range from.Files {
 		if f.Name == "" || f.Name[0] == '.' || strings.ContainsAny(f.Name, `/\`) || f.Bytes < 0 {
 			return nil, fmt.Errorf("a checkpoint cannot have a file %q of %d bytes", f.Name, f.Bytes)
 		}
 	}
-	r := &Receiver{dir: d, checkpoint: &Checkpoint{Name: d.newName("checkpoint"), Files: files}}
+	if !d.cfg.Room.FitsSnapshot(uint64(from.Bytes())) {
+		return nil, fmt.Errorf("a snapshot of %d MB: %w", from.Bytes()/1e6, ErrNoRoom)
+	}
+	r := &Receiver{dir: d, checkpoint: &Checkpoint{Name: d.newName("checkpoint"), Files: from.Files, Erased: from.Erased}}
+	d.setErased(r.checkpoint.Name, from.Erased)
 	if err := d.copyFiles(nil, r.checkpoint.Name); err != nil {
 		r.Close()
 		return nil, err

@@ -41,6 +41,9 @@ func (db *DB) freeze(checkpoint *PendingCheckpoint) {
 	db.dropWrittenLayers()
 	l := db.changed
 	l.frozenRows, l.checkpoint, l.written = l.rows.View(), checkpoint, make(chan struct{})
+	if checkpoint != nil {
+		l.erased = db.erasing.Swap(0)
+	}
 	db.frozen = append(db.frozen, l)
 	db.beginLayer()
 	select {
@@ -76,6 +79,10 @@ func (l *layer) isWritten() bool {
 
 func (db *DB) dropWrittenLayers() {
 	for len(db.frozen) > 0 && db.frozen[0].isWritten() {
+		if next := db.frozen[0].renewed; next != nil {
+			db.retired.Go(db.pebble.release) // it deletes files, and the caller holds the state's lock
+			db.pebble = next
+		}
 		db.frozen = slices.Delete(db.frozen, 0, 1)
 		db.cache.reset()
 		db.listLayers()
@@ -88,6 +95,9 @@ func (db *DB) writeBackLayers() {
 		select {
 		case l := <-db.queue:
 			err := db.writeBack(l)
+			if err == nil && l.erased != 0 {
+				l.renewed, err = db.renew(l.erased)
+			}
 			if err == nil && l.checkpoint != nil {
 				err = l.checkpoint.write()
 			}
@@ -105,7 +115,12 @@ func (db *DB) writeBackLayers() {
 
 // writeBack writes a layer to pebble's files, as one batch (D2).
 func (db *DB) writeBack(l *layer) error {
-	batch := db.pebble.NewBatchWithSize(l.bytes)
+	if err := db.awaitRoomFor(l); err != nil {
+		return err
+	}
+	db.writing.Lock()
+	defer db.writing.Unlock()
+	batch := db.newest.Load().NewBatchWithSize(l.bytes)
 	defer batch.Close()
 	l.frozenRows.Scan(nil, nil, func(key, value []byte) bool {
 		if value[0] == tagDeleted { // these calls fail only in an indexed batch
@@ -129,7 +144,7 @@ func (db *DB) writeBack(l *layer) error {
 
 // flush waits until pebble's files have all batches. Without a write-ahead log, a checkpoint has nothing else.
 func (db *DB) flush() error {
-	flushed, err := db.pebble.AsyncFlush()
+	flushed, err := db.newest.Load().AsyncFlush()
 	if err != nil {
 		return err
 	}
@@ -146,7 +161,7 @@ func (db *DB) deleteRanges(batch *pebble.Batch, prefixes [][]byte) error {
 	if len(prefixes) == 0 {
 		return nil
 	}
-	iter, err := db.pebble.NewIter(nil)
+	iter, err := db.newest.Load().NewIter(nil)
 	if err != nil {
 		return err
 	}
@@ -169,7 +184,7 @@ func (db *DB) deleteRanges(batch *pebble.Batch, prefixes [][]byte) error {
 
 // awaitCompactions waits while compactions lag. Pebble would wait itself, but a failure would not end that wait.
 func (db *DB) awaitCompactions() error {
-	for db.pebble.Metrics().Levels[0].Sublevels >= sublevelsMax {
+	for db.newest.Load().Metrics().Levels[0].Sublevels >= sublevelsMax {
 		select {
 		case <-db.compacted:
 		case <-db.stopped:

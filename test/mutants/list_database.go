@@ -29,9 +29,9 @@ var database = []Mutant{
 	{
 		Name: "start-on-former-database", Fault: "a start goes on with the database of the former process (D4)", Package: "fsm", Tests: "TestStartAfterPowerCut",
 		Edits: []Edit{{
-			"internal/database/db.go", "\tif err = d.copyFiles(from, db.name); err == nil {\n",
+			"internal/database/instance.go", "\tif err = d.copyFiles(from, in.name); err == nil {\n",
 			"\tif names, _ := d.fs.List(d.cfg.Path); from != nil {\n\t\tfor _, name := range names {\n\t\t\tif name[0] == 'w' && !d.isHeld(name) {\n" +
-				"\t\t\t\tdb.name, from = name, nil\n\t\t\t\td.hold(name)\n\t\t\t}\n\t\t}\n\t}\n\tif err = d.copyFiles(from, db.name); err == nil {\n",
+				"\t\t\t\tin.name, from = name, nil\n\t\t\t\td.hold(name)\n\t\t\t}\n\t\t}\n\t}\n\tif err = d.copyFiles(from, in.name); err == nil {\n",
 		}},
 	},
 	{

@@ -61,7 +61,7 @@ var importTable = map[string]string{
 	"store/table":                         "",
 	"store/storetest":                     "store/state store/table internal/wire",
 	"fsm":                                 "internal/database internal/wire store store/state",
-	"internal/database":                   "store/table",
+	"internal/database":                   "internal/env store/table",
 	"membership":                          "internal/env internal/wire",
 	"internal/client":                     "internal/wire/topic internal/wire/bytestream internal/env internal/observe/tracing internal/wire rpcnet",
 	"rpcnet":                              "internal/wire/bytestream internal/net/connlimit internal/env internal/wire",

@@ -1,0 +1,256 @@
+package database
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+func unpaced(uint64, float64) error { return nil }
+
+// noise returns text that does not compress, so that it stays literal in pebble's blocks.
+func noise(rng *rand.Rand, n int) []byte {
+	b := make([]byte, n)
+	for i := range b {
+		b[i] = byte(33 + rng.IntN(222))
+	}
+	return b
+}
+
+// snapshotter keeps the newest checkpoint of a database, as a node does.
+type snapshotter struct {
+	db     *DB
+	newest *Checkpoint
+}
+
+func (s *snapshotter) take() {
+	former := s.newest
+	s.newest = must(s.db.Checkpoint().Wait())
+	if former != nil {
+		s.db.dir.Release(former)
+	}
+	s.db.Commit()
+	synctest.Wait()
+}
+
+func (s *snapshotter) run(job func(*Compaction) error) error {
+	s.take()
+	c := s.db.NewCompaction()
+	err := job(c)
+	c.Close()
+	synctest.Wait()
+	s.take()
+	return err
+}
+
+func (s *snapshotter) reclaim() error {
+	return s.run(func(c *Compaction) error { return c.Reclaim(context.Background(), unpaced) })
+}
+
+// contents returns the files of a Dir by path.
+func contents(fs vfs.FS) map[string][]byte {
+	files := map[string][]byte{}
+	for _, dir := range must(fs.List("state")) {
+		for _, name := range must(fs.List(fs.PathJoin("state", dir))) {
+			f := must(fs.Open(fs.PathJoin("state", dir, name)))
+			files[dir+"/"+name] = must(io.ReadAll(f))
+			_ = f.Close()
+		}
+	}
+	return files
+}
+
+func fill(db *DB, rng *rand.Rand, rows, valueBytes int) {
+	for i := range rows {
+		db.Set(fmt.Appendf(nil, "k%05d", i), noise(rng, valueBytes))
+	}
+}
+
+// TestReclaimFreesTheDisk: the files shrink to the rows that are left, without further writes.
+func TestReclaimFreesTheDisk(t *testing.T) {
+	for _, valueBytes := range []int{200, 20_000} {
+		synctest.Test(t, func(t *testing.T) {
+			const total = 4 << 20
+			s := snapshotter{db: open(t, openDir(t, Config{FS: vfs.NewMem()}), nil)}
+			fill(s.db, rand.New(rand.NewPCG(1, 1)), total/valueBytes, valueBytes)
+			s.take()
+			for i := range total / valueBytes {
+				if i%10 != 0 {
+					s.db.Delete(fmt.Appendf(nil, "k%05d", i))
+				}
+			}
+			if err := s.reclaim(); err != nil {
+				t.Fatal(err)
+			}
+			if st := s.db.Stats(); st.DiskBytes+st.StaleBytes > total/5 {
+				t.Errorf("values of %d bytes: a tenth of %d bytes takes %d, and %d more in checkpoints", valueBytes, total, st.DiskBytes, st.StaleBytes)
+			}
+		})
+	}
+}
+
+// TestDiskBytesAfterReopening: the size includes the separated values that a start has found, and follows their deletion.
+func TestDiskBytesAfterReopening(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const rows, valueBytes = 100, 20_000
+		d := openDir(t, Config{FS: vfs.NewMem()})
+		first := open(t, d, nil)
+		fill(first, rand.New(rand.NewPCG(1, 1)), rows, valueBytes)
+		s := snapshotter{db: open(t, d, must(first.Checkpoint().Wait()))}
+		if got := s.db.Stats().DiskBytes; got < rows*valueBytes || got > 2*rows*valueBytes {
+			t.Errorf("%d bytes of values take %d", rows*valueBytes, got)
+		}
+		s.db.Discard([]byte("k"))
+		if err := s.reclaim(); err != nil {
+			t.Fatal(err)
+		}
+		if got := s.db.Stats().DiskBytes; got > valueBytes {
+			t.Errorf("no rows take %d bytes", got)
+		}
+	})
+}
+
+// TestEraseLeavesNoTrace: no file has a deleted key or value afterwards, and the rows are unchanged, also if changes
+// and views come between the steps.
+func TestEraseLeavesNoTrace(t *testing.T) {
+	for seed := range uint64(6) {
+		synctest.Test(t, func(t *testing.T) {
+			fs, rng := vfs.NewMem(), rand.New(rand.NewPCG(seed, 2))
+			d := openDir(t, Config{FS: fs, ChangedBytes: 32 << 10})
+			s, rows := snapshotter{db: open(t, d, nil)}, model{}
+			var keys []string
+			var gone [][]byte
+			set := func(key string) {
+				if old := rows[key]; old != nil {
+					gone = append(gone, old[:24])
+				}
+				rows[key] = noise(rng, []int{32, 200, 2000}[rng.IntN(3)])
+				s.db.Set([]byte(key), rows[key])
+			}
+			forget := func(key string) {
+				if old := rows[key]; old != nil {
+					gone = append(gone, old[:24], []byte(key[8:]))
+					delete(rows, key)
+				}
+			}
+			for round := range uint64(2) {
+				space := fmt.Sprintf("s%d/", round)
+				for i := range 600 {
+					keys = append(keys, []string{"a", space, "z"}[i%3]+string(noise(rng, 32)))
+					set(keys[len(keys)-1])
+				}
+				older := s.db.View()
+				for _, key := range keys {
+					switch p := rng.IntN(50); {
+					case strings.HasPrefix(key, space):
+						forget(key)
+					case p == 0 || seed%3 == 0 && key[0] == 'z':
+						forget(key)
+						s.db.Delete([]byte(key))
+					case p == 1 && rows[key] != nil:
+						set(key)
+					}
+				}
+				s.db.Discard([]byte(space))
+				time.AfterFunc(time.Minute, older.Close)
+				deleted := gone
+				err := s.run(func(c *Compaction) error {
+					return c.Erase(context.Background(), round+1, func(uint64, float64) error {
+						for range 30 * (seed % 2) {
+							set("m" + string(noise(rng, 32)))
+						}
+						return nil
+					})
+				})
+				if err != nil {
+					t.Fatal(err)
+				}
+				if s.newest.Erased != round+1 || d.Erased() != round+1 {
+					t.Fatalf("the checkpoint has the mark %d, and the directory %d", s.newest.Erased, d.Erased())
+				}
+				for path, content := range contents(fs) {
+					for _, text := range deleted {
+						if bytes.Contains(content, text) {
+							t.Fatalf("seed %d, round %d: %s has deleted data", seed, round, path)
+						}
+					}
+				}
+				rows.compare(t, s.db, "a", "zz\xff")
+			}
+			rows.compare(t, open(t, d, s.newest), "a", "zz\xff")
+		})
+	}
+}
+
+// TestSecondErasureWritesNothing: an idle database is not written again and again.
+func TestSecondErasureWritesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := snapshotter{db: open(t, openDir(t, Config{FS: vfs.NewMem()}), nil)}
+		fill(s.db, rand.New(rand.NewPCG(1, 1)), 100, 2000)
+		s.take()
+		s.db.Delete([]byte("k00007"))
+		var written [2]uint64
+		for i := range written {
+			if err := s.run(func(c *Compaction) error { return c.Erase(context.Background(), uint64(i+1), unpaced) }); err != nil {
+				t.Fatal(err)
+			}
+			written[i] = s.db.Stats().CompactedBytes
+		}
+		if written[0] == 0 || written[1] != written[0] {
+			t.Errorf("compactions had written %d bytes after the first erasure, and %d after the second", written[0], written[1])
+		}
+	})
+}
+
+// tightRoom has room for nothing while full is set.
+type tightRoom struct{ full atomic.Bool }
+
+func (r *tightRoom) IsLow() bool                { return r.full.Load() }
+func (r *tightRoom) FitsWriteBack(uint64) bool  { return !r.full.Load() }
+func (r *tightRoom) FitsCompaction(uint64) bool { return !r.full.Load() }
+func (r *tightRoom) FitsSnapshot(uint64) bool   { return !r.full.Load() }
+
+// TestFullDiskIsNoFailure: write-backs wait, compactions and snapshots are refused, and all go on when there is room.
+func TestFullDiskIsNoFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		room := &tightRoom{}
+		d := openDir(t, Config{FS: vfs.NewMem(), Room: room})
+		s := snapshotter{db: open(t, d, nil)}
+		for seed := range uint64(2) {
+			fill(s.db, rand.New(rand.NewPCG(seed, 1)), 100, 200)
+			s.take()
+		}
+		s.db.Delete([]byte("k00007"))
+		s.take()
+		room.full.Store(true)
+		c := s.db.NewCompaction()
+		if err := c.Reclaim(context.Background(), unpaced); !errors.Is(err, ErrNoRoom) {
+			t.Errorf("a compaction: %v", err)
+		}
+		c.Close()
+		if _, err := d.NewReceiver(s.newest); !errors.Is(err, ErrNoRoom) {
+			t.Errorf("a snapshot: %v", err)
+		}
+		before := s.db.Stats().WriteBacks
+		pending := s.db.Checkpoint()
+		time.Sleep(time.Minute)
+		if s.db.Stats().WriteBacks != before {
+			t.Error("a layer was written without room")
+		}
+		room.full.Store(false)
+		d.Release(must(pending.Wait()))
+		if err := s.reclaim(); err != nil {
+			t.Error(err)
+		}
+	})
+}

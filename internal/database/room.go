@@ -1,0 +1,84 @@
+package database
+
+import (
+	"errors"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// Room tells a database how much its file system can still take. Each Fits method counts the bytes as written if it
+// reports true.
+type Room interface {
+	// IsLow reports whether the free space is below the node's reserve.
+	IsLow() bool
+	FitsWriteBack(bytes uint64) bool
+	FitsCompaction(bytes uint64) bool
+	FitsSnapshot(bytes uint64) bool
+}
+
+type ampleRoom struct{}
+
+func (ampleRoom) IsLow() bool                { return false }
+func (ampleRoom) FitsWriteBack(uint64) bool  { return true }
+func (ampleRoom) FitsCompaction(uint64) bool { return true }
+func (ampleRoom) FitsSnapshot(uint64) bool   { return true }
+
+// ErrNoRoom ends a compaction, or refuses a snapshot, that would fill the disk. The database is unchanged.
+var ErrNoRoom = errors.New("the disk has no room for it")
+
+// roomPause is the time between two attempts to write to a disk without room.
+const roomPause = time.Second
+
+// pause waits for d. It returns errStopped if the database stops first.
+func (db *DB) pause(d time.Duration) error {
+	over := make(chan struct{})
+	defer db.dir.cfg.Clock.AfterFunc(d, func() { close(over) }).Stop()
+	select {
+	case <-over:
+		return nil
+	case <-db.stopped:
+		return errStopped
+	}
+}
+
+// awaitRoomFor waits until the disk can take a layer. Apply waits meanwhile, as it does for a slow disk.
+func (db *DB) awaitRoomFor(l *layer) error {
+	for !db.dir.cfg.Room.FitsWriteBack(uint64(l.bytes)) {
+		if err := db.pause(roomPause); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// compactionFS counts the bytes that pebble's compactions write, and fails a compaction before it fills the disk.
+// Pebble then deletes the compaction's output.
+type compactionFS struct {
+	vfs.FS
+	db *DB
+}
+
+func (fs compactionFS) Unwrap() vfs.FS { return fs.FS }
+
+func (fs compactionFS) Create(path string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := fs.FS.Create(path, category)
+	if err == nil && (category == "pebble-compaction" || category == "pebble-blob-file-rewrite") {
+		f = compactionFile{f, fs.db}
+	}
+	return f, err
+}
+
+type compactionFile struct {
+	vfs.File
+	db *DB
+}
+
+func (f compactionFile) Write(p []byte) (int, error) {
+	if !f.db.dir.cfg.Room.FitsCompaction(uint64(len(p))) {
+		_ = f.db.pause(roomPause) // pebble begins the compaction again at once
+		return 0, ErrNoRoom
+	}
+	f.db.counters.compacted.Add(uint64(len(p)))
+	return f.File.Write(p)
+}
