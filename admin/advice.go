@@ -27,6 +27,9 @@ func (st *Status) Advice() (out []string) {
 	if us := st.TimeJump.PendingUS; us != 0 && len(st.Cells) == 0 {
 		out = append(out, jumpAdvice(us, st.Cell))
 	}
+	if st.ShortOfDisk {
+		out = append(out, "too few voters have room on their disks, so sessions cannot grow, and large writes are refused: enlarge the disks, or close sessions")
+	}
 	if len(st.Cells) == 0 {
 		out = slices.Concat(out, st.ByteBudget.advice("byte", ""), st.DiskBudget.advice("disk", ""))
 	}

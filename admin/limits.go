@@ -10,6 +10,8 @@ type Limits struct {
 	LeaseUS    int64      `json:"lease_us"` // how long a lease lasts
 	// SessionItems bounds the items in the collections of each session, in bytes.
 	SessionItems uint64 `json:"session_items"`
+	// EraseWithinUS is how long deleted data may stay in the files of a running node.
+	EraseWithinUS int64 `json:"erase_within_us"`
 	// Identity bounds each user, by the name that the authorization returned, and Address each
 	// client address: an IPv4 address, or the first 64 bits of an IPv6 address.
 	Identity Quota `json:"identity"`
@@ -41,6 +43,8 @@ type LimitsChange struct {
 	LeaseUS    int64  `json:"lease_us,omitempty"`    // 200 ms to 5 s
 	// SessionItems is in bytes. A session that has more can only shrink.
 	SessionItems uint64 `json:"session_items,omitempty"`
+	// EraseWithinUS is from 30 s to a year. It needs feature level 2.
+	EraseWithinUS int64 `json:"erase_within_us,omitempty"`
 	// Identity and Address replace quotas; nil: unchanged.
 	Identity *Quota `json:"identity,omitempty"`
 	Address  *Quota `json:"address,omitempty"`

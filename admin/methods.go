@@ -30,6 +30,7 @@ var (
 	MethodStatus             = Method[struct{}, Status]{Path: "/v1/status", Access: Inspects}
 	MethodMembers            = Method[struct{}, []Member]{Path: "/v1/members", Access: Inspects}
 	MethodAudit              = Method[AuditRequest, []NodeAudit]{Path: "/v1/audit", Access: Changes}
+	MethodErase              = Method[struct{}, []CellErasure]{Path: "/v1/erase", Access: Changes}
 	MethodVerify             = Method[struct{}, Verdict]{Path: "/v1/verify", Access: Inspects}
 	MethodOwnershipIntervals = Method[struct{}, []OwnershipInterval]{Path: "/v1/ownership-intervals", Access: Inspects}
 	MethodFailovers          = Method[struct{}, []Failover]{Path: "/v1/failovers", Access: Inspects, Leader: true}

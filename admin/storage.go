@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -11,7 +12,7 @@ import (
 type Storage struct {
 	DiskFreeBytes uint64 `json:"disk_free_bytes"`
 	DatabaseBytes uint64 `json:"database_bytes"`
-	// DiskLow is set while the free disk is below the node's reserve. Its cell then refuses all growth.
+	// DiskLow is set while the free disk is below the node's reserve. See also Status.ShortOfDisk.
 	DiskLow bool `json:"disk_low,omitempty"`
 	// MemoryBytes is the limit of the machine or container, or 0 if it is unknown. MemoryNeededBytes is what the node
 	// may need with a full byte budget.
@@ -21,12 +22,14 @@ type Storage struct {
 	// it could not repair.
 	Repairs uint64 `json:"repairs,omitempty"`
 	Damage  string `json:"damage,omitempty"`
+	// Erasure says how far the node has removed deleted data from its files.
+	Erasure NodeErasure `json:"erasure,omitzero"`
 }
 
 // advice returns what an operator should do about the node with the given name.
 func (s Storage) advice(node string) (out []string) {
-	if s.DiskLow {
-		out = append(out, fmt.Sprintf("the disk of %s has only %d MB free, so sessions cannot grow: enlarge it, or close sessions", node, s.DiskFreeBytes/1e6))
+	if e := s.Erasure; e.Overdue {
+		out = append(out, fmt.Sprintf("%s may still have data that was deleted before the deadline erase-within: %s", node, cmp.Or(e.Problem, "it is being erased")))
 	}
 	if s.MemoryBytes != 0 && s.MemoryBytes < s.MemoryNeededBytes {
 		out = append(out, fmt.Sprintf("%s has %d MiB of memory, and may need %d MiB when the byte budget is full: give it more, or see baton limits set byte-budget",

@@ -80,7 +80,7 @@ func exitCode(err error) int {
 			return exitFailed
 		}
 		return exitRefused
-	case errors.Is(err, context.DeadlineExceeded), errors.As(err, new(unreachableCells)):
+	case errors.Is(err, context.DeadlineExceeded), errors.As(err, new(unreachableCells)), errors.As(err, new(incompleteErasure)):
 		return exitNoCluster
 	}
 	return exitFailed

@@ -32,6 +32,9 @@ func printLimits(con *console, l admin.Limits) {
 		fmt.Fprintf(w, "%-18s %s, %s used\n", "disk-budget", formatSize(l.DiskBudget.Limit), formatSize(l.DiskBudget.Used))
 		fmt.Fprintf(w, "%-18s %s\n", "lease", formatMicros(l.LeaseUS))
 		fmt.Fprintf(w, "%-18s %s\n", "session-items", formatSize(l.SessionItems))
+		if l.EraseWithinUS != 0 { // a node of release 0.2 has none
+			fmt.Fprintf(w, "%-18s %s\n", "erase-within", time.Duration(l.EraseWithinUS)*time.Microsecond)
+		}
 		for _, q := range quotas {
 			fmt.Fprintf(w, "%-18s %s\n", q.name, q.format(*q.field(&l)))
 		}
@@ -53,6 +56,8 @@ func newLimitsSetCmd(con *console) *cobra.Command {
 			"is set below the current size, sessions may only shrink. lease is how long leases last, 200ms to 5s: a\n" +
 			"shorter one makes failover faster, and bears shorter pauses and elections.\n\n" +
 			"session-items bounds the items in the lists and maps of each session, in bytes.\n\n" +
+			"erase-within is how long deleted data may stay in the files of a running node, from 30s on. Each node\n" +
+			"compacts its database twice within that time.\n\n" +
 			"identity-sessions, identity-bytes and identity-opens bound each user, by the name that the\n" +
 			"authorization returned: the sessions that it has opened, the bytes in them, and how many it may open or\n" +
 			"resume within a second at each node. address-sessions, address-bytes and address-opens do so for each\n" +
@@ -135,11 +140,9 @@ func parseLimitsChange(name, value string, now admin.Limits) (c admin.LimitsChan
 	case "session-items":
 		c.SessionItems, err = parseSize(value)
 	case "lease":
-		var d time.Duration
-		if d, err = time.ParseDuration(value); err != nil || d < time.Microsecond {
-			err = fmt.Errorf("invalid duration %q: for example 500ms", value)
-		}
-		c.LeaseUS = d.Microseconds()
+		c.LeaseUS, err = parseMicros(value, "500ms")
+	case "erase-within":
+		c.EraseWithinUS, err = parseMicros(value, "6h")
 	default:
 		if strings.HasPrefix(name, "~") {
 			c.Keys, err = parseKeyQuota(name, value)
@@ -155,6 +158,15 @@ func parseLimitsChange(name, value string, now admin.Limits) (c admin.LimitsChan
 		c.Identity, c.Address = &now.Identity, &now.Address
 	}
 	return c, err
+}
+
+// parseMicros parses a positive duration.
+func parseMicros(text, example string) (int64, error) {
+	d, err := time.ParseDuration(text)
+	if err != nil || d < time.Microsecond {
+		return 0, fmt.Errorf("invalid duration %q: for example %s", text, example)
+	}
+	return d.Microseconds(), nil
 }
 
 // parseKeyQuota parses a quota for Redis keys. pattern has the syntax of a Redis ACL file, such as

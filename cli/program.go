@@ -151,7 +151,7 @@ func (p *program) commandGroups() []commandGroup {
 	groups := []commandGroup{
 		{"Run", []*cobra.Command{newDevCmd(con, p.page, p.mux != nil), p.newStartCmd(), newAgentCmd(con), newSuperviseCmd(con)}},
 		{"Watch", []*cobra.Command{newStatusCmd(con), newTopCmd(con), newReportCmd(con), newDashboardCmd(con), newMembersCmd(con), newConnectionsCmd(con), newVerifyCmd(con), newDebugCmd(con)}},
-		{"Sessions and users", []*cobra.Command{newSessionCmd(con), newClientsCmd(con), newTokenCmd(con), newOpenTokenCmd(con), newLimitsCmd(con), newRedisCmd(con)}},
+		{"Sessions and users", []*cobra.Command{newSessionCmd(con), newEraseCmd(con), newClientsCmd(con), newTokenCmd(con), newOpenTokenCmd(con), newLimitsCmd(con), newRedisCmd(con)}},
 		{"Move sessions", []*cobra.Command{newDrainCmd(con), newUndrainCmd(con), newRebalanceCmd(con), newMigrateCmd(con), newMigrationsCmd(con), newJobsCmd(con)}},
 		{"Nodes and certificates", []*cobra.Command{newPkiCmd(con), newJoinTokenCmd(con), newOperatorCmd(con), newLockOutCmd(con), newRaftCmd(con), newCellsCmd(con), newLeaveCmd(con), newUpgradeCmd(con), newKeysCmd(con)}},
 		{"Back up and recover", []*cobra.Command{newSnapshotCmd(con), newRecoverCmd(con), newFenceCmd(con), newTimeJumpCmd(con)}},

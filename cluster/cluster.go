@@ -29,6 +29,8 @@ type Cluster struct {
 	Levels *Levels
 	// Scrub checks the database.
 	Scrub *Scrub
+	// Reclaimer frees the disk of deleted data.
+	Reclaimer *Reclaimer
 
 	cfg      Config
 	fsm      *fsm.FSM
@@ -137,6 +139,9 @@ func (c *Cluster) openGroup() error {
 	methodHash.Register(c.cfg.Services, repair.serveHash)
 	MethodAudit.Register(c.cfg.Services, func(_ context.Context, token string) (Audit, error) { return c.Scrub.Audit(token), nil })
 	c.group.Go(func() { c.Scrub.run(c.ctx) })
+	c.Reclaimer = &Reclaimer{fsm: c.fsm, group: c.group, clock: c.cfg.Clock, log: c.cfg.Log}
+	c.group.Go(func() { c.Reclaimer.run(c.ctx) })
+	c.group.WhileLeader((&erasureDriver{log: c, view: c.fsm.View, clock: c.cfg.Clock, logger: c.cfg.Log}).run)
 	return nil
 }
 
@@ -161,7 +166,7 @@ func (c *Cluster) groupConfig() group.Config {
 	cfg := c.cfg
 	return group.Config{
 		ID: cfg.ID, Advertise: cfg.Advertise, Dir: cfg.Dir, Disk: diskWithDatabase{c}, WasMember: c.record.isMember(),
-		Timings: cfg.Timings, LogLimits: cfg.log, ConfirmedReads: cfg.ConfirmedReads,
+		Timings: cfg.Timings, LogLimits: cfg.log, Room: cfg.Room, Screen: newRation(c.fsm.View, cfg.Clock).screen, ConfirmedReads: cfg.ConfirmedReads,
 		TargetVoters: cfg.TargetVoters, TargetFixed: cfg.targetGiven, ReplaceAfter: cfg.ReplaceAfter,
 		Peers: cfg.Peers, Services: cfg.Services, RaftDial: cfg.RaftDial, Members: c.transportMembers, Find: c.queryPeer, Alive: cfg.Alive,
 		Stopping: c.declines.Load, Track: c.keyspace.TrackWrites, OnIsolated: cfg.OnIsolated, OnFatal: cfg.OnFatal,

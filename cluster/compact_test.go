@@ -2,10 +2,14 @@ package cluster
 
 import (
 	"bytes"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/internal/database"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -44,6 +48,45 @@ func TestLogIsCompacted(t *testing.T) {
 	if after, at, ok := n.c.FSM().HashAt(index); !ok || at != index || before != after {
 		t.Errorf("after a restart: state %x at %d (%v), want %x at %d", after, at, ok, before, index)
 	}
+}
+
+// tickingClock advances by a step each time that it is read, so that each entry seems to take that long.
+type tickingClock struct {
+	env.OSClock
+	steps *atomic.Int64
+}
+
+func (c tickingClock) Now() time.Duration {
+	return time.Duration(c.steps.Add(1)) * 100 * time.Millisecond
+}
+
+// TestBacklogCountsWork: entries that take long to apply make a snapshot due at once, however few and small they are.
+func TestBacklogCountsWork(t *testing.T) {
+	t.Parallel()
+	n := newTestNode(t, "n1")
+	n.edit = func(c *Config) {
+		c.Timings.Compact = time.Hour
+		c.Disk = slowApplyDisk{}
+	}
+	n.mustOpen(1)
+	t.Cleanup(func() { closeAll([]*testNode{n}) })
+	waitReady(t, n)
+	for range 20 {
+		must(t, n.c.Barrier(testCtx(t)))
+	}
+	if b := n.c.FSM().Backlog(); b.Work == 0 && b.Snapshot == 0 {
+		t.Fatalf("no work is counted: %+v", b)
+	}
+	eventually(t, "a snapshot", func() bool { return n.c.FSM().Backlog().Snapshot > 0 })
+}
+
+// slowApplyDisk gives the database a tickingClock.
+type slowApplyDisk struct{ raftlog.WALDisk }
+
+func (slowApplyDisk) LogLimits() group.LogLimits { return group.LogLimits{} }
+
+func (slowApplyDisk) TuneDatabase(c *database.Config) {
+	c.Clock = tickingClock{steps: new(atomic.Int64)}
 }
 
 // writeMuch writes a large value, and returns its size.

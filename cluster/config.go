@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
@@ -20,6 +21,12 @@ const (
 	// its vote: longer than a machine takes to restart.
 	ReplaceAfterDefault = 5 * time.Minute
 )
+
+// Room tells the log and the database how much the disk can still take.
+type Room interface {
+	group.Room
+	database.Room
+}
 
 // Config configures Open.
 type Config struct {
@@ -65,6 +72,7 @@ type Config struct {
 	// nil without gossip.
 	Where func(id string) string
 	Disk  raftlog.Disk // nil: raftlog.WALDisk{}
+	Room  Room         // nil: the disk always has room
 	// ByteBudget and DiskBudget are the budgets of a new cluster, which its first leader commits.
 	// The defaults are wire.ByteBudgetDefault and wire.DiskBudgetDefault.
 	ByteBudget, DiskBudget uint64
@@ -141,6 +149,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if tuned, ok := c.Disk.(TunedDisk); ok {
 		c.log = tuned.LogLimits()
+	}
+	if c.log == (group.LogLimits{}) {
+		c.log = group.LogLimitsFor(raftlog.DiskBytes(c.Dir))
 	}
 	if c.ByteBudget == 0 {
 		c.ByteBudget = wire.ByteBudgetDefault

@@ -47,7 +47,7 @@ func (d diskWithDatabase) Open(dir string) (raft.LogStore, raft.StableStore, raf
 	if err != nil {
 		return nil, nil, nil, nil, err
 	}
-	cfg := database.Config{CacheBytes: c.cfg.CacheBytes, Log: c.cfg.Log, OnFailure: func(err error) {
+	cfg := database.Config{CacheBytes: c.cfg.CacheBytes, Room: c.cfg.Room, Clock: c.cfg.Clock, Log: c.cfg.Log, OnFailure: func(err error) {
 		c.group.StopOnFatalError(wire.Errorf(wire.Code_INTERNAL, "the database cannot be written: %v; this node stops: check the disk", err))
 	}}
 	if c.lender.snaps, err = openDatabase(c.fsm, c.cfg.Disk, dir, cfg, snaps, c.Scrub.wakeUp); err == nil {
@@ -133,9 +133,10 @@ type DatabaseStats struct {
 	database.Stats
 	Backlog fsm.Backlog
 	Scrub   ScrubStatus
+	Reclaim ReclaimStatus
 }
 
 // DatabaseStats describes this node's database.
 func (c *Cluster) DatabaseStats() DatabaseStats {
-	return DatabaseStats{c.fsm.DatabaseStats(), c.fsm.Backlog(), c.Scrub.Status()}
+	return DatabaseStats{c.fsm.DatabaseStats(), c.fsm.Backlog(), c.Scrub.Status(), c.Reclaimer.Status()}
 }

@@ -470,6 +470,9 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 
 // NotReadyReason returns the reason why this node is not ready yet, for example missing nodes.
 func (c *Cluster) NotReadyReason() error {
+	if c.group.DiskState() == wire.DiskFull {
+		return wire.Errorf(wire.Code_UNAVAILABLE, "its disk is full: enlarge the disk, or delete other files there")
+	}
 	if why := cmp.Or(c.cell.addWait.lastError(), c.settled.lastError()); why != nil {
 		return why
 	}

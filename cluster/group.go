@@ -58,8 +58,13 @@ func (c *Cluster) Servers() []Server { return c.group.Servers() }
 // Stats calls [group.Group.Stats].
 func (c *Cluster) Stats() Stats { return c.group.Stats() }
 
-// IsolatedByHungDisk calls [group.Group.IsolatedByHungDisk].
-func (c *Cluster) IsolatedByHungDisk() bool { return c.group.IsolatedByHungDisk() }
+// CannotAppend calls [group.Group.CannotAppend].
+func (c *Cluster) CannotAppend() bool { return c.group.CannotAppend() }
+
+// AwaitSnapshot is TakeSnapshot, but also returns when ctx ends.
+func (c *Cluster) AwaitSnapshot(ctx context.Context) error {
+	return c.group.AwaitRaftCall(ctx, c.group.TakeSnapshot)
+}
 
 // TakeSnapshot calls [group.Group.TakeSnapshot].
 func (c *Cluster) TakeSnapshot() error { return c.group.TakeSnapshot() }

@@ -48,7 +48,7 @@ func (c *Cluster) serveFind(ctx context.Context, req *wire.FindReq) (*wire.FindR
 		Empty: c.knowsNoCluster(), Expect: uint32(c.cfg.Expect), LeaderAddr: leader, Pledged: to,
 		Votes: c.cfg.Voter && !c.declines.Load(), Last: c.group.LastIndex(), Fresh: !c.hadState && !c.complete.Load(),
 		Removed: c.group.LeaderTerm() != nil && c.isRemoved(req.GetNode()), DiskSlowness: float32(c.group.DiskSlowness()), Level: c.record.level(),
-		Stopping: c.declines.Load(),
+		Stopping: c.declines.Load(), DiskState: uint32(c.group.DiskState()),
 	}
 	c.cell.describe(req, resp)
 	return resp, nil

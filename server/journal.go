@@ -6,6 +6,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/observe/journal"
 	"github.com/baton-cluster/baton/internal/observe/meter"
+	"github.com/baton-cluster/baton/store"
 )
 
 // openJournal constructs the meter, and the journal that stores its figures. The journal closes
@@ -15,6 +16,12 @@ func (n *Node) openJournal(context.Context) error {
 	n.journal = journal.New(journal.Config{
 		Dir: n.cfg.Data, Name: n.cfg.Name, Version: n.cfg.Version, Meter: n.meter, Clock: n.cfg.Clock, Log: n.cfg.Log,
 		Failovers: func() []admin.Failover { return n.operator.Failovers() },
+	})
+	n.cluster.Reclaimer.OnErase(func() {
+		n.journal.ForgetSessions(func(id string) (exists bool) {
+			n.cluster.FSM().View(func(st *store.Reader) { exists = st.HasSession(id) })
+			return exists
+		})
 	})
 	var stop journal.Stop
 	n.onClose.add(func() {

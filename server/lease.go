@@ -25,7 +25,7 @@ func (n *Node) readLease(incarnation uint64) (time.Duration, bool) {
 	return n.keeper.LeaseLeft(incarnation)
 }
 
-// onIsolated ends the worker's incarnation when this node's disk hangs.
+// onIsolated ends the worker's incarnation when this node's disk hangs or is full.
 // Otherwise its sessions would keep a valid owner whose writes may not complete
 // until the disk recovers. The leader learns from this node that the
 // incarnation has ended, and fences it when its lease expires.

@@ -23,6 +23,7 @@ import (
 	"github.com/baton-cluster/baton/internal/node/departure"
 	"github.com/baton-cluster/baton/internal/node/incarnation"
 	"github.com/baton-cluster/baton/internal/node/keyring"
+	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/observe/journal"
@@ -60,6 +61,7 @@ type Node struct {
 	userAddr, mgmtAddr, httpAddr string
 
 	// The parts, in the order of the start.
+	volume     *resources.Volume
 	monitor    *monitor.Monitor
 	guard      *peer.Guard
 	mgmt       *peer.Mgmt
@@ -178,6 +180,7 @@ func openNode(ctx context.Context, cfg Config, embedded *embedding) (*Node, erro
 // start starts the node's parts, each after its dependencies.
 func (n *Node) start(ctx context.Context) error {
 	steps := []func(context.Context) error{
+		n.openVolume,      // room for all that follows
 		n.openIdentity,    // certificate, key, data directory, id
 		n.openMonitor,     // health checks work from here on
 		n.openManagement,  // bind the management port before it is advertised
@@ -200,14 +203,15 @@ func (n *Node) start(ctx context.Context) error {
 		n.openGateways,    // they serve other cells through the worker
 		n.serveManagement, // after all handlers are registered
 		n.openUserPort,    // bind early, so that a port in use fails at once
+		n.watchDisk,       // it ends the worker's incarnation, and drains it
 		n.joinCluster,     // find or form the cluster
 		n.serveUserPort,   // needs the cluster's keys; clients dial it as soon as the worker registers
 		n.applyLimits,     // a conflicting limit ends the start before the worker registers
 		n.scheduleBackups, // needs the cluster's id
 		n.recordMachine,   // a lock-out must know the keys of each worker
 		n.register,        // obtain an incarnation: sessions are served from here on
-		n.watchResources,  // it reports under that incarnation
-		n.reportApps,      // likewise
+		n.checkMemory,     // against the cluster's byte budget
+		n.reportApps,      // it reports under that incarnation
 		n.openRedis,       // last, because its clients are served at once
 	}
 	for _, step := range steps {
@@ -355,7 +359,7 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 		Voter: !n.cfg.NonVoter, Profile: cluster.Profile(n.cfg.profile()), Network: n.cfg.Network, Clock: n.cfg.Clock,
 		Mgmt: n.mgmt, Peers: n.peers, Services: n.services, RaftDial: tlsDialer(n.cfg.Network, n.guard, n.identity, rpcnet.ALPNRaft),
 		Alive: n.members.Alive, Where: n.members.AddrIfAlive,
-		Disk: n.cfg.Disk, CacheBytes: n.cfg.memory().CacheBytes(),
+		Disk: n.cfg.Disk, Room: n.volume, CacheBytes: n.cfg.memory().CacheBytes(),
 		ByteBudget: cmp.Or(n.cfg.ByteBudget, n.cfg.memory().ByteBudget()), DiskBudget: cmp.Or(n.cfg.DiskBudget, n.cfg.disk().Budget()),
 		Lease: n.cfg.leaseDuration(), ConfirmedReads: n.cfg.ConfirmedReads,
 		Birth: func(id []byte) ([]*wire.Command, error) { return keyring.FirstGeneration(n.identity, id) },

@@ -18,8 +18,8 @@ const (
 	leaveGrace = 200 * time.Millisecond
 	// closeTimeout bounds how long the node tries to notify its clients that it stops.
 	closeTimeout = 2 * time.Second
-	// farewellTimeout bounds the leadership transfer and, separately, gossip's
-	// leave message.
+	// farewellTimeout bounds the leadership transfer, gossip's leave message and the last
+	// snapshot, each by itself.
 	farewellTimeout = 5 * time.Second
 	// votesTimeout bounds how long a shutdown waits for changes of the voters.
 	votesTimeout = 15 * time.Second
@@ -67,10 +67,20 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	if server := n.redis.server(); server != nil { // last: some clients know no other node
 		server.Drain(ctx.Done())
 	}
+	n.takeLastSnapshot(ctx)
 	if cerr := n.Close(); err == nil {
 		err = cerr
 	}
 	return err
+}
+
+// takeLastSnapshot saves the next start the work of applying the log.
+func (n *Node) takeLastSnapshot(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, farewellTimeout)
+	defer cancel()
+	if err := n.cluster.AwaitSnapshot(ctx); err != nil {
+		n.cfg.Log.Info("the node stops without a new snapshot, so its next start takes longer", "err", err)
+	}
 }
 
 // awaitVoteChanges waits until spares have the votes that the quorum needs without this node, and

@@ -42,6 +42,7 @@ func (v *Voters) runAutopilot(ctx context.Context) {
 	for v.sleepUntilAutopilotWakes(ctx, pause) == nil {
 		v.pilotRounds.Add(1)
 		a.observeVoters(v)
+		v.g.transferLeadershipIfDiskLow(ctx)
 		a.transferLeadershipIfDiskSlow(ctx, v)
 		pending, err := a.changeVotersIfDue(ctx, v)
 		if pause = v.g.cfg.Timings.Pilot; pending {

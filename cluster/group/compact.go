@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/hashicorp/raft"
@@ -11,45 +12,68 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/raft/transport"
+	"github.com/baton-cluster/baton/internal/wire"
 )
+
+// compactor is the state of the snapshots that a server takes, and of the trimming of its log.
+type compactor struct {
+	turn uint64        // see LogLimits.snapshotDue
+	wake chan struct{} // signals that a snapshot is due
+	// keepers counts the calls of KeepLog that are not released.
+	keepers atomic.Int64
+	// taking is full during a snapshot, because each snapshot sets how much of the log stays.
+	taking chan struct{}
+}
+
+func (c *compactor) init(id string) {
+	c.turn = xxhash.Sum64String(id) % snapshotTurns
+	c.wake = make(chan struct{}, 1)
+	c.taking = make(chan struct{}, 1)
+}
+
+// logLimits returns the limits in force. They are lower while the disk is low.
+func (g *Group) logLimits() LogLimits {
+	if g.DiskState() == wire.DiskOK {
+		return g.cfg.LogLimits
+	}
+	return g.cfg.LogLimits.atMost(g.cfg.LogLimits.Bytes / lowDivisor)
+}
+
+func (g *Group) wakeCompactorIfDue() {
+	if !g.logLimits().snapshotDue(g.fsm.Backlog(), false, g.compactor.turn) {
+		return
+	}
+	select {
+	case g.compactor.wake <- struct{}{}:
+	default:
+	}
+}
 
 // compactLoop takes snapshots, which allow the log to be truncated, until ctx ends.
 func (g *Group) compactLoop(ctx context.Context) {
-	turn := xxhash.Sum64String(g.cfg.ID) % snapshotTurns
-	wait := g.cfg.Timings.Compact
 	var before Backlog
-	for env.Sleep(ctx, g.cfg.Clock, wait) == nil {
-		wait = g.cfg.Timings.Compact
+	for {
+		woken, err := env.SleepUnlessWoken(ctx, g.cfg.Clock, g.cfg.Timings.Compact, g.compactor.wake)
+		if err != nil {
+			return
+		}
 		b := g.fsm.Backlog()
-		due := g.cfg.LogLimits.snapshotDue(b, b.Entries-before.Entries <= 1, turn)
-		if before = b; !due {
+		quiet := !woken && b.Entries-before.Entries <= 1
+		before = b
+		if !g.logLimits().snapshotDue(b, quiet, g.compactor.turn) && !(quiet && g.isLogTooLong(b)) {
 			continue
 		}
 		if err := g.TakeSnapshot(); err != nil && ctx.Err() == nil {
 			g.cfg.Log.Warn("no snapshot could be taken; the log grows on", "err", err, "again_after", snapshotRetry)
-			wait = snapshotRetry
+			_ = env.Sleep(ctx, g.cfg.Clock, snapshotRetry)
 		}
 	}
 }
 
-// oldestNeeded returns the oldest entry that a repair needs or, if this node leads, another server. A server that installs a
-// large snapshot is behind by the entries written meanwhile. Without them it would need the next snapshot too, and in a
-// busy cluster would never catch up.
-func (g *Group) oldestNeeded(b Backlog) uint64 {
-	if g.logKeepers.Load() > 0 {
-		return 0
-	}
-	oldest := uint64(math.MaxUint64)
-	if g.LeaderTerm() == nil {
-		return oldest
-	}
-	for _, a := range g.requestStatuses(g.ctx) {
-		if a.ID != g.cfg.ID && !errors.Is(a.err, transport.ErrAway) { // a server that timed out is slow, not gone
-			oldest = min(oldest, a.last)
-		}
-	}
-	last := g.raft.LastIndex()
-	return max(oldest, last-min(last, g.cfg.LogLimits.entriesKept(b, true)))
+// isLogTooLong reports whether the log has files beyond its limit, which were kept for another server or for a repair.
+func (g *Group) isLogTooLong(b Backlog) bool {
+	s, err := g.log.Segments()
+	return err == nil && b.Entries > 0 && s.OldestWithin(g.logLimits().bytesKept(b, false)+s.Bytes) > s.Starts[0]
 }
 
 // snapshotDue reports whether the log has grown enough for a snapshot. A snapshot writes only what has changed, so the
@@ -57,39 +81,99 @@ func (g *Group) oldestNeeded(b Backlog) uint64 {
 // not all write at once, each waits up to a quarter longer, depending on turn (less than snapshotTurns).
 func (l LogLimits) snapshotDue(b Backlog, quiet bool, turn uint64) bool {
 	reaches := func(n, limit uint64) bool { return n >= limit+limit*turn/(4*snapshotTurns) }
-	return reaches(b.Entries, l.Entries) || reaches(b.Bytes, l.Bytes) || quiet && b.Bytes >= l.Bytes/quietDivisor
+	return reaches(b.Entries, l.Entries) || reaches(b.Bytes, l.Bytes) || reaches(uint64(b.Work), uint64(backlogWorkMax)) ||
+		quiet && b.Bytes >= l.Bytes/quietDivisor
 }
 
-// entriesKept returns how many entries stay in the log after a snapshot: fewer if entries are large, and more if the
-// snapshot is, so that a follower that was briefly away need not fetch it. While a follower is known to need the log, it
-// may grow as large as the snapshot.
+// bytesKept returns how much log stays after a snapshot: more if the snapshot is large, so that a follower that was
+// briefly away need not fetch it. While a follower is known to need the log, it may grow as large as the snapshot.
+func (l LogLimits) bytesKept(b Backlog, needed bool) uint64 {
+	if needed {
+		return max(neededFactor*max(l.Bytes, l.TrailingBytes), b.Snapshot)
+	}
+	return max(l.TrailingBytes, b.Snapshot/10)
+}
+
+// entriesKept estimates the entries of bytesKept from the size of the newest entries. The log's files give a second
+// bound, because older entries may be far larger.
 func (l LogLimits) entriesKept(b Backlog, needed bool) uint64 {
 	if b.Entries == 0 {
 		return l.Trailing
 	}
 	entryBytes := b.Bytes / b.Entries
 	if needed {
-		return max(neededFactor*max(l.Bytes, l.TrailingBytes), b.Snapshot) / entryBytes
+		return l.bytesKept(b, true) / entryBytes
 	}
 	return max(min(l.Trailing, l.TrailingBytes/entryBytes), b.Snapshot/10/entryBytes)
 }
 
+// oldestKept returns the first entry that the limits keep in a log with the given files.
+func (g *Group) oldestKept(files raftlog.Segments, needed bool) uint64 {
+	l, b, last := g.logLimits(), g.fsm.Backlog(), g.raft.LastIndex()
+	if g.DiskState() != wire.DiskOK {
+		b.Snapshot = 0
+	}
+	return max(last+1-min(last, l.entriesKept(b, needed)), files.OldestWithin(l.bytesKept(b, needed)))
+}
+
+// oldestNeeded returns the oldest entry that another server needs, if this node leads. A server that installs a large
+// snapshot is behind by the entries written meanwhile. Without them it would need the next snapshot too, and in a busy
+// cluster would never catch up.
+func (g *Group) oldestNeeded(files raftlog.Segments) uint64 {
+	oldest := uint64(math.MaxUint64)
+	if g.LeaderTerm() == nil {
+		return oldest
+	}
+	for _, a := range g.requestStatuses(g.ctx) {
+		// A server that timed out is slow, not gone. One whose disk is full cannot take the entries, but perhaps a smaller snapshot.
+		if a.ID != g.cfg.ID && !errors.Is(a.err, transport.ErrAway) && a.disk != wire.DiskFull {
+			oldest = min(oldest, a.last)
+		}
+	}
+	return max(oldest, g.oldestKept(files, true))
+}
+
 // KeepLog keeps all entries in the log until release is called.
 func (g *Group) KeepLog() (release func()) {
-	g.logKeepers.Add(1)
-	return func() { g.logKeepers.Add(-1) }
+	g.compactor.keepers.Add(1)
+	return func() { g.compactor.keepers.Add(-1) }
 }
 
 // TakeSnapshot takes a snapshot now, and waits for it. It is not an error if
 // nothing has been applied since the start.
 func (g *Group) TakeSnapshot() error {
-	conf, b := g.raft.ReloadableConfig(), g.fsm.Backlog()
-	conf.TrailingLogs = g.cfg.LogLimits.entriesKept(b, false)
-	g.log.KeepFrom(g.oldestNeeded(b))
+	return g.snapshotAndTrim(func(files raftlog.Segments) (oldest, needed uint64) {
+		return g.oldestKept(files, false), g.oldestNeeded(files)
+	})
+}
+
+// ShortenLog is TakeSnapshot, but keeps only the newest files of the log, and the entries that other servers need.
+func (g *Group) ShortenLog() error {
+	return g.snapshotAndTrim(func(files raftlog.Segments) (oldest, needed uint64) {
+		return max(g.oldestKept(files, false), files.OldestWithin(files.Bytes)), g.oldestNeeded(files)
+	})
+}
+
+// snapshotAndTrim takes a snapshot, and removes the entries that it covers. The entries from the lower of the two
+// indexes that keep returns stay, and so does the last entry.
+func (g *Group) snapshotAndTrim(keep func(raftlog.Segments) (oldest, needed uint64)) error {
+	g.compactor.taking <- struct{}{}
+	defer func() { <-g.compactor.taking }()
+	files, err := g.log.Segments()
+	if err != nil {
+		return err
+	}
+	oldest, needed := keep(files)
+	if g.compactor.keepers.Load() > 0 {
+		needed = 0
+	}
+	g.log.KeepFrom(needed)
+	conf, last := g.raft.ReloadableConfig(), g.raft.LastIndex()
+	conf.TrailingLogs = last + 1 - min(oldest, last)
 	if err := g.raft.ReloadConfig(conf); err != nil {
 		return err
 	}
-	err := g.raft.Snapshot().Error()
+	err = g.raft.Snapshot().Error()
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return nil
 	}
@@ -101,3 +185,45 @@ func (g *Group) TakeSnapshot() error {
 
 // SnapshotEnd returns the position of the last entry that the newest snapshot covers.
 func (g *Group) SnapshotEnd() raftlog.Position { return g.boundary.Position() }
+
+// LogErased returns the index up to which the log's files hold no entry, not even a trimmed one.
+func (g *Group) LogErased() uint64 {
+	files, err := g.log.Segments()
+	if err != nil {
+		return 0
+	}
+	return max(files.Starts[0], 1) - 1
+}
+
+// EraseLog returns when LogErased has reached index, which this server has applied. It needs a leader. A server that still
+// lacks some of these entries after a few seconds gets a snapshot instead.
+func (g *Group) EraseLog(ctx context.Context, index uint64) error {
+	began := g.cfg.Clock.Now()
+	for pause := erasePauseMin; g.LogErased() < index; pause = min(2*pause, g.cfg.Timings.Compact) {
+		files, err := g.log.Segments()
+		if err != nil {
+			return err
+		}
+		if files.FirstAfter(index) == 0 {
+			g.log.EndSegment()
+		}
+		// One entry ends the segment, and a further one lets the last entry lie behind it.
+		if err := errors.Join(g.Barrier(ctx), g.Barrier(ctx)); err != nil {
+			return err
+		}
+		err = g.snapshotAndTrim(func(files raftlog.Segments) (oldest, needed uint64) {
+			oldest = max(files.FirstAfter(index), index+1)
+			if g.cfg.Clock.Now()-began >= followerGrace {
+				return oldest, math.MaxUint64
+			}
+			return oldest, g.oldestNeeded(files)
+		})
+		if err != nil {
+			return err
+		}
+		if err := env.Sleep(ctx, g.cfg.Clock, pause); err != nil { // the files are deleted in the background
+			return err
+		}
+	}
+	return nil
+}

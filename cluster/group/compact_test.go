@@ -16,6 +16,8 @@ func TestSnapshotIsDue(t *testing.T) {
 		{b: Backlog{Entries: snapshotEntries, Bytes: 1}, due: true},
 		{b: Backlog{Entries: 1, Bytes: snapshotBytes, Snapshot: 1 << 40}, due: true},
 		{b: Backlog{Entries: 1, Bytes: snapshotBytes * 5 / 4}, due: true, last: true},
+		{b: Backlog{Entries: 1, Bytes: 1, Work: backlogWorkMax - 1}},
+		{b: Backlog{Entries: 1, Bytes: 1, Work: backlogWorkMax}, due: true},
 		{b: Backlog{Entries: 1, Bytes: snapshotBytes / quietDivisor}, quiet: true, due: true, last: true},
 	} {
 		if due, last := defaultLogLimits.snapshotDue(c.b, c.quiet, 0), defaultLogLimits.snapshotDue(c.b, c.quiet, snapshotTurns-1); due != c.due || last != c.last {
@@ -31,8 +33,8 @@ func TestEntriesKept(t *testing.T) {
 		want, ifNeeded uint64
 	}{
 		{Backlog{}, 4096, 4096},
-		{Backlog{Entries: 8192, Bytes: 8192 << 10}, 4096, 1 << 20},
-		{Backlog{Entries: 100, Bytes: 100 << 20}, 256, 1024},
+		{Backlog{Entries: 8192, Bytes: 8192 << 10}, 4096, 1 << 19},
+		{Backlog{Entries: 100, Bytes: 100 << 20}, 128, 512},
 		{Backlog{Entries: 100, Bytes: 100 << 20, Snapshot: 10 << 30}, 1024, 10240},
 	} {
 		if got, needed := defaultLogLimits.entriesKept(c.backlog, false), defaultLogLimits.entriesKept(c.backlog, true); got != c.want || needed != c.ifNeeded {

@@ -26,6 +26,7 @@ type Config struct {
 	WasMember bool
 	Timings   Timings
 	LogLimits LogLimits // zero: the defaults
+	Room      Room      // nil: the disk always has room
 
 	// TargetVoters is the number of voters to maintain while this server leads. Unless
 	// TargetFixed is set, a group that has had more voters keeps their number.
@@ -55,6 +56,9 @@ type Config struct {
 	// Track, if set, is called for each local or forwarded proposal before it is queued.
 	// It returns the callback to use in place of done.
 	Track func(cmds []*wire.Command, done func([]*wire.Result, error)) func([]*wire.Result, error)
+	// Screen, if set, is called on the leader with the commands of each entry before it is appended. It may put other
+	// commands into the slice, whose results the proposers then get.
+	Screen func(cmds []*wire.Command)
 	// OnDiskOpen, if set, is called before Raft starts. An error is reported as a damaged disk.
 	OnDiskOpen func(log *raftlog.Log, stable raft.StableStore, hadState bool) error
 	// OnElected, if set, is called when a new leader has applied all earlier entries, and
@@ -73,6 +77,12 @@ type Config struct {
 func (cfg Config) withDefaults() Config {
 	if cfg.LogLimits == (LogLimits{}) {
 		cfg.LogLimits = defaultLogLimits
+	}
+	if cfg.Room == nil {
+		cfg.Room = ampleRoom{}
+	}
+	if cfg.Screen == nil {
+		cfg.Screen = func([]*wire.Command) {}
 	}
 	if cfg.Zone == nil {
 		cfg.Zone = func(string) string { return "" }

@@ -29,11 +29,10 @@ type Group struct {
 	raft   *raft.Raft
 	closer io.Closer // the disk
 	// opened is set once Raft runs. Connections may arrive before that.
-	opened   atomic.Pointer[raft.Raft]
-	hadState bool // the log was not empty when this process started
-	boundary raftlog.Boundary
-	// logKeepers counts the calls of KeepLog that are not released.
-	logKeepers atomic.Int64
+	opened    atomic.Pointer[raft.Raft]
+	hadState  bool // the log was not empty when this process started
+	boundary  raftlog.Boundary
+	compactor compactor
 
 	prop    *proposer
 	lead    leadership
@@ -63,6 +62,7 @@ func New(cfg Config, sm StateMachine) *Group {
 	g.prop = newProposer(g.cfg.Clock, cfg.Timings, sm)
 	g.prop.apply, g.prop.forward, g.prop.retry = g.commitBatch, g.forwardBatch, g.updateProposalRoute
 	g.prop.expedite = func() { g.trans.Expedite() }
+	g.compactor.init(g.cfg.ID)
 	g.voters = &Voters{g: g, pilotWake: make(chan struct{}, 1)}
 	g.lead.fns = append(g.lead.fns, g.voters.runAutopilot)
 	return g
@@ -173,7 +173,7 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 		Refused: func(err error) { g.cfg.Log.Debug("raft connection refused", "err", err) },
 		Synced:  g.log.WaitUntilSynced, Leads: g.replicatesTo, Voters: g.latestVoters,
 		Applied: g.appliedIndex, Compacted: func() uint64 { return g.boundary.Position().Index },
-		Clock: g.cfg.Clock, RPC: t.RPC, Heartbeat: t.Heartbeat, Log: logger,
+		Room: g.cfg.Room, Clock: g.cfg.Clock, RPC: t.RPC, Heartbeat: t.Heartbeat, Log: logger,
 	})
 	// Raft's main loop blocks on this channel; the buffer only saves a goroutine
 	// switch.
@@ -263,12 +263,6 @@ func newRaft(conf *raft.Config, f raft.FSM, logs raft.LogStore, stable raft.Stab
 		return nil, wire.Errorf(wire.Code_INTERNAL, "raft cannot start: %v", err)
 	}
 	return r, nil
-}
-
-// IsolatedByHungDisk reports whether this node has cut its connections because a write to its disk
-// hangs.
-func (g *Group) IsolatedByHungDisk() bool {
-	return g.guard.OldestPendingWriteAge() >= g.cfg.Timings.IsolateAfter
 }
 
 // setIsolated cuts this node's connections while its disk hangs, or restores them.
@@ -401,7 +395,10 @@ func (g *Group) Voters() *Voters { return g.voters }
 
 // NotifyApplied wakes the callers that wait for index. The state machine calls it after each
 // entry, configuration or snapshot that it applies.
-func (g *Group) NotifyApplied(index uint64) { g.wait.wakeWaitersUpTo(index) }
+func (g *Group) NotifyApplied(index uint64) {
+	g.wait.wakeWaitersUpTo(index)
+	g.wakeCompactorIfDue()
+}
 
 // NotifyRestored records the log time of a snapshot. The state machine calls it after it has
 // restored the snapshot, before NotifyApplied.

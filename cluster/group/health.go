@@ -10,11 +10,12 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // Fault is one reason why a running node cannot do its work.
 type Fault struct {
-	// Code names the kind: stopped, disk_stalled, snapshot_failed, no_leader,
+	// Code names the kind: stopped, disk_stalled, disk_full, snapshot_failed, no_leader,
 	// not_committing, not_joined, votes_pending, loading_snapshot.
 	Code    string `json:"code"`
 	Message string `json:"message"`
@@ -24,6 +25,7 @@ type Fault struct {
 const (
 	FaultStopped  = "stopped"
 	FaultStalled  = "disk_stalled"
+	FaultFull     = "disk_full"
 	FaultSnapshot = "snapshot_failed"
 	FaultLeader   = "no_leader"
 	FaultCommit   = "not_committing"
@@ -82,6 +84,9 @@ func (g *Group) LocalFaults() (out []Fault) {
 	}
 	if d := g.guard.OldestPendingWriteAge(); d > g.cfg.Timings.IsolateAfter/2 {
 		add(FaultStalled, "a write to the disk has not ended for %v", d.Round(time.Millisecond))
+	}
+	if g.DiskState() == wire.DiskFull {
+		add(FaultFull, "its disk is full, so it stores no entries and serves no sessions: enlarge the disk, or delete other files there")
 	}
 	if snapshot != nil {
 		add(FaultSnapshot, "the last snapshot could not be written: %v", snapshot)

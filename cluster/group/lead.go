@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/raft/transport"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -171,7 +172,12 @@ func (g *Group) commitBatch(b *batch) ([]*wire.Result, error) {
 	if r == nil || r.term != b.term {
 		return nil, ErrNotLeader("")
 	}
-	return g.commitEntry(r, b.commandList())
+	if !g.cfg.Room.FitsEntries(uint64(b.bytes)) {
+		return nil, transport.ErrNoRoom // the proposer tries again
+	}
+	cmds := b.commandList()
+	g.cfg.Screen(cmds)
+	return g.commitEntry(r, cmds)
 }
 
 // commitEntry appends the commands to the log as one entry and returns the results

@@ -41,6 +41,14 @@ const (
 	neededFactor = 4
 	// quietDivisor divides LogLimits.Bytes while nearly nothing is appended.
 	quietDivisor = 16
+	// backlogWorkMax is how long the entries since the last snapshot may have taken to apply. A restart repeats that work.
+	backlogWorkMax = time.Second
+	// followerGrace is how long an erasure keeps the entries that another server lacks.
+	followerGrace = 5 * time.Second
+	// erasePauseMin is the first pause between two attempts to erase the log.
+	erasePauseMin = 50 * time.Millisecond
+	// lowDivisor divides LogLimits.Bytes while the disk is low. The result also bounds TrailingBytes.
+	lowDivisor = 4
 )
 
 // LogLimits bounds the length of the log.
@@ -54,4 +62,18 @@ type LogLimits struct {
 	Trailing, TrailingBytes uint64
 }
 
-var defaultLogLimits = LogLimits{Entries: 8192, Bytes: 64 << 20, Trailing: 4096, TrailingBytes: 256 << 20}
+var defaultLogLimits = LogLimits{Entries: 8192, Bytes: 64 << 20, Trailing: 4096, TrailingBytes: 128 << 20}
+
+// LogLimitsFor returns the default limits on a file system of the given size, which is 0 if it is unknown. On a small
+// disk the log takes about a sixteenth.
+func LogLimitsFor(diskBytes uint64) LogLimits {
+	if diskBytes == 0 {
+		return defaultLogLimits
+	}
+	return defaultLogLimits.atMost(diskBytes / 32)
+}
+
+func (l LogLimits) atMost(bytes uint64) LogLimits {
+	l.Bytes, l.TrailingBytes = min(l.Bytes, bytes), min(l.TrailingBytes, bytes)
+	return l
+}

@@ -1,6 +1,8 @@
 package group
 
 import (
+	"time"
+
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -50,5 +52,6 @@ type Commands interface {
 type Backlog struct {
 	Entries  uint64
 	Bytes    uint64
-	Snapshot uint64 // the size of that snapshot in bytes; 0 if there is none
+	Work     time.Duration // how long the entries took to apply
+	Snapshot uint64        // the size of that snapshot in bytes; 0 if there is none
 }

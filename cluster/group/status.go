@@ -19,6 +19,7 @@ type serverStatus struct {
 	behind   uint64  // entries that its log lacks
 	last     uint64  // the last index of its log
 	slow     float64 // see raftlog.Guard.SlowWriteFraction
+	disk     wire.DiskState
 }
 
 // caughtUp reports whether the server's log is recent enough: a lagging voter delays every
@@ -38,7 +39,10 @@ func (g *Group) requestStatus(ctx context.Context, s Server) (serverStatus, erro
 	if resp.GetNode() != s.ID {
 		return serverStatus{}, wire.Errorf(wire.Code_UNAVAILABLE, "node %s answers where server %s was", resp.GetNode(), s.ID)
 	}
-	return serverStatus{willing: resp.GetVotes(), stopping: resp.GetStopping(), fresh: resp.GetFresh(), behind: commit - min(commit, resp.GetLast()), last: resp.GetLast(), slow: float64(resp.GetDiskSlowness())}, nil
+	return serverStatus{
+		willing: resp.GetVotes(), stopping: resp.GetStopping(), fresh: resp.GetFresh(), behind: commit - min(commit, resp.GetLast()), last: resp.GetLast(),
+		slow: float64(resp.GetDiskSlowness()), disk: wire.DiskState(resp.GetDiskState()),
+	}, nil
 }
 
 // Server returns the server with the given id, or UNKNOWN_SERVER.

@@ -25,11 +25,24 @@ import (
 // Errors: NOT_LEADER if this node does not lead, NO_TARGET if no other voter
 // can lead, UNAVAILABLE if the transfer failed.
 func (g *Group) TransferLeadership(ctx context.Context) error {
-	return g.transferToFasterDisk(ctx, 1)
+	return g.transferIf(ctx, func(serverStatus) error { return nil })
 }
 
-// transferToFasterDisk is TransferLeadership to a voter whose disk is no slower than slow.
+// transferToFasterDisk is TransferLeadership to a voter whose disk is no slower than slow, and has as much room.
 func (g *Group) transferToFasterDisk(ctx context.Context, slow float64) error {
+	return g.transferIf(ctx, func(w serverStatus) error {
+		switch {
+		case w.slow > slow:
+			return errors.New("its disk is slow, too")
+		case w.disk > g.DiskState():
+			return errors.New("its disk is low")
+		}
+		return nil
+	})
+}
+
+// transferIf is TransferLeadership to a voter for whose status check returns nil.
+func (g *Group) transferIf(ctx context.Context, check func(serverStatus) error) error {
 	g.lead.mu.Lock()
 	r := g.lead.now
 	g.lead.mu.Unlock()
@@ -37,7 +50,7 @@ func (g *Group) transferToFasterDisk(ctx context.Context, slow float64) error {
 		_, addr := g.Leader()
 		return ErrNotLeader(addr)
 	}
-	heir, err := g.chooseSuccessor(ctx, r, slow)
+	heir, err := g.chooseSuccessor(ctx, r, check)
 	if err != nil {
 		return err
 	}
@@ -55,9 +68,9 @@ func (g *Group) transferToFasterDisk(ctx context.Context, slow float64) error {
 	return err
 }
 
-// chooseSuccessor returns the first responding voter that may be offered leadership, and whose
-// disk is no slower than slow.
-func (g *Group) chooseSuccessor(ctx context.Context, r *Term, slow float64) (Server, error) {
+// chooseSuccessor returns the first responding voter that may be offered leadership, and that
+// passes check.
+func (g *Group) chooseSuccessor(ctx context.Context, r *Term, check func(serverStatus) error) (Server, error) {
 	type answer struct {
 		s   Server
 		err error // why the voter cannot take over
@@ -81,10 +94,12 @@ func (g *Group) chooseSuccessor(ctx context.Context, r *Term, slow float64) (Ser
 			case err != nil:
 			case !w.caughtUp() || w.last < r.lastFailedTransfer(s.ID):
 				err = errors.New("it does not have the whole log yet")
-			case w.slow > slow:
-				err = errors.New("its disk is slow, too")
+			case w.disk == wire.DiskFull:
+				err = errors.New("its disk is full")
 			case g.trans.LastHeartbeatFailed(raft.ServerID(s.ID), g.raft.CurrentTerm()):
 				err = transport.ErrAway // the transport holds back its requests, and Raft would wait
+			default:
+				err = check(w)
 			}
 			select {
 			case answers <- answer{s, err}:

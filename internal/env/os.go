@@ -78,3 +78,17 @@ func Sleep(ctx context.Context, clock Clock, d time.Duration) error {
 		return ctx.Err()
 	}
 }
+
+// SleepUnlessWoken is Sleep, but also ends when it receives from wake, and then reports true.
+func SleepUnlessWoken(ctx context.Context, clock Clock, d time.Duration, wake <-chan struct{}) (woken bool, err error) {
+	done := make(chan struct{})
+	t := clock.AfterFunc(d, func() { close(done) })
+	defer t.Stop()
+	select {
+	case <-done:
+	case <-wake:
+		woken = true
+	case <-ctx.Done():
+	}
+	return woken, ctx.Err()
+}

@@ -20,6 +20,7 @@ func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits,
 		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
 		out.DiskBudget.Used, out.DiskBudget.Limit = st.DiskBudget()
 		out.SessionItems = st.ItemBytesMax()
+		out.EraseWithinUS = st.EraseWithin().Microseconds()
 		identity, address := st.Quotas()
 		out.Identity, out.Address = quotaOf(identity), quotaOf(address)
 		keys, used := st.KeyQuotas()
@@ -31,7 +32,7 @@ func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits,
 }
 
 func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.Limits, error) {
-	if c.ByteBudget == 0 && c.DiskBudget == 0 && c.LeaseUS == 0 && c.SessionItems == 0 && c.Identity == nil && c.Address == nil && c.Keys == nil {
+	if c.ByteBudget == 0 && c.DiskBudget == 0 && c.LeaseUS == 0 && c.SessionItems == 0 && c.EraseWithinUS == 0 && c.Identity == nil && c.Address == nil && c.Keys == nil {
 		return admin.Limits{}, wire.Errorf(wire.Code_BAD_REQUEST, "no limit to change is given")
 	}
 	if c.ByteBudget != 0 || c.DiskBudget != 0 {
@@ -43,6 +44,13 @@ func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.L
 	if c.LeaseUS > 0 {
 		set := &wire.SetLease{LeaseUs: uint64(c.LeaseUS), By: c.By}
 		if err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLease{SetLease: set}}, fmt.Sprintf("a lease lasts %v to %v", lease.TMin, lease.TMax)); err != nil {
+			return admin.Limits{}, err
+		}
+	}
+	if c.EraseWithinUS != 0 {
+		set := &wire.SetLimits{EraseWithinUs: uint64(c.EraseWithinUS), By: c.By}
+		refused := fmt.Sprintf("erase-within is from %v to %v", wire.EraseWithinMin, wire.EraseWithinMax)
+		if err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}, refused); err != nil {
 			return admin.Limits{}, err
 		}
 	}

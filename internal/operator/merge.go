@@ -165,6 +165,7 @@ func addCellStatus(sum *admin.Status, st admin.Status) {
 	sum.Sessions.Unreadable += st.Sessions.Unreadable
 	sum.Sessions.Asleep += st.Sessions.Asleep
 	sum.Keys += st.Keys
+	sum.ShortOfDisk = sum.ShortOfDisk || st.ShortOfDisk
 	sum.ByteBudget.Used += st.ByteBudget.Used
 	sum.ByteBudget.Limit += st.ByteBudget.Limit
 	sum.DiskBudget.Used += st.DiskBudget.Used

@@ -24,6 +24,7 @@ func (o *Operator) addRoutes() {
 	addClusterRoute(o, admin.MethodMembers, asHandler(func(context.Context) []admin.Member { return o.listMembers() }), all.listMembers)
 	addClusterRoute(o, admin.MethodVerify, o.verifyCluster, all.verify)
 	addClusterRoute(o, admin.MethodAudit, o.audit, all.audit)
+	addClusterRoute(o, admin.MethodErase, o.beginErasure, all.beginErasure)
 	addRoute(o, admin.MethodOwnershipIntervals, o.listIntervals)
 	addClusterRoute(o, admin.MethodFailovers, asHandler(func(context.Context) []admin.Failover { return o.Failovers() }), all.listFailovers)
 	addClusterRoute(o, admin.MethodTop, o.cfg.Journals.Top, all.top)

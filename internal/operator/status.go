@@ -80,6 +80,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		out.Sessions = admin.SessionTotal{Total: counts.Sessions, Attached: counts.Attached, Migrating: counts.Migrating, Asleep: counts.Asleep, Unreadable: st.UnreadableSessions()}
 		out.Keys, _ = st.KeyCount()
 		out.TimeJump = timeJumpOf(st)
+		out.ShortOfDisk = st.IsShortOfDisk()
 		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
 		out.DiskBudget.Used, out.DiskBudget.Limit = st.DiskBudget()
 		for _, w := range o.cfg.Roster.WorkersIn(st) {
@@ -127,6 +128,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	out.FailureTolerance = failureTolerance(reachable, out.Quorum, out.Leader != "")
 	out.SurvivesZoneLoss, out.CriticalZones = judgeZones(out.Nodes, out.Quorum)
 	addAppFaults(&out, missingApps)
+	addDiskFaults(&out)
 	return out
 }
 
@@ -172,6 +174,20 @@ func addAppFaults(st *admin.Status, missing map[string][]string) {
 				"no app is connected for the sessions %s (no_app): start the app, and let it reach the web port (--web) of each node",
 				wire.Clip(strings.Join(missing[n.ID], "*, ")+"*", 200))})
 		}
+	}
+}
+
+// addDiskFaults adds the faults of the nodes whose disks are low. They are no faults of /readyz, because such a node must
+// get the requests that delete data.
+func addDiskFaults(st *admin.Status) {
+	for i := range st.Nodes {
+		n := &st.Nodes[i]
+		if !n.Storage.DiskLow {
+			continue
+		}
+		st.Healthy = false
+		n.Faults = append(n.Faults, admin.Fault{Code: admin.FaultDiskLow, Message: fmt.Sprintf(
+			"the disk of %s has only %d MB free: enlarge it, or delete sessions or other files", n.Name, n.Storage.DiskFreeBytes/1e6)})
 	}
 }
 

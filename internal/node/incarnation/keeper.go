@@ -32,8 +32,8 @@ type Group interface {
 	Leader() (id, addr string)
 	Servers() []cluster.Server
 	Stats() cluster.Stats
-	// IsolatedByHungDisk reports whether this node's server is silent because its disk hangs.
-	IsolatedByHungDisk() bool
+	// CannotAppend reports whether this node's disk is full, or hangs.
+	CannotAppend() bool
 	SendRenewal(ctx context.Context, worker string, r lease.Renewal) (lease.Grant, error)
 }
 
@@ -123,7 +123,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		for k.cfg.Group.IsolatedByHungDisk() { // wait: an isolated node could register, but not serve
+		for k.cfg.Group.CannotAppend() { // wait: the node could register, but not serve
 			if env.Sleep(ctx, k.cfg.Clock, claimInterval) != nil {
 				return nil
 			}

@@ -2,7 +2,9 @@ package resources
 
 import (
 	"context"
+	"crypto/rand"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
@@ -12,45 +14,117 @@ import (
 
 const (
 	diskCheckEvery = 500 * time.Millisecond
-	reportTimeout  = 5 * time.Second
+	// reportTimeout bounds each proposal. The next round repeats it.
+	reportTimeout = time.Second
+	// drainAfter is how long a disk is low before the node's sessions leave. The disks of a cell often become low
+	// together, and trimming the log often ends a shortage.
+	drainAfter = 3 * time.Second
+	// stopServingAfter is how long a disk is full before the node gives up the sessions that it still has.
+	stopServingAfter = 2 * time.Second
 )
 
-// DiskWatch keeps the log informed whether this node's free disk is below its reserve. All nodes of a cell store the
-// same data, so the store then refuses growth on every path, whichever node proposes it. All fields are required.
+// DrainReason is the requester of the drain of a node whose disk is low.
+const DrainReason = "its low disk"
+
+// DiskWatch keeps the log informed whether this node's disk is low, and lets the node step aside. All fields are required.
 type DiskWatch struct {
-	Reserve uint64
-	Free    func() (uint64, error)
-	Self    func() *wire.Owner // the worker's present incarnation
+	ID     string // of this node
+	Volume *Volume
+	// Incarnation returns the worker's incarnation, or 0 if it has none. EndIncarnation makes it drop its sessions.
+	Incarnation    func() uint64
+	EndIncarnation func()
+	// Departing reports whether the node is shutting down or leaving.
+	Departing func() bool
+	// Alive is gossip's view of a node.
+	Alive   func(id string) (alive, known bool)
 	View    func(func(*store.Reader))
 	Propose func(context.Context, ...*wire.Command) ([]*wire.Result, error)
 	Clock   env.Clock
 	Log     *slog.Logger
 }
 
-// Run watches the disk until ctx ends.
+// Run watches the disk until ctx ends. It may begin before the worker has registered.
 func (w *DiskWatch) Run(ctx context.Context) {
-	for low := false; ctx.Err() == nil; _ = env.Sleep(ctx, w.Clock, diskCheckEvery) {
-		if free, err := w.Free(); err == nil {
-			low = w.isLow(free, low)
+	soundAt, notFullAt := w.Clock.Now(), w.Clock.Now()
+	for ; ctx.Err() == nil; _ = env.Sleep(ctx, w.Clock, diskCheckEvery) {
+		state, now := w.Volume.Check(w.isNeeded()), w.Clock.Now()
+		if state == wire.DiskOK {
+			soundAt = now
 		}
-		self, reported := w.Self(), false
-		if w.View(func(s *store.Reader) { reported = s.HasLowDisk(self.GetWorker()) }); low != reported {
-			call, cancel := context.WithTimeout(ctx, reportTimeout)
-			_, _ = w.Propose(call, &wire.Command{Kind: &wire.Command_ReportDisk{ReportDisk: &wire.ReportDisk{Owner: self, Low: low}}}) // or in the next round
-			cancel()
+		if state != wire.DiskFull {
+			notFullAt = now
+		}
+		self := &wire.Owner{Worker: w.ID, Incarnation: w.Incarnation()}
+		switch {
+		case self.Incarnation == 0:
+		case now-notFullAt >= stopServingAfter:
+			w.EndIncarnation()
+		default:
+			w.report(ctx, self, state != wire.DiskOK)
+			w.stepAside(ctx, self, now-soundAt >= drainAfter)
 		}
 	}
 }
 
-// isLow ends a shortage only well above the reserve, because compactions make the free space swing.
-func (w *DiskWatch) isLow(free uint64, wasLow bool) bool {
-	switch {
-	case !wasLow && free < w.Reserve:
-		w.Log.Error("the disk is nearly full, so sessions cannot grow: enlarge it, or close sessions", "free_bytes", free, "reserve_bytes", w.Reserve)
-		return true
-	case wasLow && free >= w.Reserve+w.Reserve/4:
-		w.Log.Info("the disk has room again", "free_bytes", free)
-		return false
+// isNeeded reports whether the cell can do nothing but delete, or could not commit without this node.
+func (w *DiskWatch) isNeeded() (needed bool) {
+	w.View(func(st *store.Reader) {
+		_, voters := st.Voters()
+		others := 0
+		for _, id := range voters {
+			if id != w.ID && w.seemsAlive(id) {
+				others++
+			}
+		}
+		needed = st.IsShortOfDisk() || others <= len(voters)/2
+	})
+	return needed
+}
+
+func (w *DiskWatch) seemsAlive(id string) bool {
+	alive, known := w.Alive(id)
+	return alive || !known
+}
+
+func (w *DiskWatch) report(ctx context.Context, self *wire.Owner, low bool) {
+	var reported bool
+	w.View(func(st *store.Reader) { reported = st.HasLowDisk(w.ID) })
+	if low != reported {
+		w.propose(ctx, &wire.Command{Kind: &wire.Command_ReportDisk{ReportDisk: &wire.ReportDisk{Owner: self, Low: low}}})
 	}
-	return wasLow
+}
+
+// stepAside drains this node while its disk is low and another worker's is not. The drain ends with the incarnation, so a
+// restart on a larger disk needs no operator. It leaves the drains of others alone.
+func (w *DiskWatch) stepAside(ctx context.Context, self *wire.Owner, low bool) {
+	var row *wire.WorkerRow
+	var wanted bool
+	w.View(func(st *store.Reader) {
+		row = st.Worker(w.ID)
+		wanted = low && slices.ContainsFunc(st.Workers(), func(other *wire.WorkerRow) bool {
+			return other.Id != w.ID && other.State == wire.WorkerState_WORKER_STATE_ACTIVE && !st.HasLowDisk(other.Id) && w.seemsAlive(other.Id)
+		})
+	})
+	if row.GetIncarnation() != self.Incarnation || w.Departing() {
+		return
+	}
+	switch isOwnDrain := row.State == wire.WorkerState_WORKER_STATE_DRAINING && row.Reason == DrainReason; {
+	case wanted && row.State == wire.WorkerState_WORKER_STATE_ACTIVE:
+		w.Log.Warn("this node's disk is low, so its sessions move to other nodes")
+		w.propose(ctx, &wire.Command{Kind: &wire.Command_StartJob{StartJob: &wire.StartJob{
+			Nonce: []byte(rand.Text()), Kind: wire.JobKind_JOB_KIND_DRAIN, Worker: w.ID, Incarnation: self.Incarnation, UntilRegister: true, By: DrainReason,
+		}}})
+	case !wanted && isOwnDrain:
+		w.propose(ctx, &wire.Command{Kind: &wire.Command_SetWorkerState{SetWorkerState: &wire.SetWorkerState{
+			Id: w.ID, Incarnation: self.Incarnation, State: wire.WorkerState_WORKER_STATE_ACTIVE, By: "the watch of its disk",
+		}}})
+	}
+}
+
+func (w *DiskWatch) propose(ctx context.Context, c *wire.Command) {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	if _, err := w.Propose(ctx, c); err != nil {
+		w.Log.Debug("the state of the disk is not reported yet", "err", err)
+	}
 }

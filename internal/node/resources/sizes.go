@@ -1,5 +1,5 @@
-// Package resources derives a node's sizes from its memory and its disk, and reports to the cluster when its disk is
-// nearly full. docs/reference/limits.md has the measurements behind the figures.
+// Package resources derives a node's sizes from its memory and its disk, and keeps the node from filling that
+// disk. docs/reference/limits.md has the measurements behind the figures.
 package resources
 
 import (
@@ -44,6 +44,13 @@ func (d Disk) Budget() uint64 {
 	}
 	return uint64(d/4) >> 20 << 20
 }
+
+// Floor returns the free space below which a node appends nothing to its log. It has room for a file of the log, and for
+// the changes that the database has yet to write.
+func (d Disk) Floor() uint64 { return min(d.Reserve()/4, 96<<20) }
+
+// Ballast returns the size of the file that a node deletes when something else has filled its disk.
+func (d Disk) Ballast() uint64 { return min(d.Reserve()/2, 256<<20) }
 
 // Reserve returns the free space below which sessions must not grow. Log, compactions and deletions still need it.
 func (d Disk) Reserve() uint64 { return uint64(min(d/8, 1<<30)) }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -111,5 +112,28 @@ func TestFailoverOfTwoLeadersIsReportedOnce(t *testing.T) {
 func TestFailedWritesAreCounted(t *testing.T) {
 	if j := startJournal(filepath.Join(t.TempDir(), "missing"), "v1", new([]admin.Failover)); j.Stats().Failures == 0 {
 		t.Error("no failure")
+	}
+}
+
+// TestForgetSessions: the files keep the ids and users of open sessions only.
+func TestForgetSessions(t *testing.T) {
+	dir, now := t.TempDir(), time.Now()
+	j := New(Config{Dir: dir, Log: slog.New(slog.DiscardHandler)})
+	must(t, j.load.append(now, interval{Load: meter.Load{Sessions: map[string]meter.SessionLoad{"ended": {Calls: 1}, "open": {Calls: 2}}}}))
+	must(t, os.Rename(j.load.path, j.load.olderPath()))
+	must(t, j.events.append(now, event{Disruptions: &meter.Disruptions{
+		CutOffs: []meter.CutOff{{Session: "ended", Identity: "ended user"}, {Session: "open"}},
+		Pauses:  []meter.Pause{{Session: "ended"}},
+	}}))
+	j.ForgetSessions(func(id string) bool { return id == "open" })
+	for _, path := range []string{j.load.olderPath(), j.events.path} {
+		content, err := os.ReadFile(path)
+		must(t, err)
+		if strings.Contains(string(content), "ended") || !strings.Contains(string(content), `"open"`) {
+			t.Errorf("%s has %s", path, content)
+		}
+	}
+	if at, _, err := j.load.last(); err != nil || at.UnixMicro() != now.UnixMicro() {
+		t.Errorf("the last record is of %v (%v)", at, err)
 	}
 }

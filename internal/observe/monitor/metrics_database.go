@@ -14,9 +14,13 @@ var (
 	metricScrubs       = newMetricDesc("scrub_passes_total", "Complete checks of the database's files.")
 	metricRepairs      = newMetricDesc("scrub_repairs_total", "How often damaged files of the database were replaced.")
 	metricDamage       = newMetricDesc("scrub_damage", "1 while the database has damage that could not be repaired, else 0.")
+	metricDiskState    = newMetricDesc("disk_state", "0 while the disk has room, 1 while it is below the node's reserve, and 2 while it is so full that the node stores and serves nothing.")
+	metricReclaims     = newMetricDesc("database_reclaims_total", "Compactions of the whole database that the node has run to free its disk, or for an erasure.")
+	metricErasureLate  = newMetricDesc("erasure_overdue", "1 while the node's files may hold data that was deleted before the cluster's deadline, else 0.")
 
 	databaseMetrics = []*prometheus.Desc{
 		metricDatabase, metricDebt, metricCache, metricCacheLookups, metricWriteBacks, metricStalls, metricSnapshot, metricBacklog, metricScrubs, metricRepairs, metricDamage,
+		metricDiskState, metricReclaims, metricErasureLate,
 	}
 )
 
@@ -35,4 +39,7 @@ func (src *Sources) collectDatabase(to sink) {
 	to.counter(metricScrubs, db.Scrub.Passes)
 	to.counter(metricRepairs, db.Scrub.Repairs)
 	to.gauge(metricDamage, asFloat(db.Scrub.Problem != ""))
+	to.gauge(metricDiskState, float64(src.DiskState()))
+	to.counter(metricReclaims, db.Reclaim.Compactions)
+	to.gauge(metricErasureLate, asFloat(db.Reclaim.Overdue))
 }

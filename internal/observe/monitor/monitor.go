@@ -84,6 +84,8 @@ type Sources struct {
 	Backups func() admin.BackupStatus
 	// Dashboard is served below /dashboard/. It authenticates its requests.
 	Dashboard http.Handler
+	// DiskState returns how much room the disk has.
+	DiskState func() wire.DiskState
 	// HTTP is nil if the node has no web port.
 	HTTP func() httpapi.Stats
 	// Apps is nil if the node has no web port.

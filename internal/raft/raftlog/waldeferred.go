@@ -36,7 +36,9 @@ type deferredFiles struct {
 	segmentBytes int64
 	// markDue is set by a write that begins or lengthens a segment.
 	markDue atomic.Bool
-	newest  atomic.Pointer[string] // the name of the segment that was last opened for writing
+	// sealNext is set by Log.EndSegment.
+	sealNext atomic.Bool
+	newest   atomic.Pointer[string] // the name of the segment that was last opened for writing
 
 	mu        sync.Mutex
 	deferNext bool // defer the next sync

@@ -39,7 +39,7 @@ type WALDisk struct {
 	Files types.VFS
 	// Beside holds the other stores. nil means the operating system's files.
 	Beside       Beside
-	SegmentBytes int // size of a segment file; 0 means walSegmentBytes
+	SegmentBytes int // size of a segment file; 0 means walSegmentBytes, or less on a small disk
 }
 
 const (
@@ -65,7 +65,7 @@ func (d WALDisk) Open(dir string) (logs raft.LogStore, stable raft.StableStore, 
 	if beside == nil {
 		beside = osBeside{}
 	}
-	l := &walLog{files: &deferredFiles{VFS: files, segmentBytes: int64(cmp.Or(d.SegmentBytes, walSegmentBytes))}}
+	l := &walLog{path: path, files: &deferredFiles{VFS: files, segmentBytes: int64(cmp.Or(d.SegmentBytes, segmentBytesFor(DiskBytes(dir))))}}
 	meta := &walMeta{beside.NewMetaStore(), l.files}
 	var store VoteStore
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
@@ -102,6 +102,7 @@ func (d WALDisk) Open(dir string) (logs raft.LogStore, stable raft.StableStore, 
 // walLog adds integrity checks, deferred syncs and the mark to the library's log.
 type walLog struct {
 	*wal.WAL
+	path     string
 	files    *deferredFiles
 	vote     *vote
 	appended atomic.Bool // since Open
@@ -147,7 +148,7 @@ func (l *walLog) open(path string, store VoteStore, meta *walMeta, snaps raft.Sn
 		return writeError{err}
 	}
 	l.WAL, err = wal.Open(path, wal.WithLogger(hclog.NewNullLogger()), wal.WithMetaStore(meta),
-		wal.WithSegmentFiler(walFiler{segment.NewFiler(path, l.files)}), wal.WithCodec(walCodec{}), wal.WithSegmentSize(int(l.files.segmentBytes)))
+		wal.WithSegmentFiler(walFiler{segment.NewFiler(path, l.files), l.files}), wal.WithCodec(walCodec{}), wal.WithSegmentSize(int(l.files.segmentBytes)))
 	if err != nil && !errors.Is(err, wal.ErrCorrupt) {
 		return writeError{err}
 	} else if err != nil {
@@ -275,9 +276,23 @@ func (m *walMeta) CommitState(s types.PersistentState) error {
 	return m.MetaStore.CommitState(s)
 }
 
-type walFiler struct{ *segment.Filer }
+type walFiler struct {
+	*segment.Filer
+	files *deferredFiles
+}
 
 func (f walFiler) Create(info types.SegmentInfo) (types.SegmentWriter, error) {
 	info.Codec = walCodecID
-	return f.Filer.Create(info)
+	return f.wrapWriter(f.Filer.Create(info))
+}
+
+func (f walFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWriter, error) {
+	return f.wrapWriter(f.Filer.RecoverTail(info))
+}
+
+func (f walFiler) wrapWriter(w types.SegmentWriter, err error) (types.SegmentWriter, error) {
+	if err != nil {
+		return nil, err
+	}
+	return sealingWriter{w, f.files}, nil
 }

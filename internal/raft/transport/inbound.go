@@ -15,6 +15,7 @@ type inboundGuard struct {
 	raftNetwork
 	// applied returns raft's applied index, and compacted the last index of the newest snapshot.
 	applied, compacted func() uint64
+	room               Room // nil: all fits
 	log                hclog.Logger
 
 	appends   <-chan raft.RPC // the requests of append streams
@@ -28,7 +29,7 @@ type inboundGuard struct {
 
 func newInboundGuard(t raftNetwork, appends <-chan raft.RPC, onPreVote func(*raft.RequestPreVoteRequest), c Config) *inboundGuard {
 	g := &inboundGuard{
-		raftNetwork: t, applied: c.Applied, compacted: c.Compacted, log: c.Log,
+		raftNetwork: t, applied: c.Applied, compacted: c.Compacted, room: c.Room, log: c.Log,
 		appends: appends, onPreVote: onPreVote, checked: make(chan raft.RPC), closed: make(chan struct{}),
 	}
 	g.running.Go(g.run)
@@ -58,7 +59,7 @@ func (g *inboundGuard) run() {
 			g.handleSnapshot(rpc, req)
 		case *raft.AppendEntriesRequest:
 			trimAppend(req, g.compacted())
-			g.deliver(rpc)
+			g.deliverIfRoom(rpc, g.fitsEntries(req.Entries))
 		case *raft.RequestPreVoteRequest:
 			g.onPreVote(req)
 			g.deliver(rpc)
@@ -75,6 +76,25 @@ func (g *inboundGuard) deliver(rpc raft.RPC) {
 	}
 }
 
+func (g *inboundGuard) deliverIfRoom(rpc raft.RPC, fits bool) {
+	if fits {
+		g.deliver(rpc)
+	} else {
+		rpc.Respond(nil, ErrNoRoom)
+	}
+}
+
+func (g *inboundGuard) fitsEntries(entries []*raft.Log) bool {
+	if g.room == nil || len(entries) == 0 {
+		return true
+	}
+	bytes := 0
+	for _, e := range entries {
+		bytes += len(e.Data)
+	}
+	return g.room.FitsEntries(uint64(bytes))
+}
+
 // handleSnapshot delivers a snapshot only if this server lacks its last entry. Otherwise it
 // reports success without installing it, so that the leader continues with the entries after it.
 func (g *inboundGuard) handleSnapshot(rpc raft.RPC, req *raft.InstallSnapshotRequest) {
@@ -84,7 +104,7 @@ func (g *inboundGuard) handleSnapshot(rpc raft.RPC, req *raft.InstallSnapshotReq
 	}
 	applied := g.applied()
 	if !probed.Success && req.LastLogIndex > applied {
-		g.deliver(rpc)
+		g.deliverIfRoom(rpc, g.room == nil || g.room.FitsSnapshot(uint64(req.Size)))
 		return
 	}
 	g.log.Info("skipping a snapshot whose entries this server has already", "index", req.LastLogIndex, "applied", applied)

@@ -37,7 +37,17 @@ const (
 	connsKept = 4
 )
 
-// Config configures a Transport. All fields are required.
+// Room says whether this server's disk can take what a leader sends.
+type Room interface {
+	FitsEntries(bytes uint64) bool
+	FitsSnapshot(bytes uint64) bool
+}
+
+// ErrNoRoom is the response to entries or a snapshot that would fill this server's disk. The leader sends them again
+// within ten seconds.
+var ErrNoRoom = wire.Errorf(wire.Code_UNAVAILABLE, "the server's disk has no room")
+
+// Config configures a Transport. All fields but Room are required.
 type Config struct {
 	// Self is this server's advertised address. Addresses returns Self for this
 	// server's id, and Address(id) for any other.
@@ -60,6 +70,7 @@ type Config struct {
 	// Applied returns raft's applied index, and Compacted the last index of the newest snapshot
 	// that the state machine includes.
 	Applied, Compacted func() uint64
+	Room               Room
 
 	Clock     env.Clock
 	RPC       time.Duration // timeout of one request

@@ -1,0 +1,112 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/admin"
+)
+
+// eraseReportEvery is the time between two lines of progress.
+const eraseReportEvery = 2 * time.Second
+
+// eraseRemains lists what no erasure removes. docs/operations/erasure.md explains each.
+var eraseRemains = []string{
+	"backups, until they are pruned",
+	"the replies and pushes of open sessions, until a client has received them or for up to 10 minutes",
+	"the ids of sessions that ended in the last 10 minutes, until the next erasure",
+	"the names of sessions and users in revocations, in audit records and in the nodes' log output",
+}
+
+type erasureJSON struct {
+	Complete bool                    `json:"complete"`
+	Nodes    []admin.ErasureProgress `json:"nodes"`
+	Remains  []string                `json:"remains"`
+}
+
+// incompleteErasure is the error of an erasure that has not reached the nodes with these names.
+type incompleteErasure []string
+
+func (e incompleteErasure) Error() string {
+	return "deleted data remains on " + strings.Join(e, ", ") + ": start these nodes, and run `baton erase` again to confirm their erasure"
+}
+
+func newEraseCmd(con *console) *cobra.Command {
+	var r clusterFlags
+	cmd := &cobra.Command{
+		Use:   "erase",
+		Short: "Remove deleted data from the files of all nodes now",
+		Long: "Removes what was deleted, overwritten or has expired from the log and the database of each node of each cell,\n" +
+			"and waits for them. It deletes no session: close the session first. The nodes serve meanwhile.\n" +
+			"Without this command the nodes do the same within the limit erase-within, by default 24 hours.\n" +
+			"A node that is down erases its files when it returns. Exit 3 if a node is down.",
+		Example: "  baton session close cart:ada && baton erase",
+		Args:    cobra.NoArgs,
+	}
+	r.addFlags(cmd)
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
+		// The timeout of the flags is for one request, and an erasure takes as long as the databases are large.
+		return r.callAdmin(ctx, func(_ context.Context, a *admin.Client) error { return runErase(ctx, con, a) })
+	})
+	return cmd
+}
+
+func runErase(ctx context.Context, con *console, a *admin.Client) error {
+	var reported time.Time
+	nodes, err := a.Erase(ctx, func(nodes []admin.ErasureProgress) {
+		if time.Since(reported) < eraseReportEvery {
+			return
+		}
+		reported = time.Now()
+		var parts []string
+		for _, n := range nodes {
+			parts = append(parts, n.Node+" "+describeErasure(n))
+		}
+		fmt.Fprintln(con.Stderr, strings.Join(parts, ", "))
+	})
+	if ctx.Err() != nil {
+		return localError{errors.New("the command was interrupted, and the nodes go on erasing")}
+	}
+	if err != nil {
+		return err
+	}
+	out := erasureJSON{Nodes: nodes}
+	var missing incompleteErasure
+	for _, n := range nodes {
+		if n.State != admin.ErasureDone {
+			missing = append(missing, n.Node)
+		}
+		for _, dir := range n.SetAside {
+			out.Remains = append(out.Remains, fmt.Sprintf("the files that %s has set aside, until you delete %s", n.Node, dir))
+		}
+	}
+	out.Complete = len(missing) == 0
+	out.Remains = append(out.Remains, eraseRemains...)
+	con.print(out, func(w io.Writer) {
+		for _, n := range nodes {
+			fmt.Fprintf(w, "%s: %s\n", n.Node, describeErasure(n))
+		}
+		fmt.Fprintf(w, "\nWhat remains:\n  %s\n", strings.Join(out.Remains, "\n  "))
+	})
+	if !out.Complete {
+		return markPrintedIf(con.global.json, missing)
+	}
+	return nil
+}
+
+func describeErasure(n admin.ErasureProgress) string {
+	text := strings.ReplaceAll(n.State, "_", " ")
+	if n.State == admin.ErasureCompacting {
+		text += fmt.Sprintf(" %.0f%%", 100*n.Done)
+	}
+	if n.Problem != "" {
+		text += " (" + n.Problem + ")"
+	}
+	return text
+}

@@ -1,0 +1,34 @@
+package cluster
+
+const (
+	// A compaction is due when half as much data as is left has been deleted, and at least goneBytesMin.
+	goneBytesMin = 8 << 20
+	// It is also due when the files exceed twice the data by excessBytesMin, as after many overwrites.
+	excessBytesMin = 48 << 20
+	// On a low disk lowBytesMin of either suffice.
+	lowBytesMin = 1 << 20
+)
+
+// garbageGauge estimates from a database's size how much a compaction would free. Pebble cannot tell, because it finds a
+// deleted value only when it compacts the deletion. The zero value knows of no compaction.
+type garbageGauge struct {
+	// peak is the most data since the last compaction began.
+	peak uint64
+	// settled is the least size of the files since the last compaction ended, or 0.
+	settled uint64
+}
+
+// isDue takes note of the bytes of the data and of its files, and reports whether a compaction is due.
+func (g *garbageGauge) isDue(data, files uint64, lowDisk bool) bool {
+	g.peak = max(g.peak, data)
+	g.settled = min(g.settled, files)
+	gone := g.peak - data
+	if lowDisk {
+		return gone >= lowBytesMin || files >= g.settled+4*lowBytesMin
+	}
+	// Files that the last compaction has left are no garbage, however large they are.
+	return gone >= max(data/2, goneBytesMin) || files >= max(2*data, g.settled)+excessBytesMin
+}
+
+// recordCompaction records a compaction that began with the given data, and has left the given files.
+func (g *garbageGauge) recordCompaction(data, files uint64) { g.peak, g.settled = data, files }

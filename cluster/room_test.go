@@ -1,0 +1,245 @@
+package cluster
+
+import (
+	"bytes"
+	"crypto/rand"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// testRoom is a disk whose state a test sets. It takes no entries and no snapshot while it is full.
+type testRoom struct {
+	state    atomic.Uint32
+	refusals atomic.Int64
+}
+
+func (r *testRoom) set(s wire.DiskState)       { r.state.Store(uint32(s)) }
+func (r *testRoom) State() wire.DiskState      { return wire.DiskState(r.state.Load()) }
+func (r *testRoom) IsLow() bool                { return r.State() != wire.DiskOK }
+func (r *testRoom) FitsWriteBack(uint64) bool  { return true }
+func (r *testRoom) FitsCompaction(uint64) bool { return true }
+func (r *testRoom) FitsSnapshot(n uint64) bool { return r.FitsEntries(n) }
+
+func (r *testRoom) FitsEntries(uint64) bool {
+	if r.State() != wire.DiskFull {
+		return true
+	}
+	r.refusals.Add(1)
+	return false
+}
+
+// clusterWithRooms returns a cluster whose logs have small files.
+func clusterWithRooms(t *testing.T, size int) []*testNode {
+	return newCluster(t, size, func(c *Config) {
+		steady(c)
+		c.Room, c.Disk = &testRoom{}, raftlog.WALDisk{SegmentBytes: 1 << 20}
+	})
+}
+
+func roomOf(n *testNode) *testRoom { return n.c.cfg.Room.(*testRoom) }
+
+// put writes a value to the session "s", and returns the result.
+func (w *testWorker) put(t *testing.T, n *testNode, epoch, seq uint64, key string, value []byte) wire.Code {
+	t.Helper()
+	cmd := w.write("s", epoch, seq)
+	cmd.GetWrite().Changes = []*wire.Change{{Key: key, Value: value, Delete: value == nil}}
+	res, err := n.c.ProposeWait(testCtx(t), cmd)
+	must(t, err)
+	w.noteResult("s", res)
+	return res[0].GetCode()
+}
+
+func randomBytes(n int) []byte {
+	b := make([]byte, n)
+	_, _ = rand.Read(b)
+	return b
+}
+
+// visitFiles calls visit with the content of each file of a node. It skips the files that are deleted meanwhile.
+func visitFiles(n *testNode, visit func(path string, content []byte)) {
+	_ = filepath.WalkDir(n.dir, func(path string, _ fs.DirEntry, _ error) error {
+		if content, err := os.ReadFile(path); err == nil {
+			visit(path, content)
+		}
+		return nil
+	})
+}
+
+func fileBytes(n *testNode) (sum int) {
+	visitFiles(n, func(_ string, content []byte) { sum += len(content) })
+	return sum
+}
+
+func filesWith(n *testNode, text []byte) (paths []string) {
+	visitFiles(n, func(path string, content []byte) {
+		if bytes.Contains(content, text) {
+			paths = append(paths, path)
+		}
+	})
+	return paths
+}
+
+// TestFullDiskStepsAside: a leader whose disk is low hands the lead on. With a full disk it appends nothing, the others go
+// on, and it catches up when it has room.
+func TestFullDiskStepsAside(t *testing.T) {
+	t.Parallel()
+	nodes := clusterWithRooms(t, 3)
+	cramped, others := leaderOf(t, nodes)
+	roomOf(others[0]).set(wire.DiskLow)
+	roomOf(cramped).set(wire.DiskLow)
+	eventually(t, "the node with room leads", others[1].c.IsLeader)
+	leader := others[1]
+	sameState(t, nodes)
+
+	roomOf(cramped).set(wire.DiskFull)
+	must(t, leader.c.Barrier(testCtx(t)))
+	eventually(t, "a refusal", func() bool { return roomOf(cramped).refusals.Load() > 0 })
+	last := cramped.c.group.LastIndex()
+	register(t, leader, "worker")
+	refused := roomOf(cramped).refusals.Load()
+	eventually(t, "further refusals", func() bool { return roomOf(cramped).refusals.Load() > refused+1 })
+	if got := cramped.c.group.LastIndex(); got != last {
+		t.Errorf("a full disk took the entries %d to %d", last+1, got)
+	}
+	if faults := cramped.c.Faults(); len(faults) != 1 || faults[0].Code != group.FaultFull || !cramped.c.CannotAppend() {
+		t.Errorf("the faults are %v", faults)
+	}
+	roomOf(cramped).set(wire.DiskOK)
+	sameState(t, nodes)
+}
+
+// TestFullLeaderAppendsNothing: a leader that no other node can replace keeps proposals until it has room.
+func TestFullLeaderAppendsNothing(t *testing.T) {
+	t.Parallel()
+	n := clusterWithRooms(t, 1)[0]
+	must(t, n.c.Barrier(testCtx(t)))
+	roomOf(n).set(wire.DiskFull)
+	done := make(chan error, 1)
+	n.c.Propose([]*wire.Command{tick()}, func(_ []*wire.Result, err error) { done <- err })
+	eventually(t, "refusals, or a result", func() bool { return roomOf(n).refusals.Load() > 1 || len(done) > 0 })
+	if len(done) > 0 {
+		t.Fatal("the proposal was committed")
+	}
+	roomOf(n).set(wire.DiskOK)
+	must(t, <-done)
+}
+
+// TestShortCellLogsNoLargeWrites: an overwrite of the same size is refused before it takes log. Small ones, and
+// deletions, go on.
+func TestShortCellLogsNoLargeWrites(t *testing.T) {
+	t.Parallel()
+	const large = 100_000
+	n := clusterWithRooms(t, 1)[0]
+	w := register(t, n, n.id.ID)
+	epoch := w.session(t, n, "s")
+	w.put(t, n, epoch, 1, "large", randomBytes(large))
+	w.put(t, n, epoch, 2, "small", randomBytes(10))
+	_, err := n.c.ProposeWait(testCtx(t), &wire.Command{Kind: &wire.Command_ReportDisk{ReportDisk: &wire.ReportDisk{Owner: w.owner, Low: true}}})
+	must(t, err)
+	before := n.c.Stats().LogBytes
+	if code := w.put(t, n, epoch, 3, "large", randomBytes(large)); code != wire.Code_BUDGET_EXCEEDED || n.c.Stats().LogBytes > before+1000 {
+		t.Fatalf("a large overwrite: %v, and %d bytes of log", code, n.c.Stats().LogBytes-before)
+	}
+	if small, deletion := w.put(t, n, epoch, 3, "small", randomBytes(10)), w.put(t, n, epoch, 4, "large", nil); small != wire.Code_OK || deletion != wire.Code_OK {
+		t.Errorf("a small overwrite: %v; a deletion: %v", small, deletion)
+	}
+}
+
+// TestRationBoundsSmallWrites: many small writes together get no more than the ration of a second.
+func TestRationBoundsSmallWrites(t *testing.T) {
+	s := store.New()
+	s.SetVoters(1, []string{"w"})
+	res, _ := s.Apply(2, &wire.Entry{Commands: []*wire.Command{
+		{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: 2}}},
+		{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: "w", Nonce: []byte("n")}}},
+	}})
+	low := &wire.ReportDisk{Owner: &wire.Owner{Worker: "w", Incarnation: res[1].GetEpoch()}, Low: true}
+	s.Apply(3, &wire.Entry{Commands: []*wire.Command{{Kind: &wire.Command_ReportDisk{ReportDisk: low}}}})
+	write := &wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{Changes: []*wire.Change{{Key: "k", Value: make([]byte, 2000)}}}}}
+	cmds := make([]*wire.Command, 2000)
+	for i := range cmds {
+		cmds[i] = write
+	}
+	newRation(func(fn func(*store.Reader)) { fn(s.Reader) }, frozenClock{}).screen(cmds)
+	passed := 0
+	for _, c := range cmds {
+		if c == write {
+			passed++
+		}
+	}
+	if want := rationBytesPerSecond / store.StoredBytes(write); passed != want {
+		t.Errorf("%d writes have passed, want %d", passed, want)
+	}
+}
+
+type frozenClock struct{ env.OSClock }
+
+func (frozenClock) Now() time.Duration { return time.Hour }
+
+// TestDeletionFreesTheDisk: log and database shrink without further writes.
+func TestDeletionFreesTheDisk(t *testing.T) {
+	t.Parallel()
+	const sessions, valueBytes = 110, 500_000
+	n := clusterWithRooms(t, 1)[0]
+	w := register(t, n, "worker")
+	epochs := map[string]uint64{}
+	for i := range sessions {
+		id := fmt.Sprint("s", i)
+		epochs[id] = w.session(t, n, id)
+		cmd := w.write(id, epochs[id], 1)
+		cmd.GetWrite().Changes[0].Value = randomBytes(valueBytes)
+		w.commit(t, n, cmd)
+	}
+	must(t, n.c.TakeSnapshot())
+	for id, epoch := range epochs {
+		w.commit(t, n, &wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: id, Epoch: epoch, Owner: w.owner}}})
+	}
+	eventually(t, "small files", func() bool { return fileBytes(n) < sessions*valueBytes/4 })
+}
+
+// TestErasure: an overwritten value leaves the files of each node, also of one that was down, and that gets a snapshot.
+func TestErasure(t *testing.T) {
+	t.Parallel()
+	nodes := clusterWithRooms(t, 3)
+	leader, others := leaderOf(t, nodes)
+	w := register(t, leader, "worker")
+	epoch := w.session(t, leader, "s")
+	short, long := randomBytes(32), randomBytes(5000)
+	w.put(t, leader, epoch, 1, "short", short)
+	w.put(t, leader, epoch, 2, "long", long)
+	sameState(t, nodes)
+	for _, n := range nodes {
+		must(t, n.c.TakeSnapshot())
+	}
+	w.put(t, leader, epoch, 3, "short", []byte("new"))
+	w.put(t, leader, epoch, 4, "long", nil)
+	away := others[0]
+	away.close()
+	if len(filesWith(away, short)) < 2 || len(filesWith(away, long)) < 2 {
+		t.Fatal("the values are not in both log and database")
+	}
+
+	res, err := leader.c.ProposeWait(testCtx(t), &wire.Command{Kind: &wire.Command_BeginErasure{BeginErasure: &wire.BeginErasure{}}})
+	must(t, err)
+	for _, n := range []*testNode{leader, others[1], away} {
+		if n == away {
+			n.mustOpen(0, leader.addr)
+		}
+		eventually(t, "the erasure on "+n.name, func() bool { return n.c.Reclaimer.Status().Erased > res[0].GetPosition()>>store.PositionBits })
+		if left := append(filesWith(n, short), filesWith(n, long)...); len(left) > 0 {
+			t.Errorf("%s has deleted values in %v", n.name, left)
+		}
+	}
+	sameState(t, nodes)
+}

@@ -1,0 +1,195 @@
+package resources
+
+import (
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+const (
+	// measureEveryBytes is how much the node writes between two measurements of the free space.
+	measureEveryBytes = 1 << 20
+	// recoveryTime is how long a low disk must have had room before it counts as sound, because compactions make the
+	// free space swing.
+	recoveryTime = 5 * time.Second
+)
+
+// VolumeConfig holds the dependencies of a Volume. All fields are required.
+type VolumeConfig struct {
+	// Measure returns the size of the file system, and its free bytes.
+	Measure func() (size Disk, free uint64, err error)
+	Ballast Ballast
+	// KeepsBallast is false for a node that creates no ballast.
+	KeepsBallast bool
+	Clock        env.Clock
+	Log          *slog.Logger
+}
+
+// Volume is the file system of a node's data directory. Log and database ask it before they write, so that the node never
+// fills its own disk. It is safe for concurrent use.
+//
+//	free space below   state   what happens
+//	the reserve        low     the node frees what it can, and steps aside; a cell without enough other voters refuses growth
+//	the floor          full    the node appends nothing to its log, and serves no session
+//	half the floor             the ballast goes; compactions fail, and are tried again
+type Volume struct {
+	cfg   VolumeConfig
+	state atomic.Uint32 // a wire.DiskState
+
+	mu        sync.Mutex
+	size      Disk
+	free      uint64        // at the last measurement
+	written   uint64        // since then
+	crampedAt time.Duration // when the free space was last too small to end the state low
+	needed    bool          // see Check
+}
+
+// NewVolume measures the file system. If the disk is full it releases the ballast, so that the node can start.
+func NewVolume(cfg VolumeConfig) *Volume {
+	v := &Volume{cfg: cfg}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.needed = true
+	v.measure()
+	return v
+}
+
+// State returns the state at the last measurement.
+func (v *Volume) State() wire.DiskState { return wire.DiskState(v.state.Load()) }
+
+// IsLow reports whether the disk is low or full.
+func (v *Volume) IsLow() bool { return v.State() != wire.DiskOK }
+
+// Check measures the free space, and creates or releases the ballast. needed says whether the cell depends on this node's
+// disk. Otherwise a node whose disk is full keeps its ballast, because the growth of the cell would use up that room too.
+func (v *Volume) Check(needed bool) wire.DiskState {
+	v.mu.Lock()
+	v.needed = needed
+	v.measure()
+	bytes := v.size.Ballast()
+	hasRoom := v.State() == wire.DiskOK && v.free >= v.soundBytes()+bytes
+	v.mu.Unlock()
+	if v.cfg.KeepsBallast && hasRoom && v.cfg.Ballast.Bytes() < bytes {
+		if err := v.cfg.Ballast.Create(bytes); err != nil {
+			v.cfg.Log.Debug("the ballast cannot be created", "err", err)
+		}
+	}
+	return v.State()
+}
+
+// soundBytes returns the free space from which a low disk recovers.
+func (v *Volume) soundBytes() uint64 { return v.size.Reserve() + v.size.Reserve()/4 }
+
+// measure updates the free space and the state. v.mu is held.
+func (v *Volume) measure() {
+	v.readFreeSpace()
+	floor := v.size.Floor()
+	if v.State() == wire.DiskFull {
+		floor += floor / 4
+	}
+	if v.free < v.size.Floor()/2 || v.needed && v.free < floor {
+		v.releaseBallast()
+	}
+	now := v.cfg.Clock.Now()
+	if v.free < v.soundBytes() {
+		v.crampedAt = now
+	}
+	switch {
+	case v.free < floor:
+		v.setState(wire.DiskFull)
+	case v.free < v.size.Reserve(), v.IsLow() && now-v.crampedAt < recoveryTime:
+		v.setState(wire.DiskLow)
+	default:
+		v.setState(wire.DiskOK)
+	}
+}
+
+// readFreeSpace takes a file system that cannot be measured for an endless one: its writes report their own errors.
+func (v *Volume) readFreeSpace() {
+	size, free, err := v.cfg.Measure()
+	if err != nil || size == 0 {
+		size, free = 0, 1<<62
+	}
+	v.size, v.free, v.written = size, free, 0
+}
+
+func (v *Volume) releaseBallast() {
+	bytes := v.cfg.Ballast.Bytes()
+	if bytes == 0 || v.cfg.Ballast.Release() != nil {
+		return
+	}
+	v.cfg.Log.Warn("the disk is nearly full, so the ballast was deleted; it returns when the disk has room", "ballast_bytes", bytes)
+	v.readFreeSpace()
+}
+
+func (v *Volume) setState(next wire.DiskState) {
+	if wire.DiskState(v.state.Swap(uint32(next))) == next {
+		return
+	}
+	figures := []any{"free_bytes", v.free, "reserve_bytes", v.size.Reserve()}
+	switch next {
+	case wire.DiskOK:
+		v.cfg.Log.Info("the disk has room again", figures...)
+	case wire.DiskLow:
+		v.cfg.Log.Error("the disk is low: enlarge it, or delete sessions or other files", figures...)
+	case wire.DiskFull:
+		v.cfg.Log.Error("the disk is full, so this node stores and serves nothing until it has room: enlarge it, or delete other files", figures...)
+	}
+}
+
+// take counts bytes as written if that leaves the free space that keep returns. v.mu is not held.
+func (v *Volume) take(bytes uint64, keep func(floor uint64) uint64) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	fits := func() bool { return v.free >= v.written+bytes+keep(v.size.Floor()) }
+	if v.written+bytes >= measureEveryBytes || !fits() {
+		v.measure()
+	}
+	if !fits() {
+		return false
+	}
+	v.written += bytes
+	return true
+}
+
+// FitsEntries reports whether the log may take entries.
+func (v *Volume) FitsEntries(bytes uint64) bool {
+	return v.take(bytes, func(floor uint64) uint64 { return floor / 2 }) && v.State() != wire.DiskFull
+}
+
+// FitsWriteBack reports whether the database may write changes. They are in the log already, which only a snapshot frees.
+func (v *Volume) FitsWriteBack(bytes uint64) bool {
+	return v.takeOrReleaseBallast(bytes, func(floor uint64) uint64 { return floor / 8 })
+}
+
+// FitsCompaction reports whether a compaction may write further bytes.
+func (v *Volume) FitsCompaction(bytes uint64) bool {
+	return v.takeOrReleaseBallast(bytes, func(floor uint64) uint64 { return floor / 2 })
+}
+
+// FitsSnapshot reports whether another node's snapshot fits beside the present database, which it then replaces.
+func (v *Volume) FitsSnapshot(bytes uint64) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.measure()
+	needs := bytes + v.size.Floor()/2
+	if v.free < needs && v.free+v.cfg.Ballast.Bytes() >= needs {
+		v.releaseBallast()
+	}
+	return v.free >= needs
+}
+
+// takeOrReleaseBallast is take for a write that frees space afterwards, which is what the ballast is for.
+func (v *Volume) takeOrReleaseBallast(bytes uint64, keep func(floor uint64) uint64) bool {
+	if v.take(bytes, keep) {
+		return true
+	}
+	v.mu.Lock()
+	v.releaseBallast()
+	v.mu.Unlock()
+	return v.take(bytes, keep)
+}

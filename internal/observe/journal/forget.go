@@ -1,0 +1,79 @@
+package journal
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/observe/meter"
+)
+
+// ForgetSessions removes the ids and the users of ended sessions from the files (P10). The counts stay.
+func (j *Journal) ForgetSessions(exists func(session string) bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	known := map[string]bool{}
+	hasEnded := func(id string) bool {
+		if _, ok := known[id]; !ok {
+			known[id] = exists(id)
+		}
+		return !known[id]
+	}
+	j.checkError(j.load.rewrite(func(i *interval) bool {
+		before := len(i.Load.Sessions)
+		maps.DeleteFunc(i.Load.Sessions, func(id string, _ meter.SessionLoad) bool { return hasEnded(id) })
+		return len(i.Load.Sessions) < before
+	}))
+	j.checkError(j.events.rewrite(func(e *event) bool {
+		d := e.Disruptions
+		if d == nil {
+			return false
+		}
+		before := len(d.CutOffs) + len(d.Pauses)
+		d.CutOffs = slices.DeleteFunc(d.CutOffs, func(c meter.CutOff) bool { return hasEnded(c.Session) })
+		d.Pauses = slices.DeleteFunc(d.Pauses, func(p meter.Pause) bool { return hasEnded(p.Session) })
+		return len(d.CutOffs)+len(d.Pauses) < before
+	}))
+}
+
+// rewrite calls edit with each record, and writes the records anew if edit reports a change. It drops damaged lines.
+func (f file[T]) rewrite(edit func(*T) (changed bool)) error {
+	return errors.Join(rewriteLines(f.olderPath(), edit), rewriteLines(f.path, edit))
+}
+
+func rewriteLines[T any](path string, edit func(*T) (changed bool)) error {
+	content, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	var out []byte
+	for line := range bytes.SplitSeq(content, []byte("\n")) {
+		var record T
+		stamp, text, _ := bytes.Cut(line, []byte(" "))
+		if json.Unmarshal(text, &record) != nil {
+			continue
+		}
+		if edit(&record) {
+			if text, err = json.Marshal(record); err != nil {
+				return err
+			}
+		}
+		out = fmt.Appendf(out, "\n%s %s", stamp, text)
+	}
+	if bytes.Equal(out, content) {
+		return nil
+	}
+	temporary := path + ".new"
+	if err := os.WriteFile(temporary, out, 0o600); err != nil {
+		return errors.Join(err, os.Remove(temporary))
+	}
+	return os.Rename(temporary, path)
+}
