@@ -140,10 +140,25 @@ func (s *platterSink) Write(b []byte) (int, error) {
 func (s *platterSink) Close() error {
 	s.snap.meta.Size = int64(len(s.snap.data))
 	d := s.v.d
-	return s.v.commit(partLog, func() {
+	err := s.v.commit(partLog, func() {
 		if d.snaps = append(d.snaps, s.snap); len(d.snaps) > snapshotsKept {
 			d.snaps = slices.Delete(d.snaps, 0, 1)
 		}
 		d.told("snapshot")
 	})
+	var last raft.Log
+	received := d.openedLog().GetLog(s.snap.meta.Index, &last) != nil || last.Term != s.snap.meta.Term
+	d.mu.Lock()
+	unlucky := err == nil && received && s.v.session == d.session && !d.lucky && d.rng.IntN(unluckyReceiptOf) == 0
+	if unlucky {
+		d.session++
+		d.cutDatabase(100)
+	}
+	d.mu.Unlock()
+	if unlucky {
+		d.told("crash-after-snapshot")
+		d.die()
+		return errPower
+	}
+	return err
 }

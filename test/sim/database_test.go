@@ -2,6 +2,8 @@ package sim
 
 import (
 	"math/rand/v2"
+	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
@@ -37,6 +39,27 @@ func (d *platter) cutDatabase(percent int) {
 	d.database = &databaseFiles{MemFS: old.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng})}
 }
 
+// damageCheckpoints removes a file of each checkpoint, and names them. No process runs.
+func (d *platter) damageCheckpoints(dir string) (damaged string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	dir = filepath.Join(dir, database.DirName)
+	names, _ := d.database.List(dir)
+	slices.Sort(names)
+	for _, name := range names {
+		files, _ := d.database.List(filepath.Join(dir, name))
+		if !strings.HasPrefix(name, "checkpoint-") || len(files) == 0 {
+			continue
+		}
+		slices.Sort(files)
+		path := filepath.Join(name, files[d.rng.IntN(len(files))])
+		if d.database.Remove(filepath.Join(dir, path)) == nil {
+			damaged += path + " is missing "
+		}
+	}
+	return damaged
+}
+
 var _ cluster.TunedDisk = (*platter)(nil)
 
 // TuneDatabase gives each start a tiny cache, and write-backs of another size. A disk that fails takes no new rows.
@@ -61,6 +84,9 @@ func (d *platter) TuneDatabase(cfg *database.Config) {
 func (d *platter) LogLimits() group.LogLimits {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.shortLogs && d.rng.IntN(3) > 0 {
+		return group.LogLimits{Entries: 1 << d.rng.IntN(4), Bytes: 4 << 20, Trailing: 1 << d.rng.IntN(13), TrailingBytes: 1 << 20}
+	}
 	if d.rng.IntN(4) == 0 {
 		return group.LogLimits{}
 	}

@@ -13,6 +13,9 @@
 // there once they are closed, so neither bbolt's file nor raft's files of
 // snapshots is simulated.
 //
+// Between storms, relays of overlapping faults leave long uncommitted tails and
+// damaged databases. Each append is checked against the logs of the other nodes.
+//
 // What is not here: processes, sockets and real disks (test/jepsen-lite has
 // them), 0-RTT in the light grade, and the matrix of a single move (test/matrix).
 // A seed fixes topology, clocks, load and faults, not every interleaving:

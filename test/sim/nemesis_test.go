@@ -27,6 +27,8 @@ type nemesis struct {
 	w      *world
 	rng    *rand.Rand
 	faults []fault // that it draws from
+	// suspect, if set, is the machine that most faults strike.
+	suspect *machine
 }
 
 // envFaults names the faults that are drawn from, by commas; all if empty. Where
@@ -49,7 +51,12 @@ func newNemesis(w *world, rng *rand.Rand) *nemesis {
 	return n
 }
 
-func (n *nemesis) machine() *machine { return n.w.machines[n.rng.IntN(len(n.w.machines))] }
+func (n *nemesis) machine() *machine {
+	if n.suspect != nil && n.rng.IntN(16) > 0 {
+		return n.suspect
+	}
+	return n.w.machines[n.rng.IntN(len(n.w.machines))]
+}
 
 // two distinct machines.
 func (n *nemesis) pair() (a, b *machine) {
@@ -204,6 +211,8 @@ var faults = []fault{
 	{"disk-full", func(n *nemesis) func() { return n.breakDisk(syscall.ENOSPC, false) }},
 	{"bit-flip", func(n *nemesis) func() { return n.damage((*platter).rot) }},
 	{"lost-segment", func(n *nemesis) func() { return n.damage((*platter).loseSegment) }},
+	{"damaged-database", func(n *nemesis) func() { return n.damageDatabase() }},
+	{"deposed-leaders", func(n *nemesis) func() { return n.deposeLeaders() }},
 	{"drain", func(n *nemesis) func() {
 		m := n.machine()
 		n.w.note("drain %s", m.name)
@@ -260,11 +269,7 @@ func (n *nemesis) crash(m *machine) func() {
 // damage harms the disk of one machine while it is down, or while all are. P2 allows that for a minority, so
 // it only happens while the cluster is healthy.
 func (n *nemesis) damage(harm func(*platter) string) (end func()) {
-	var st admin.Status
-	n.ask(func(ctx context.Context, a *admin.Client) (err error) {
-		st, err = a.Status(ctx)
-		return err
-	})
+	st := n.noteRecovery()
 	victim, all := n.machine(), n.rng.IntN(2) == 0
 	var boots []func()
 	for _, i := range n.rng.Perm(len(n.w.machines)) {
@@ -272,11 +277,8 @@ func (n *nemesis) damage(harm func(*platter) string) (end func()) {
 			boots = append(boots, n.crash(m))
 		}
 	}
-	if st.Healthy && len(st.Nodes) == len(n.w.machines) {
-		for _, m := range n.w.machines {
-			m.disk.restore() // earlier rot that no start has noticed
-		}
-		n.w.note("the disk of %s is damaged: %s", victim.name, harm(victim.disk))
+	if n.w.isWhole(st) && n.w.harmed == nil {
+		n.harm(victim, harm)
 	}
 	return func() {
 		for _, boot := range boots {
@@ -285,6 +287,27 @@ func (n *nemesis) damage(harm func(*platter) string) (end func()) {
 		}
 	}
 }
+
+// harm makes victim the only machine with a damaged disk.
+func (n *nemesis) harm(victim *machine, harm func(*platter) string) {
+	for _, m := range n.w.machines {
+		m.disk.restore() // earlier rot that no start has noticed
+	}
+	if what := harm(victim.disk); what != "" {
+		n.w.harmed = victim
+		n.w.note("the disk of %s is damaged: %s", victim.name, what)
+	}
+}
+
+func (n *nemesis) status() (st admin.Status) {
+	n.ask(func(ctx context.Context, a *admin.Client) (err error) {
+		st, err = a.Status(ctx)
+		return err
+	})
+	return st
+}
+
+func (w *world) isWhole(st admin.Status) bool { return st.Healthy && len(st.Nodes) == len(w.machines) }
 
 func (n *nemesis) shapeAll(what string, change func(*link)) func() {
 	n.w.note("%s links", what)
@@ -319,21 +342,29 @@ func (n *nemesis) breakDisk(err error, stalled bool) func() {
 const stormRounds = 5
 
 // run makes trouble for d: storms of some rounds each, with calm between them where
-// the grade has it.
+// the grade has it. Relays take the first part of each calm.
 func (n *nemesis) run(d time.Duration) {
 	end := time.Now().Add(d)
+	relayer := n.relayer()
 	for time.Now().Before(end) && !n.w.violated() {
 		n.w.setStorm(true)
 		drawn := n.faultsOfStorm()
 		for range 1 + n.rng.IntN(stormRounds) {
 			n.round(drawn)
 		}
-		if calm := n.w.grade.calm; calm > 0 {
+		if relayer == nil {
+			continue
+		}
+		var calm time.Duration
+		if n.w.grade.calm > 0 {
 			time.Sleep(time.Duration(n.rng.Int64N(int64(20 * time.Second)))) // clients go on
 			n.w.restartFallen()
-			n.w.setStorm(false)
-			time.Sleep(min(time.Until(end), time.Duration(n.rng.Int64N(int64(2*calm)))))
+			calm = time.Duration(n.rng.Int64N(int64(2 * n.w.grade.calm)))
 		}
+		n.w.setStorm(false)
+		calmEnds := time.Now().Add(min(time.Until(end), calm))
+		relayer.runRelays(min(time.Until(end), max(time.Second, calm*3/4)))
+		time.Sleep(time.Until(calmEnds))
 	}
 	n.w.setStorm(true)
 }

@@ -60,6 +60,7 @@ func (n *network) takeSent() (sent map[[2]string]sentCount) {
 // link is one direction between two hosts. The zero value is a good one.
 type link struct {
 	cut       bool
+	muted     bool          // a cut that other faults do not end; see deposer
 	delay     time.Duration // on top of latency
 	jitter    time.Duration
 	late      float64 // the part of the large writes to streams that is diverted; see lateCopies
@@ -125,6 +126,25 @@ func (n *network) crash(host string, told bool) {
 	}
 }
 
+// resetStreams breaks the streams between two hosts, and drops what is on its way.
+func (n *network) resetStreams(a, b string) {
+	n.mu.Lock()
+	var broken []*stream
+	for s := range n.streams {
+		if s.host == a && s.remote == b {
+			broken = append(broken, s, s.peer)
+		}
+		if s.host == b && s.remote == a { // the other end may be closed
+			broken = append(broken, s)
+		}
+	}
+	n.mu.Unlock()
+	for _, s := range broken {
+		s.sever()
+		s.reset()
+	}
+}
+
 // boot lets a host's new sockets onto the network.
 func (n *network) boot(host string) {
 	n.mu.Lock()
@@ -137,7 +157,7 @@ func (n *network) cutLocked(from, to string) bool {
 		return true
 	}
 	l := n.links[[2]string{from, to}]
-	return l != nil && l.cut
+	return l != nil && (l.cut || l.muted)
 }
 
 func (n *network) isCut(from, to string) bool {

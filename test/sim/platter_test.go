@@ -28,6 +28,8 @@ const (
 	// unluckySyncOf: and one of so many syncs by a power cut.
 	unluckyOf     = 40
 	unluckySyncOf = 8000
+	// unluckyReceiptOf: of so many snapshots of other nodes, one is followed by a crash.
+	unluckyReceiptOf = 4
 )
 
 // platter is a disk with what crashes do to one: what was written and not synced
@@ -43,6 +45,13 @@ type platter struct {
 	snaps  []*snapshot // the newest last
 
 	database *databaseFiles
+	// shortLogs lets a start draw limits with which a node takes a snapshot every few seconds.
+	shortLogs bool
+
+	log      raft.LogStore                    // of the present start
+	check    func(raft.LogStore, []*raft.Log) // if set, it is called before each append
+	onAppend func()                           // so is this
+	appended int                              // entries, in all starts
 
 	session  int           // rises with each start of a process: an earlier one does nothing more
 	fail     error         // what writes come to
@@ -139,8 +148,45 @@ func (d *platter) Open(dir string) (raft.LogStore, raft.StableStore, raft.Snapsh
 		return nil, nil, nil, nil, err
 	}
 	d.inspect()
-	gate := &gatedLog{LogStore: logs, log: logs.(unsyncedLog), closer: closer, free: make(chan struct{}, 1)}
+	gate := &gatedLog{LogStore: logs, log: logs.(unsyncedLog), closer: closer, free: make(chan struct{}, 1), view: v}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.log = logs
 	return gate, stable, snaps, gate, nil
+}
+
+func (d *platter) openedLog() raft.LogStore {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.log
+}
+
+func (d *platter) entriesAppended() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.appended
+}
+
+// watchAppends has f, which may be nil, called before each append.
+func (d *platter) watchAppends(f func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.onAppend = f
+}
+
+// beforeAppend calls the platter's callbacks, unless the process has ended.
+func (v *platterView) beforeAppend(log raft.LogStore, entries []*raft.Log) {
+	v.d.mu.Lock()
+	ended := v.session != v.d.session
+	onAppend := v.d.onAppend
+	v.d.appended += len(entries)
+	v.d.mu.Unlock()
+	if !ended && v.d.check != nil {
+		v.d.check(log, entries)
+	}
+	if !ended && onAppend != nil {
+		onAppend()
+	}
 }
 
 // gatedLog lets one at a time write to a log. The library does so with a mutex,
@@ -150,6 +196,7 @@ type gatedLog struct {
 	log    unsyncedLog
 	closer io.Closer
 	free   chan struct{}
+	view   *platterView
 }
 
 // unsyncedLog is what cluster makes of a log that can leave a sync for later.
@@ -167,12 +214,14 @@ func (g *gatedLog) alone(f func() error) error {
 
 func (g *gatedLog) StoreLog(l *raft.Log) error { return g.StoreLogs([]*raft.Log{l}) }
 func (g *gatedLog) StoreLogs(l []*raft.Log) error {
+	g.view.beforeAppend(g.LogStore, l)
 	return g.alone(func() error { return g.LogStore.StoreLogs(l) })
 }
 
 // StoreUnsynced keeps the others out until the sync has ended: the library waits for
 // that with its mutex held.
 func (g *gatedLog) StoreUnsynced(l []*raft.Log) (func() error, error) {
+	g.view.beforeAppend(g.LogStore, l)
 	g.free <- struct{}{}
 	sync, err := g.log.StoreUnsynced(l)
 	if err != nil {
@@ -276,6 +325,12 @@ func (d *platter) slowDown(by time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.slow = by
+}
+
+func (d *platter) slowness() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.slow
 }
 
 // doom has a power cut meet the next sync of that many bytes or more.

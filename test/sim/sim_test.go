@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
@@ -31,7 +33,10 @@ const (
 func simulate(t *testing.T, g grade, seed uint64, d time.Duration) result {
 	w := newWorld(t, seed, g.sleepy())
 	defer w.close()
+	book := newLogBook(w)
 	for i, m := range w.machines {
+		m.disk.shortLogs = true
+		m.disk.check = func(log raft.LogStore, entries []*raft.Log) { book.checkAppend(m.name, log, entries) }
 		if i == votersCount {
 			time.Sleep(forming) // a cluster is formed by as many as are expected
 		}
@@ -155,9 +160,12 @@ func (w *world) settle(n *nemesis, a *admin.Client, ledgers map[string]*ledger, 
 		}
 		w.checkHistory(ctx, a, id)
 	}
-	if v, err := a.Verify(ctx); err != nil || !v.OK || len(v.Unreachable) > 0 {
+	v, err := a.Verify(ctx)
+	if err != nil || !v.OK || len(v.Unreachable) > 0 {
 		w.violation("verify: %+v, %v", v, err)
+		return
 	}
+	w.compareLogs(v.Index)
 }
 
 func (w *world) checkHistory(ctx context.Context, a *admin.Client, id string) {

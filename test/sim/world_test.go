@@ -40,6 +40,8 @@ type world struct {
 	// install, if set, adds to the application of each node.
 	install   func(*world, *server.Mux)
 	committed atomic.Pointer[func(m *machine, command, session string)] // see onCommit
+	// harmed is the machine whose disk was damaged, until the cluster is known to have recovered. Only nemeses use it.
+	harmed *machine
 
 	mu      sync.Mutex
 	notes   []string
