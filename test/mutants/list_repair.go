@@ -57,4 +57,8 @@ var repairs = []Mutant{
 		Name: "outvoted-databases-pile-up", Fault: "outvoted databases fill the disk", Package: "cluster", Tests: "TestOutvotedDatabasesAreBounded",
 		Edits: []Edit{{"cluster/outvoted.go", "\t\t\tif err := os.RemoveAll(former); err != nil {", "\t\t\tif err := error(nil); err != nil {"}},
 	},
+	{
+		Name: "damaged-snapshot-stays-newest", Fault: "after the wall clock was set back, a repair never ends", Package: "internal/raft/raftlog", Tests: "TestRewrittenSnapshotIsTheNewest",
+		Edits: []Edit{{"internal/raft/raftlog/snapshots.go", "m.ID <= id {", "m.ID != \"\" {"}},
+	},
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
@@ -81,6 +82,34 @@ func (s *tidySnapshots) Create(version raft.SnapshotVersion, index, term uint64,
 	return &tidySink{sink, s}, nil
 }
 
+// removeTwins removes the snapshots that end at the same entry as id, and would count as newer because the wall clock
+// has been set back. A repair writes such a snapshot in place of a damaged one.
+func (s *tidySnapshots) removeTwins(id string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	listed, err := s.List()
+	if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(listed, func(m *raft.SnapshotMeta) bool { return m.ID == id }) { // it was cancelled, or is too old
+		return nil
+	}
+	own, _ := parseSnapshotName(id)
+	for _, m := range listed {
+		if m.Term != own.term || m.Index != own.index || m.ID <= id {
+			continue
+		}
+		path := filepath.Join(s.dir, m.ID)
+		if err := os.Rename(path, path+unfinishedSuffix); err != nil { // half of a snapshot would count as damage
+			return err
+		}
+		if err := errors.Join(SyncDir(s.dir), s.removeLocked()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // finishWrite records that a snapshot is no longer being written, and removes
 // its remains if err is not nil.
 func (s *tidySnapshots) finishWrite(id string, err error) error {
@@ -100,6 +129,9 @@ type tidySink struct {
 
 func (s *tidySink) Close() error {
 	err := s.SnapshotSink.Close()
+	if err == nil {
+		err = s.store.removeTwins(s.ID())
+	}
 	return errors.Join(err, s.store.finishWrite(s.ID(), err))
 }
 
