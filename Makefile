@@ -269,6 +269,10 @@ test-damage: ## each kind of file of a voter is damaged in each way while all no
 	BATON_DAMAGE=1 $(GOTEST) -count=1 -run 'TestDamagedVoter$$' ./test/sim
 	$(GOTEST) -count=1 -v ./test/damage
 
+.PHONY: test-disk
+test-disk: ## clients fill, overwrite and empty three nodes on small volumes of their own; needs Linux with mount namespaces, and 4 GiB of memory
+	BATON_DISK=1 $(GO) test -count=1 -v -timeout 30m -exec 'unshare --map-root-user --mount' ./test/disk
+
 .PHONY: test-zones
 test-zones: ## five nodes, and two cells, lose each of three zones under load, before and after all machines are replaced; simulated, SEEDS=…
 	BATON_SIM_SEEDS=$(SEEDS) $(GOTEST) -count=1 -v -run TestZonesOf ./test/sim

@@ -54,7 +54,15 @@ groups:
         annotations: { summary: "The Redis keys {{ $labels.prefix }}* use over 80 % of their limit. Past it writes are refused: see baton limits set --help." }
       - alert: BatonDiskIsFull # without room for a second database, which a snapshot or a repair brings, and for the reserve
         expr: baton_disk_free_bytes - baton_database_bytes < 1.5e9
-        annotations: { summary: "The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B left beside a second database. When 1 GiB is free, no session of its cell can grow." }
+        annotations: { summary: "The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B left beside a second database. When 1 GiB is free, the node steps aside." }
+      - alert: BatonDiskIsLow
+        expr: baton_disk_state > 0
+        for: 1m
+        annotations: { summary: "The disk of {{ $labels.instance }} is below its reserve. If most voters are, sessions cannot grow: enlarge it, or delete sessions or other files." }
+      - alert: BatonErasureIsOverdue
+        expr: baton_erasure_overdue > 0
+        for: 15m
+        annotations: { summary: "{{ $labels.instance }} may still have data that was deleted before the limit erase-within: baton status says why." }
       - alert: BatonCompactionsLag
         expr: baton_database_compaction_debt_bytes > 4e9 or rate(baton_database_stalls_total[5m]) > 0.1
         for: 15m

@@ -44,7 +44,7 @@ tests:
     alert_rule_test:
       - { eval_time: 4m, alertname: BatonHandlerPanics }
       - { eval_time: 6m, alertname: BatonHandlerPanics, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "A handler of the application panicked at n1: the stack is in its log." } } ] }
-      - { eval_time: 6m, alertname: BatonDiskIsFull, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "The disk of n1 has 476.8MiB left beside a second database. When 1 GiB is free, no session of its cell can grow." } } ] }
+      - { eval_time: 6m, alertname: BatonDiskIsFull, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "The disk of n1 has 476.8MiB left beside a second database. When 1 GiB is free, the node steps aside." } } ] }
   - name: hourly backups fail from 1h to 2h30m, under two leaders; another cluster has no schedule
     interval: 1m
     input_series:
