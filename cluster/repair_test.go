@@ -102,6 +102,7 @@ func TestRepairedNodeDropsUncommittedEntries(t *testing.T) {
 	nodes := newCluster(t, 3, withoutOwnSnapshots)
 	damaged, others := nodes[0], nodes[1:]
 	commitEntries(t, nodes, 3)
+	defer damaged.c.group.KeepLog()() // so that it could feed a new server from its log
 	must(t, damaged.c.TakeSnapshot())
 	closeAll(nodes)
 	damaged.editLog(func(log raft.LogStore, last raft.Log) {
@@ -154,14 +155,16 @@ func TestRepairedNodeKeepsAcknowledgedEntries(t *testing.T) {
 		must(t, n.c.TakeSnapshot())
 		commitEntries(t, nodes, 5)
 	}
+	first, err := damaged.c.log.FirstIndex()
+	must(t, err)
 	last := damaged.c.group.LastIndex()
 	damaged.kill()
 	damaged.damageDatabase()
 	must(t, damaged.replaceSnapshotFrom(source))
 	closeAll(nodes)
 	damaged.mustOpen(3)
-	if first, _ := damaged.c.log.FirstIndex(); first != 1 || damaged.c.group.LastIndex() < last {
-		t.Errorf("the log has %d to %d, and had 1 to %d", first, damaged.c.group.LastIndex(), last)
+	if now, _ := damaged.c.log.FirstIndex(); now != first || damaged.c.group.LastIndex() < last {
+		t.Errorf("the log has %d to %d, and had %d to %d", now, damaged.c.group.LastIndex(), first, last)
 	}
 }
 
@@ -185,6 +188,7 @@ func TestRepairNeedsNoLeader(t *testing.T) {
 			t.Parallel()
 			nodes := newCluster(t, 3, withoutOwnSnapshots)
 			damaged, intact := nodes[0], nodes[1]
+			defer damaged.c.group.KeepLog()()
 			commitEntries(t, nodes, 10)
 			if c.olderSnapshot {
 				must(t, intact.c.TakeSnapshot())
