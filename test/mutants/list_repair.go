@@ -61,4 +61,8 @@ var repairs = []Mutant{
 		Name: "damaged-snapshot-stays-newest", Fault: "after the wall clock was set back, a repair never ends", Package: "internal/raft/raftlog", Tests: "TestRewrittenSnapshotIsTheNewest",
 		Edits: []Edit{{"internal/raft/raftlog/snapshots.go", "m.ID <= id {", "m.ID != \"\" {"}},
 	},
+	{
+		Name: "snapshot-hides-lost-segment", Fault: "a voter that has lost the entries after its snapshot votes", Package: "internal/raft/raftlog", Tests: "TestLostSegmentBehindASnapshot",
+		Edits: []Edit{{"internal/raft/raftlog/walmark.go", "if s.Aligned && last < s.Mark {", "if false {"}},
+	},
 }

@@ -1,6 +1,9 @@
 package raftlog
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -76,4 +79,40 @@ func TestTrimBeforeSnapshotSparesNothing(t *testing.T) {
 	must(t, l.TrimBeforeSnapshot())
 	wantMissing(t, l, 9)
 	wantTerm(t, l, 11, 1)
+}
+
+// A snapshot covers the mark. Then the node acknowledges an entry, crashes, and loses the segment of both.
+func TestLostSegmentBehindASnapshot(t *testing.T) {
+	for name, discard := range map[string]bool{"the segment is lost": false, "Raft has discarded the log": true} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			logs, stable, snaps, closer, err := WALDisk{SegmentBytes: testSegment}.Open(dir)
+			must(t, err)
+			defer func() { must(t, closer.Close()) }()
+			must(t, AlignLog(logs, stable, Position{}))
+			must(t, logs.StoreLogs([]*raft.Log{testEntry(1), testEntry(2), testEntry(3)}))
+			sink, err := CreateSnapshot(snaps, &raft.SnapshotMeta{Version: 1, Index: 3, Term: 1})
+			must(t, err)
+			must(t, sink.Close())
+			must(t, logs.DeleteRange(1, 1))
+			must(t, logs.StoreLog(testEntry(4)))
+			if discard {
+				must(t, Clear(logs))
+				logs.(*walLog).files.removals.Wait()
+			}
+			crashed := filepath.Join(t.TempDir(), "crashed")
+			must(t, os.CopyFS(crashed, os.DirFS(dir)))
+			if !discard {
+				segments, _ := filepath.Glob(filepath.Join(crashed, LogDir, segmentPattern))
+				must(t, os.WriteFile(segments[0], make([]byte, testSegment), 0o600))
+			}
+			l, err := openWAL(crashed)
+			if err == nil {
+				must(t, l.Close())
+			}
+			if discard && err != nil || !discard && !errors.Is(err, ErrDamaged) {
+				t.Errorf("the start ends with %v", err)
+			}
+		})
+	}
 }

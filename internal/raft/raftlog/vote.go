@@ -29,7 +29,7 @@ type voteState struct {
 	SnapshotID  string `json:"snapshot_id"`
 	SnapshotSum uint64 `json:"snapshot_sum"`
 	// Aligned says that the log has had only committed entries below a snapshot whenever Raft ran; see AlignLog.
-	// Release 0.2.0 drops the field with its first write.
+	// It also says that an empty log has no mark. Release 0.2.0 drops the field with its first write.
 	Aligned bool `json:"aligned,omitempty"`
 }
 

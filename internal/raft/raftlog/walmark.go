@@ -42,6 +42,13 @@ func (l *walLog) recordSynced(index uint64) error {
 // DeleteRange removes entries. Before it removes the newest entries it lowers the mark, so that
 // the next start does not mistake the shorter log for damage.
 func (l *walLog) DeleteRange(lo, hi uint64) error {
+	first, err := l.FirstIndex()
+	if err != nil {
+		return err
+	}
+	if lo <= first {
+		lo = min(lo, 1) // an empty log ends at 0
+	}
 	last, err := l.LastIndex()
 	if err == nil && hi >= last && lo <= last {
 		err = l.vote.lowerMark(max(lo, 1) - 1)
@@ -54,7 +61,13 @@ func (l *walLog) DeleteRange(lo, hi uint64) error {
 
 // checkMark detects a log that has lost its end. It ends at last, and the newest snapshot at snapshot.
 func (s *voteState) checkMark(last, snapshot uint64) error {
-	if has, had := max(last, snapshot), max(s.Mark, s.Snapshot); has < had {
+	has, had := max(last, snapshot), max(s.Mark, s.Snapshot)
+	// A snapshot that covers the mark does not make up for a lost segment, which may have had later entries. But release
+	// 0.2.0 leaves a mark beside a log that it has emptied.
+	if s.Aligned && last < s.Mark {
+		has, had = last, s.Mark
+	}
+	if has < had {
 		return fmt.Errorf("it ends at entry %d, but had reached %d", has, had)
 	}
 	return nil
