@@ -18,7 +18,7 @@ const (
 	sweepRecords = iota
 	sweepLastPushes
 	sweepNodeReplies
-	// The answers to Redis gateways come last.
+	// The answers to Redis gateways come last. That stage also waits for the rows of ended handoffs, of which each entry removes some.
 )
 
 // applyBeginErasure may be applied twice: the second copy begins the sweep again.
@@ -45,7 +45,7 @@ func applySweepErasure(tx *state.Tx, c *wire.SweepErasure, res *wire.Result) {
 		case sweepNodeReplies:
 			e.Next = tx.EraseNodeReplies(e.Next)
 		default:
-			if tx.Keyspace().EraseAnswers(e.Begun) {
+			if !tx.HasVoidRows() && tx.Keyspace().EraseAnswers(e.Begun) {
 				e.Swept, e.SweptUs, e.SweptIndex = e.Begun, e.BegunUs, tx.Index()
 			}
 			return

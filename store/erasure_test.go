@@ -178,3 +178,72 @@ func TestEraseWithin(t *testing.T) {
 		t.Errorf("the limit is %v", got)
 	}
 }
+
+// erase runs the sweep of a new erasure in a cell.
+func (c *trio) erase(cell uint32) {
+	begun := c.must(cell, &wire.BeginErasure{}).Position
+	for !c.must(cell, &wire.SweepErasure{Begun: begun}).Duplicate {
+	}
+}
+
+// TestSweepErasesRecordsThatHaveMoved: the source of a handoff keeps its copy of a reply only until the handoff has ended.
+// The reply still returns with its slot.
+func TestSweepErasesRecordsThatHaveMoved(t *testing.T) {
+	c := newTrio(t)
+	ids := idsInSlots(1, 2048, 4096)
+	c.must(0, c.openCmd(0, ids[0]))
+	row := c.cells[0].Row(ids[0])
+	key := wire.NewKeyedCall(row.Id, &wire.NodeCall{Key: "k", Caller: &wire.ExternalCaller{Credential: "shop", Backend: true}})
+	c.must(0, &wire.Write{
+		Session: row.Id, Epoch: row.Epoch, Owner: row.Owner, Seen: row.Change,
+		Origin: fromNode(&wire.NodeOrigin{Caller: c.worker(0), Seq: 1, Ack: 1, Record: key}),
+		Reply:  &wire.Reply{Seq: 1, Payload: []byte("text")},
+	})
+	reply := func() string {
+		if v := c.cells[0].Record(row.Id, row.FirstEpoch, key); v != nil {
+			return string(v.Payload)
+		}
+		return ""
+	}
+	steps := c.handoffSteps(&wire.Handoff{Generation: 1, Source: 0, Target: 1, First: 2048, Count: 2048}, ids)
+	for i, step := range steps {
+		step()
+		c.erase(0)
+		if isKept := reply() != ""; isKept != (i < len(steps)-1) {
+			t.Fatalf("after step %d of %d the source has the reply %q", i+1, len(steps), reply())
+		}
+	}
+	for _, step := range c.handoffSteps(&wire.Handoff{Generation: 2, Source: 1, Target: 0, First: 2048, Count: 2048}, ids) {
+		step()
+		c.erase(0)
+	}
+	if reply() != "text" {
+		t.Errorf("the session has returned with the reply %q", reply())
+	}
+}
+
+// TestSweepWaitsForVoidRows: a sweep does not end while the source of an ended handoff still has exported sessions.
+func TestSweepWaitsForVoidRows(t *testing.T) {
+	c := newTrio(t)
+	ids := idsInSlots(1, 2048, 4096)
+	c.must(0, c.openCmd(0, ids[0]))
+	h := &wire.Handoff{Generation: 1, Source: 0, Target: 1, First: 2048, Count: 2048}
+	steps := c.handoffSteps(h, ids)
+	for _, step := range steps[:len(steps)-1] {
+		step()
+	}
+	source := c.cells[0]
+	sweep := &wire.SweepErasure{Begun: c.must(0, &wire.BeginErasure{}).Position}
+	for source.Erasure().GetStage() <= sweepNodeReplies {
+		c.must(0, sweep)
+	}
+	// Void rows go at the end of an entry, so the step in the same entry finds them.
+	source.Apply(source.Index()+1, &wire.Entry{TimeUs: source.AssignAfterUS(), Commands: []*wire.Command{commandOf(&wire.ForgetSlots{Handoff: h}), commandOf(sweep)}})
+	if source.Erasure().GetSwept() == sweep.Begun {
+		t.Fatal("the sweep has ended before the exported session was removed")
+	}
+	c.must(0, sweep)
+	if source.Erasure().GetSwept() != sweep.Begun {
+		t.Error("the sweep does not end")
+	}
+}

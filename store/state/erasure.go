@@ -42,8 +42,8 @@ func (s *sweepStep) visit(bytes int) { s.Size = s.Plus(Size{1, bytes}) }
 func (s *sweepStep) isFull() bool { return s.Count >= sweepStepRows || s.Bytes >= sweepStepBytes }
 
 // EraseRecords does one step of a sweep, from the key from on. It removes the replies from the idempotency records of
-// ended sessions that were made up to cutoffUS, a time of entries. The records stay, so that no call runs twice. next is
-// nil after the last record.
+// ended sessions that were made up to cutoffUS, a time of entries. The records stay, so that no call runs twice. It also
+// removes the records with replies that a handoff has left behind. next is nil after the last record.
 func (tx *Tx) EraseRecords(from table.Key, cutoffUS uint64) (next table.Key) {
 	var step sweepStep
 	var candidates []*Record
@@ -58,7 +58,11 @@ func (tx *Tx) EraseRecords(from table.Key, cutoffUS uint64) (next table.Key) {
 		}
 	}
 	for _, v := range candidates {
-		if tx.hasEnded(v.Session, v.FirstEpoch) {
+		switch {
+		case tx.Cells().hasGivenAway(wire.SlotOf(v.Session)):
+			// The whole record goes: if the slot returns, an empty record would win over the other cell's copy.
+			Records.Delete(tx, v)
+		case tx.hasEnded(v.Session, v.FirstEpoch):
 			v.Code, v.Message, v.Payload = wire.Code_SESSION_CLOSED, MessageErased, nil
 			Records.Put(tx, v)
 		}
@@ -77,6 +81,15 @@ func (r *Reader) hasEnded(id string, firstEpoch uint64) bool {
 	}
 	_, elsewhere := r.Cells().OtherCellOf(id)
 	return !elsewhere
+}
+
+// hasGivenAway reports whether a slot is another cell's, and no handoff or recovery of this cell needs its records.
+func (c Cells) hasGivenAway(slot uint32) bool {
+	if !c.Enabled() || c.Recovering() || c.Own().GetOutgoing().Contains(slot) || c.Own().GetIncoming().Contains(slot) {
+		return false
+	}
+	claim := c.ClaimOn(slot)
+	return claim.Known && claim.Cell != c.ID()
 }
 
 // EraseLastPushes is EraseRecords for the pushes of ended sessions.

@@ -86,7 +86,7 @@ func (c Cells) ScanSessions(h *wire.Handoff, after string) (found []Summary, las
 const recordBytesMax = 1 << 20
 
 // ScanRecords is like ScanSessions for the records that outlive their sessions, such as closed and idempotency records.
-// They are immutable facts, so they stay in the source's tables until they expire.
+// They are immutable facts, so they stay in the source's tables until they expire, or an erasure removes them.
 func (c Cells) ScanRecords(h *wire.Handoff, after string) (found []*wire.Row, last string) {
 	from, to := table.NewKey().Uint(uint64(h.GetFirst())), table.NewKey().Uint(uint64(h.GetFirst()+h.GetCount()))
 	rows, more := table.Traveling(c.r, from, to, []byte(after), recordBytesMax)

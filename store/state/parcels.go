@@ -125,6 +125,22 @@ func (tx *Tx) sweepVoidRows() {
 	tx.hasVoidRows = sweepVoid(tx, stagedCopies, func(s *stagedItems) bool { return s.number < arrivals }) || tx.hasVoidRows
 }
 
+// HasVoidRows reports whether the sessions and items of an ended handoff have not all been removed yet.
+func (r *Reader) HasVoidRows() bool {
+	departures, arrivals := r.cell.GetDepartures(), r.cell.GetArrivals()
+	return hasRowBelow(r, exported, departures) || hasRowBelow(r, itemCopies, departures) ||
+		hasRowBelow(r, staged, arrivals) || hasRowBelow(r, stagedCopies, arrivals)
+}
+
+// hasRowBelow reports whether a table of handoffs has a row of a handoff with a lower number.
+func hasRowBelow[V any](r *Reader, t *table.Table[V], number uint64) bool {
+	for v := range t.All(r) {
+		first, _ := t.Key(table.NewKey(), v).CutUint()
+		return first < number
+	}
+	return false
+}
+
 // sweepVoid removes the first rows of a table with their spaces, as far as they are void. It reports whether more may remain.
 func sweepVoid[V any](tx *Tx, t *table.Table[V], isVoid func(*V) bool) (more bool) {
 	var void []*V
