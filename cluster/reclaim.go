@@ -24,11 +24,16 @@ const (
 	reclaimRetry = 5 * time.Second
 	// logTimeout bounds the waits for the log, so that a node without a leader still frees its disk.
 	logTimeout = 15 * time.Second
+	// readerPatience is how long an erasure waits for readers before its status says so.
+	readerPatience = 2 * time.Second
 	// staleBytesMin is the size of the replaced files from which a snapshot is taken only to delete them. A larger
 	// database waits for the part staleDivisor of its size, because its snapshots cost more.
 	staleBytesMin = 8 << 20
 	staleDivisor  = 16
 )
+
+// errOlderReaders is the problem of an erasure that waits. Package operator ends a backup that makes it wait for too long.
+var errOlderReaders = errors.New("a backup, an audit, another node or a running handler still reads an older state")
 
 // Reclaimer gives the disk of deleted data back, and does this node's part of each erasure (P10). Both take a snapshot,
 // trim the log and compact the database, at a bounded pace. It keeps no state of its own: how far the files are erased
@@ -40,13 +45,16 @@ type Reclaimer struct {
 	log   *slog.Logger
 
 	// These belong to the goroutine of run.
-	garbage garbageGauge
-	wasLow  bool
-	pinned  uint64 // the stale bytes that the last snapshot has left, as for a follower that fetches them
+	garbage  garbageGauge
+	wasLow   bool
+	erasedAt time.Duration // when the database was last erased
+	pinned   uint64        // the stale bytes that the last snapshot has left, as for a follower that fetches them
 
 	mu      sync.Mutex
 	status  ReclaimStatus
-	onErase func()
+	onErase func(index uint64) error
+	// othersErased is the index of the last call of onErase that has succeeded.
+	othersErased uint64
 }
 
 // ReclaimStatus describes the work of a node's Reclaimer.
@@ -58,7 +66,7 @@ type ReclaimStatus struct {
 	Done float64
 	// Overdue is set while this node may have data that was deleted before the cluster's deadline.
 	Overdue bool
-	// Problem is the reason why the last attempt has failed, or is empty.
+	// Problem is the reason why the last attempt has failed or the present one waits, or is empty.
 	Problem string
 }
 
@@ -66,15 +74,19 @@ type ReclaimStatus struct {
 func (r *Reclaimer) Status() ReclaimStatus {
 	r.mu.Lock()
 	s := r.status
+	hasOthers, others := r.onErase != nil, r.othersErased
 	r.mu.Unlock()
 	_, files := r.fsm.Erased()
 	s.Erased = min(files, r.group.LogErased())
+	if hasOthers {
+		s.Erased = min(s.Erased, others)
+	}
 	r.fsm.View(func(st *store.Reader) { s.Overdue = isErasureOverdue(st, s.Erased) })
 	return s
 }
 
-// OnErase makes each erasure call fn first, for the node's other files.
-func (r *Reclaimer) OnErase(fn func()) {
+// OnErase makes each erasure call fn with its index, for the node's other files. After a start, fn gets the newest index again.
+func (r *Reclaimer) OnErase(fn func(index uint64) error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.onErase = fn
@@ -185,13 +197,34 @@ func (r *Reclaimer) compact(ctx context.Context, run func(*database.Compaction, 
 	return nil
 }
 
-// eraseIfDue removes from the database and the log what was deleted before the end of the newest sweep.
+// eraseIfDue removes from the node's files what was deleted before the end of the newest sweep.
 func (r *Reclaimer) eraseIfDue(ctx context.Context) error {
 	var index uint64
 	r.fsm.View(func(st *store.Reader) { index = st.Erasure().GetSweptIndex() })
 	if index == 0 {
 		return nil
 	}
+	return errors.Join(r.eraseOthers(index), r.eraseState(ctx, index))
+}
+
+// eraseOthers does not depend on the database, which may have come erased from another node.
+func (r *Reclaimer) eraseOthers(index uint64) error {
+	r.mu.Lock()
+	onErase, erased := r.onErase, r.othersErased
+	r.mu.Unlock()
+	if onErase == nil || erased == index {
+		return nil
+	}
+	if err := onErase(index); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.othersErased = index
+	return nil
+}
+
+func (r *Reclaimer) eraseState(ctx context.Context, index uint64) error {
 	if erased, _ := r.fsm.Erased(); erased < index {
 		if err := r.eraseDatabase(ctx, index); err != nil {
 			return err
@@ -199,7 +232,31 @@ func (r *Reclaimer) eraseIfDue(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
-	return r.group.EraseLog(ctx, index)
+	if err := r.group.EraseLog(ctx, index); err != nil {
+		return err
+	}
+	return r.checkFormerFiles(ctx, index)
+}
+
+// checkFormerFiles reports the readers that keep files from before an erasure, such as a backup that began during its
+// compaction.
+func (r *Reclaimer) checkFormerFiles(ctx context.Context, index uint64) error {
+	if _, files := r.fsm.Erased(); files < index && r.clock.Now()-r.erasedAt >= readerPatience {
+		return errors.Join(errOlderReaders, r.awaitEntry(ctx)) // the database itself may have missed the change that drops them
+	}
+	return nil
+}
+
+// waitForReaders is called while an erasure waits for older views. It gives up if the disk is low, so that run frees that first.
+func (r *Reclaimer) waitForReaders(since time.Duration) error {
+	if r.clock.Now()-since < readerPatience {
+		return nil
+	}
+	if r.group.DiskState() != wire.DiskOK {
+		return errOlderReaders
+	}
+	r.report(errOlderReaders)
+	return nil
 }
 
 func (r *Reclaimer) eraseDatabase(ctx context.Context, index uint64) error {
@@ -207,20 +264,20 @@ func (r *Reclaimer) eraseDatabase(ctx context.Context, index uint64) error {
 	if err := r.awaitEntry(ctx); err != nil {
 		return err
 	}
-	r.mu.Lock()
-	onErase := r.onErase
-	r.mu.Unlock()
-	if onErase != nil {
-		onErase()
-	}
 	err := r.compact(ctx, func(c *database.Compaction, ctx context.Context, progress database.Progress) error {
-		return c.Erase(ctx, index, progress)
+		began := r.clock.Now()
+		return c.Erase(ctx, index, func() error { return r.waitForReaders(began) }, func(written uint64, done float64) error {
+			r.report(nil)
+			return progress(written, done)
+		})
 	})
 	if err != nil {
 		return err
 	}
 	r.log.Info("deleted data has left the database", "up_to_index", index)
-	return r.awaitEntry(ctx) // the database drops its former files with its next change
+	err = r.awaitEntry(ctx) // the database drops its former files with its next change
+	r.erasedAt = r.clock.Now()
+	return err
 }
 
 // awaitEntry returns when this node has applied a new entry.

@@ -243,3 +243,42 @@ func TestErasure(t *testing.T) {
 	}
 	sameState(t, nodes)
 }
+
+// TestErasureNamesOlderReaders: an erasure waits for a backup of the former state, says so, and then goes on.
+func TestErasureNamesOlderReaders(t *testing.T) {
+	t.Parallel()
+	leader, _ := leaderOf(t, clusterWithRooms(t, 1))
+	backup := leader.c.FSM().OpenBackup()
+	_, err := leader.c.ProposeWait(testCtx(t), &wire.Command{Kind: &wire.Command_BeginErasure{BeginErasure: &wire.BeginErasure{}}})
+	must(t, err)
+	eventually(t, "the status names the readers", func() bool { return leader.c.Reclaimer.Status().Problem == errOlderReaders.Error() })
+	if s := leader.c.Reclaimer.Status(); s.Erased != 0 {
+		t.Errorf("while a backup is open: %+v", s)
+	}
+	backup.Close()
+	eventually(t, "the erasure ends", func() bool {
+		s := leader.c.Reclaimer.Status()
+		return s.Erased != 0 && s.Problem == ""
+	})
+}
+
+// TestErasureReachesOtherFiles: a node's other files are erased also if its database needs nothing, as when the database
+// has come from another node. Until then the node does not count as erased.
+func TestErasureReachesOtherFiles(t *testing.T) {
+	t.Parallel()
+	leader, _ := leaderOf(t, clusterWithRooms(t, 1))
+	reclaimer := leader.c.Reclaimer
+	_, err := leader.c.ProposeWait(testCtx(t), &wire.Command{Kind: &wire.Command_BeginErasure{BeginErasure: &wire.BeginErasure{}}})
+	must(t, err)
+	eventually(t, "the database is erased", func() bool { return reclaimer.Status().Erased != 0 })
+	proceed := make(chan struct{})
+	reclaimer.OnErase(func(uint64) error {
+		<-proceed
+		return nil
+	})
+	if s := reclaimer.Status(); s.Erased != 0 {
+		t.Errorf("before the other files are erased: %+v", s)
+	}
+	close(proceed)
+	eventually(t, "the other files are erased", func() bool { return reclaimer.Status().Erased != 0 })
+}

@@ -17,8 +17,8 @@ func (n *Node) openJournal(context.Context) error {
 		Dir: n.cfg.Data, Name: n.cfg.Name, Version: n.cfg.Version, Meter: n.meter, Clock: n.cfg.Clock, Log: n.cfg.Log,
 		Failovers: func() []admin.Failover { return n.operator.Failovers() },
 	})
-	n.cluster.Reclaimer.OnErase(func() {
-		n.journal.ForgetSessions(func(id string) (exists bool) {
+	n.cluster.Reclaimer.OnErase(func(index uint64) error {
+		return n.journal.Erase(index, func(id string) (exists bool) {
 			n.cluster.FSM().View(func(st *store.Reader) { exists = st.HasSession(id) })
 			return exists
 		})

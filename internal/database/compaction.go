@@ -103,10 +103,11 @@ func (c *Compaction) endStep(progress Progress, done float64) error {
 }
 
 // Erase is Reclaim, but leaves no deleted key or value in any file. It first waits until the views that are open have
-// been closed. The next checkpoint completes the erasure, and has mark as its Erased.
-func (c *Compaction) Erase(ctx context.Context, mark uint64, progress Progress) error {
+// been closed, and calls waiting repeatedly meanwhile; an error of waiting ends the erasure. The next checkpoint completes
+// the erasure, and has mark as its Erased.
+func (c *Compaction) Erase(ctx context.Context, mark uint64, waiting func() error, progress Progress) error {
 	for older := c.on.views.newest(); c.on.views.anyUpTo(older); {
-		if err := errors.Join(ctx.Err(), c.db.pause(viewPoll)); err != nil {
+		if err := errors.Join(ctx.Err(), c.db.pause(viewPoll), waiting()); err != nil {
 			return err
 		}
 	}

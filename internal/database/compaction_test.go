@@ -18,6 +18,8 @@ import (
 
 func unpaced(uint64, float64) error { return nil }
 
+func patient() error { return nil }
+
 // noise returns text that does not compress, so that it stays literal in pebble's blocks.
 func noise(rng *rand.Rand, n int) []byte {
 	b := make([]byte, n)
@@ -39,6 +41,7 @@ func (s *snapshotter) take() {
 	if former != nil {
 		s.db.dir.Release(former)
 	}
+	synctest.Wait() // for the end of the write-back, which the commit then sees
 	s.db.Commit()
 	synctest.Wait()
 }
@@ -165,7 +168,7 @@ func TestEraseLeavesNoTrace(t *testing.T) {
 				time.AfterFunc(time.Minute, older.Close)
 				deleted := gone
 				err := s.run(func(c *Compaction) error {
-					return c.Erase(context.Background(), round+1, func(uint64, float64) error {
+					return c.Erase(context.Background(), round+1, patient, func(uint64, float64) error {
 						for range 30 * (seed % 2) {
 							set("m" + string(noise(rng, 32)))
 						}
@@ -201,7 +204,7 @@ func TestSecondErasureWritesNothing(t *testing.T) {
 		s.db.Delete([]byte("k00007"))
 		var written [2]uint64
 		for i := range written {
-			if err := s.run(func(c *Compaction) error { return c.Erase(context.Background(), uint64(i+1), unpaced) }); err != nil {
+			if err := s.run(func(c *Compaction) error { return c.Erase(context.Background(), uint64(i+1), patient, unpaced) }); err != nil {
 				t.Fatal(err)
 			}
 			written[i] = s.db.Stats().CompactedBytes

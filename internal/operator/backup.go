@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"context"
 	"io"
 	"maps"
 	"net/http"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/store"
@@ -15,6 +17,14 @@ import (
 
 // backupsMax bounds the backups that a node serves at once. Each keeps a version of the whole state.
 const backupsMax = 2
+
+const (
+	// A backup may delay an erasure by the part erasureDelayDivisor of the limit erase-within, but at least by erasureDelayMin.
+	erasureDelayDivisor = 4
+	erasureDelayMin     = time.Minute
+	// erasureCheckEvery is how often a backup looks for an erasure.
+	erasureCheckEvery = 5 * time.Second
+)
 
 // serveBackup sends a backup with all writes that were acknowledged before the request.
 func (o *Operator) serveBackup(w http.ResponseWriter, r *http.Request) error {
@@ -63,7 +73,8 @@ func streamBackup(w http.ResponseWriter, content io.Reader) error {
 }
 
 // OpenBackup returns the present state of this node as a backup, which is encoded while it is read, and so needs no
-// file. The node keeps that version of the state until the caller closes content. info has Cell and Sum.
+// file. The node keeps that version of the state until the caller closes content, or an erasure cannot wait any longer.
+// info has Cell and Sum.
 func (o *Operator) OpenBackup() (content io.ReadCloser, info backup.Info, err error) {
 	var recovering bool
 	o.cells.read(func(cells store.Cells) { recovering = cells.Recovering() })
@@ -71,8 +82,11 @@ func (o *Operator) OpenBackup() (content io.ReadCloser, info backup.Info, err er
 		return nil, info, wire.Errorf(wire.Code_RETRY, "the cell is recovering")
 	}
 	state := o.cfg.State.OpenBackup()
-	content = readOutput(func(w io.Writer) error {
+	content = readOutput(func(w *io.PipeWriter) error {
 		defer state.Close()
+		ctx, cancel := context.WithCancel(context.Background())
+		defer cancel()
+		go o.yieldToErasure(ctx, w)
 		if err := o.cfg.BackupKeys.Encrypt(w, state.Write); err != nil {
 			return wire.Errorf(wire.Code_INTERNAL, "the backup cannot be written: %v", err)
 		}
@@ -81,8 +95,26 @@ func (o *Operator) OpenBackup() (content io.ReadCloser, info backup.Info, err er
 	return content, backup.Info{Cell: state.Part.Cell, Sum: state.Part.Sum}, nil
 }
 
+// yieldToErasure makes a backup fail once it has delayed an erasure for too long (P10), however slow its reader is. It
+// returns when ctx ends.
+func (o *Operator) yieldToErasure(ctx context.Context, backup *io.PipeWriter) {
+	var delay, limit time.Duration
+	for delay <= limit {
+		if env.Sleep(ctx, o.cfg.Clock, erasureCheckEvery) != nil {
+			return
+		}
+		if e := o.cfg.Local.Status().Storage.Erasure; e.Erased < e.SweptIndex {
+			delay += erasureCheckEvery
+		}
+		o.cfg.State.View(func(st *store.Reader) { limit = max(st.EraseWithin()/erasureDelayDivisor, erasureDelayMin) })
+	}
+	err := wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the backup has delayed the erasure of deleted data for %v: use a faster target, or raise the limit erase-within", limit)
+	o.cfg.Log.Warn("a backup was ended", "err", err)
+	backup.CloseWithError(err)
+}
+
 // readOutput runs write in a goroutine, and returns a reader of its output and its error.
-func readOutput(write func(io.Writer) error) io.ReadCloser {
+func readOutput(write func(*io.PipeWriter) error) io.ReadCloser {
 	r, w := io.Pipe()
 	out := outputReader{r, make(chan struct{})}
 	go func() {

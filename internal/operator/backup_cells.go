@@ -73,7 +73,7 @@ func (c cellBackups) relay(ctx context.Context, w http.ResponseWriter, cell uint
 	if err != nil {
 		return err
 	}
-	response := readOutput(func(w io.Writer) error { return c.request(ctx, addr, cell, backupRequest{}, w) })
+	response := readOutput(func(w *io.PipeWriter) error { return c.request(ctx, addr, cell, backupRequest{}, w) })
 	defer response.Close()
 	content := bufio.NewReader(response)
 	if _, err := content.Peek(1); err != nil {

@@ -3,10 +3,18 @@ package operator
 import (
 	"errors"
 	"io"
+	"log/slog"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
 )
 
 // fullDisk refuses every write.
@@ -43,6 +51,48 @@ func TestFailedBackupIsNotTakenForComplete(t *testing.T) {
 			t.Errorf("%d of %d bytes were saved without an error", n, sent)
 		}
 	}
+}
+
+// stalledState is a state whose backups never end by themselves.
+type stalledState struct {
+	*testLog
+	closed atomic.Bool
+}
+
+func (s *stalledState) OpenBackup() fsm.Backup {
+	write := func(w io.Writer) error {
+		_, err := io.WriteString(w, "state")
+		return err
+	}
+	return fsm.Backup{Write: write, Close: func() { s.closed.Store(true) }}
+}
+
+// TestBackupYieldsToErasure: a backup that nobody reads keeps its state until it has delayed an erasure for too long.
+func TestBackupYieldsToErasure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		state := &stalledState{testLog: &testLog{store: store.New()}}
+		var swept atomic.Uint64
+		status := func() LocalStatus {
+			return LocalStatus{Storage: admin.Storage{Erasure: admin.NodeErasure{SweptIndex: swept.Load()}}}
+		}
+		o := &Operator{cfg: Config{State: state, Local: Local{Status: status}, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)}}
+		o.cells = cellDirectory{&o.cfg}
+		content, _, err := o.OpenBackup()
+		must(t, err)
+		defer content.Close()
+		time.Sleep(wire.EraseWithinDefault)
+		swept.Store(1)
+		time.Sleep(wire.EraseWithinDefault/erasureDelayDivisor - time.Minute)
+		if state.closed.Load() {
+			t.Fatal("the backup was ended early")
+		}
+		time.Sleep(2 * time.Minute)
+		if !state.closed.Load() {
+			t.Fatal("the backup still holds its state")
+		}
+		_, err = io.ReadAll(content)
+		wantCode(t, err, wire.Code_DEADLINE_EXCEEDED)
+	})
 }
 
 func TestFilesOfCellsKeepTheReserve(t *testing.T) {

@@ -8,15 +8,33 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/observe/meter"
 )
 
-// ForgetSessions removes the ids and the users of ended sessions from the files (P10). The counts stay.
-func (j *Journal) ForgetSessions(exists func(session string) bool) {
+// erasedName is the file with the mark of the last erasure.
+const erasedName = "journal.erased"
+
+// Erase removes the ids and the users of ended sessions from the files (P10). It also removes the names of all alarms,
+// which an application may compute from a user's data. The counts stay. Erase does nothing if the last erasure had the
+// same mark, so that a restart keeps the names that a report on it needs.
+func (j *Journal) Erase(mark uint64, exists func(session string) bool) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	path, text := filepath.Join(j.cfg.Dir, erasedName), fmt.Appendln(nil, mark)
+	if last, err := os.ReadFile(path); err == nil && bytes.Equal(last, text) {
+		return nil
+	}
+	j.endInterval(nil) // or the meter's names would reach the files afterwards
+	if err := j.forgetNames(exists); err != nil {
+		return fmt.Errorf("the journal cannot be erased: %w", err)
+	}
+	return os.WriteFile(path, text, 0o600)
+}
+
+func (j *Journal) forgetNames(exists func(session string) bool) error {
 	known := map[string]bool{}
 	hasEnded := func(id string) bool {
 		if _, ok := known[id]; !ok {
@@ -24,12 +42,12 @@ func (j *Journal) ForgetSessions(exists func(session string) bool) {
 		}
 		return !known[id]
 	}
-	j.checkError(j.load.rewrite(func(i *interval) bool {
+	err := j.load.rewrite(func(i *interval) bool {
 		before := len(i.Load.Sessions)
 		maps.DeleteFunc(i.Load.Sessions, func(id string, _ meter.SessionLoad) bool { return hasEnded(id) })
-		return len(i.Load.Sessions) < before
-	}))
-	j.checkError(j.events.rewrite(func(e *event) bool {
+		return i.Load.ForgetAlarmNames() || len(i.Load.Sessions) < before
+	})
+	return errors.Join(err, j.events.rewrite(func(e *event) bool {
 		d := e.Disruptions
 		if d == nil {
 			return false
@@ -37,7 +55,12 @@ func (j *Journal) ForgetSessions(exists func(session string) bool) {
 		before := len(d.CutOffs) + len(d.Pauses)
 		d.CutOffs = slices.DeleteFunc(d.CutOffs, func(c meter.CutOff) bool { return hasEnded(c.Session) })
 		d.Pauses = slices.DeleteFunc(d.Pauses, func(p meter.Pause) bool { return hasEnded(p.Session) })
-		return len(d.CutOffs)+len(d.Pauses) < before
+		changed := len(d.CutOffs)+len(d.Pauses) < before
+		for i, c := range d.CutOffs {
+			d.CutOffs[i].Method = c.Method.WithoutAlarmName()
+			changed = changed || d.CutOffs[i].Method != c.Method
+		}
+		return changed
 	}))
 }
 

@@ -116,6 +116,25 @@ func TestFailedWritesAreCounted(t *testing.T) {
 }
 
 // TestForgetSessions: the files keep the ids and users of open sessions only.
+// TestForgetAlarmNames: no name of an alarm stays in the files or reaches them later, and the runs still count.
+func TestForgetAlarmNames(t *testing.T) {
+	m := meter.New()
+	j := New(Config{Dir: t.TempDir(), Meter: m, Clock: env.OSClock{}, Failovers: func() []admin.Failover { return nil }, Log: slog.New(slog.DiscardHandler)})
+	m.RecordRun(meter.Run{Session: "open", Kind: meter.Alarm, Method: "remind ada", Known: true})
+	j.Start()
+	m.RecordRun(meter.Run{Session: "open", Kind: meter.Alarm, Method: "remind bob", Known: true})
+	m.RecordCutOff(meter.CutOff{Session: "open", Method: meter.Method{Kind: "alarm", Name: "remind eve"}, Why: meter.Shutdown})
+	must(t, j.Erase(1, func(string) bool { return true }))
+	j.Close(Stop{})
+	for path, others := range map[string]int{j.load.path: 2, j.events.path: 1} {
+		content, err := os.ReadFile(path)
+		must(t, err)
+		if strings.Contains(string(content), "remind") || strings.Count(string(content), "alarm "+meter.Other) != others {
+			t.Errorf("%s has %s", path, content)
+		}
+	}
+}
+
 func TestForgetSessions(t *testing.T) {
 	dir, now := t.TempDir(), time.Now()
 	j := New(Config{Dir: dir, Log: slog.New(slog.DiscardHandler)})
@@ -125,7 +144,8 @@ func TestForgetSessions(t *testing.T) {
 		CutOffs: []meter.CutOff{{Session: "ended", Identity: "ended user"}, {Session: "open"}},
 		Pauses:  []meter.Pause{{Session: "ended"}},
 	}}))
-	j.ForgetSessions(func(id string) bool { return id == "open" })
+	must(t, j.Erase(1, func(id string) bool { return id == "open" }))
+	must(t, j.Erase(1, func(string) bool { return false })) // as after a restart
 	for _, path := range []string{j.load.olderPath(), j.events.path} {
 		content, err := os.ReadFile(path)
 		must(t, err)

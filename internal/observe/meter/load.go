@@ -73,6 +73,18 @@ func (l *Load) addMethod(method Method, load MethodLoad) {
 	l.Methods[method] = sum
 }
 
+// ForgetAlarmNames counts all alarms as Other, and reports whether any had a name.
+func (l *Load) ForgetAlarmNames() (changed bool) {
+	for method, load := range l.Methods {
+		if nameless := method.WithoutAlarmName(); nameless != method {
+			delete(l.Methods, method)
+			l.addMethod(nameless, load)
+			changed = true
+		}
+	}
+	return changed
+}
+
 // addCounts adds other to sum, which may be nil, and returns sum.
 func addCounts(sum, other map[string]uint64) map[string]uint64 {
 	for key, n := range other {

@@ -43,6 +43,14 @@ const (
 // Method identifies the handler of one kind and name. It can be the key of a map in JSON.
 type Method struct{ Kind, Name string }
 
+// WithoutAlarmName returns m, but with the name Other if it is an alarm.
+func (m Method) WithoutAlarmName() Method {
+	if m.Kind == Alarm.String() {
+		m.Name = Other
+	}
+	return m
+}
+
 // MarshalText implements encoding.TextMarshaler.
 func (m Method) MarshalText() ([]byte, error) { return []byte(m.Kind + " " + m.Name), nil }
 
