@@ -28,7 +28,7 @@ type NodeErasure struct {
 	Done float64 `json:"done,omitempty"`
 	// Overdue is set while the node may have data that was deleted before the limit erase-within.
 	Overdue bool `json:"overdue,omitempty"`
-	// Problem is the reason why the node's last attempt has failed, or is empty. The node tries again by itself.
+	// Problem is the reason why the node's last attempt has failed or its present one waits, or is empty. The node tries again by itself.
 	Problem string `json:"problem,omitempty"`
 }
 
@@ -41,6 +41,9 @@ const (
 	ErasureDown = "down"
 	// ErasureNotBegun means that the node's cell has not accepted the erasure.
 	ErasureNotBegun = "not_begun"
+	// ErasureInHandoff means that the node has erased its files while its cell took part in a handoff. Both cells keep
+	// copies of the sessions that move until the handoff ends, so those need another erasure.
+	ErasureInHandoff = "in_handoff"
 )
 
 // ErasureProgress is the progress or the result of an erasure on one node.
@@ -108,10 +111,15 @@ type erasureTracker struct {
 	targets map[string]uint64    // by node id: the log index that the node must erase
 	erased  map[string]bool      // by node id
 	silent  map[string]time.Time // by node id: since when it has been unable to go on
+	// handoffs has, by cell, the other cell of a handoff that was under way during a sweep.
+	handoffs map[string]string
 }
 
 func newErasureTracker(begun []CellErasure) *erasureTracker {
-	t := &erasureTracker{cells: map[string]CellErasure{}, targets: map[string]uint64{}, erased: map[string]bool{}, silent: map[string]time.Time{}}
+	t := &erasureTracker{
+		cells: map[string]CellErasure{}, targets: map[string]uint64{}, erased: map[string]bool{}, silent: map[string]time.Time{},
+		handoffs: map[string]string{},
+	}
 	for _, c := range begun {
 		t.cells[c.Cell] = c
 	}
@@ -120,12 +128,27 @@ func newErasureTracker(begun []CellErasure) *erasureTracker {
 
 // update returns the progress of each node, and whether any is still working.
 func (t *erasureTracker) update(st *Status, now time.Time) (nodes []ErasureProgress, pending bool) {
+	t.noteHandoffs(st)
 	for _, n := range st.Nodes {
 		p := t.progressOf(n, now)
 		pending = pending || p.State == ErasureSweeping || p.State == ErasureCompacting
 		nodes = append(nodes, p)
 	}
 	return nodes, pending
+}
+
+// noteHandoffs records the handoffs of which a cell was still sweeping at the previous update.
+func (t *erasureTracker) noteHandoffs(st *Status) {
+	swept := map[string]bool{}
+	for _, n := range st.Nodes {
+		swept[n.Cell] = swept[n.Cell] || t.targets[n.ID] != 0
+	}
+	for _, c := range st.Cells {
+		if h := c.Handoff; h != nil && !(swept[c.Name] && swept[h.To]) {
+			t.handoffs[c.Name] = h.To
+			t.handoffs[h.To] = c.Name
+		}
+	}
 }
 
 func (t *erasureTracker) progressOf(n NodeStatus, now time.Time) ErasureProgress {
@@ -145,6 +168,8 @@ func (t *erasureTracker) progressOf(n NodeStatus, now time.Time) ErasureProgress
 	}
 	why := whyNodeIsDown(n)
 	switch {
+	case t.erased[n.ID] && t.handoffs[n.Cell] != "":
+		p.State, p.Done, p.Problem = ErasureInHandoff, 0, "it may have copies of sessions that move to or from cell "+t.handoffs[n.Cell]
 	case t.erased[n.ID]:
 		p.State, p.Done, p.Problem = ErasureDone, 0, ""
 	case why == "":

@@ -30,11 +30,19 @@ type erasureJSON struct {
 	Remains  []string                `json:"remains"`
 }
 
-// incompleteErasure is the error of an erasure that has not reached the nodes with these names.
-type incompleteErasure []string
+// incompleteErasure is the error of an erasure that is not done on these nodes.
+type incompleteErasure []admin.ErasureProgress
 
 func (e incompleteErasure) Error() string {
-	return "deleted data remains on " + strings.Join(e, ", ") + ": start these nodes, and run `baton erase` again to confirm their erasure"
+	var names []string
+	advice := "wait until `baton cells` shows no handoff, and run `baton erase` again"
+	for _, n := range e {
+		names = append(names, n.Node)
+		if n.State != admin.ErasureInHandoff {
+			advice = "start the nodes that are down, and run `baton erase` again to confirm their erasure"
+		}
+	}
+	return "deleted data remains on " + strings.Join(names, ", ") + ": " + advice
 }
 
 func newEraseCmd(con *console) *cobra.Command {
@@ -45,7 +53,7 @@ func newEraseCmd(con *console) *cobra.Command {
 		Long: "Removes what was deleted, overwritten or has expired from the log and the database of each node of each cell,\n" +
 			"and waits for them. It deletes no session: close the session first. The nodes serve meanwhile.\n" +
 			"Without this command the nodes do the same within the limit erase-within, by default 24 hours.\n" +
-			"A node that is down erases its files when it returns. Exit 3 if a node is down.",
+			"A node that is down erases its files when it returns. Exit 3 if a node is down, or if sessions move between cells.",
 		Example: "  baton session close cart:ada && baton erase",
 		Args:    cobra.NoArgs,
 	}
@@ -80,7 +88,7 @@ func runErase(ctx context.Context, con *console, a *admin.Client) error {
 	var missing incompleteErasure
 	for _, n := range nodes {
 		if n.State != admin.ErasureDone {
-			missing = append(missing, n.Node)
+			missing = append(missing, n)
 		}
 		for _, dir := range n.SetAside {
 			out.Remains = append(out.Remains, fmt.Sprintf("the files that %s has set aside, until you delete %s", n.Node, dir))
