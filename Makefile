@@ -273,6 +273,10 @@ test-damage: ## each kind of file of a voter is damaged in each way while all no
 test-disk: ## clients fill, overwrite and empty three nodes on small volumes of their own; needs Linux with mount namespaces, and 4 GiB of memory
 	BATON_DISK=1 $(GO) test -count=1 -v -timeout 30m -exec 'unshare --map-root-user --mount' ./test/disk
 
+.PHONY: test-erasure
+test-erasure: ## each route stores and deletes a marker, which then leaves all files of real nodes: after baton erase, and after the deadline
+	BATON_ERASURE=1 $(GOTEST) -count=1 -v ./test/erasure
+
 .PHONY: test-zones
 test-zones: ## five nodes, and two cells, lose each of three zones under load, before and after all machines are replaced; simulated, SEEDS=…
 	BATON_SIM_SEEDS=$(SEEDS) $(GOTEST) -count=1 -v -run TestZonesOf ./test/sim
@@ -285,9 +289,12 @@ test-capacity: ## three nodes of 512 MiB hold 2 million sessions and ten of 100 
 test-endurance: sdk ## 90 minutes of mixed load with a fault every minute: nothing is lost, and no node grows; needs Linux and Node.js
 	$(GO) run ./test/endurance
 
+# In a mount namespace of its own, the test can give its nodes small volumes.
+UPGRADE_MOUNTS = $(shell unshare -rm true 2>/dev/null && echo "-exec 'unshare -rm env BATON_MOUNTS=1'")
+
 .PHONY: test-upgrade
-test-upgrade: ## a live cluster from the commit in RELEASE to a higher feature level, back, forward, finalized, and to two cells
-	BATON_UPGRADE=1 $(GO) test -count=1 -v -timeout 20m ./test/upgrade
+test-upgrade: ## a live cluster from the commit in RELEASE to this build, back, forward, finalized, and to two cells; also with a low disk and an exhausted budget
+	BATON_UPGRADE=1 $(GO) test -count=1 -v -timeout 20m $(UPGRADE_MOUNTS) ./test/upgrade
 
 .PHONY: test-traces
 test-traces: ## a real OpenTelemetry Collector, which this builds, receives a whole trace from three nodes
