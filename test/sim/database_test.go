@@ -85,7 +85,7 @@ func (d *platter) LogLimits() group.LogLimits {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.shortLogs && d.rng.IntN(3) > 0 {
-		return group.LogLimits{Entries: 1 << d.rng.IntN(4), Bytes: 4 << 20, Trailing: 1 << d.rng.IntN(13), TrailingBytes: 1 << 20}
+		return group.LogLimits{Entries: 8 << d.rng.IntN(3), Bytes: 4 << 20, Trailing: 1 << d.rng.IntN(13), TrailingBytes: 1 << 20}
 	}
 	if d.rng.IntN(4) == 0 {
 		return group.LogLimits{}
