@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -48,6 +49,7 @@ type Reclaimer struct {
 	garbage  garbageGauge
 	wasLow   bool
 	erasedAt time.Duration // when the database was last erased
+	logDone  uint64        // the index up to which the log is known to be erased
 	pinned   uint64        // the stale bytes that the last snapshot has left, as for a follower that fetches them
 
 	mu      sync.Mutex
@@ -232,8 +234,11 @@ func (r *Reclaimer) eraseState(ctx context.Context, index uint64) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
-	if err := r.group.EraseLog(ctx, index); err != nil {
-		return err
+	if r.logDone < index {
+		if err := r.group.EraseLog(ctx, index); err != nil {
+			return fmt.Errorf("the log cannot be trimmed: %w", err)
+		}
+		r.logDone = index
 	}
 	return r.checkFormerFiles(ctx, index)
 }

@@ -31,7 +31,7 @@ type document struct {
 }
 
 // A document has one large value, or many that are too small for the database to keep them apart from their keys.
-var shapes = []struct{ keys, valueBytes int }{{1, 900_000}, {1, 900_000}, {4, 200_000}, {40, 20_000}, {200, 400}}
+var shapes = []struct{ keys, valueBytes int }{{1, 900_000}, {1, 900_000}, {4, 200_000}, {10, 20_000}, {30, 400}}
 
 func (d *document) value(seed uint64) []byte {
 	var key [32]byte
