@@ -43,6 +43,7 @@ var space = []Mutant{
 	},
 	{
 		Name: "full-follower-appends", Fault: "a follower appends to a full disk", Package: "cluster", Tests: "TestFullDiskStepsAside",
+		Storm: "disk-nearly-full",
 		Edits: []Edit{{"internal/raft/transport/inbound.go", `	return g.room.FitsEntries(uint64(bytes))`, `	return g.room.FitsEntries(uint64(bytes)) || bytes >= 0`}},
 	},
 	{

@@ -209,6 +209,9 @@ var faults = []fault{
 		return func() {} // a list does not change often
 	}},
 	{"disk-full", func(n *nemesis) func() { return n.breakDisk(syscall.ENOSPC, false) }},
+	{"disk-low", func(n *nemesis) func() { return n.takeSpace(volumeSize.Reserve()) }},
+	{"disk-nearly-full", func(n *nemesis) func() { return n.takeSpace(volumeSize.Floor()) }},
+	{"erase", func(n *nemesis) func() { return n.erase() }},
 	{"bit-flip", func(n *nemesis) func() { return n.damage((*platter).rot) }},
 	{"lost-segment", func(n *nemesis) func() { return n.damage((*platter).loseSegment) }},
 	{"damaged-database", func(n *nemesis) func() { return n.damageDatabase() }},

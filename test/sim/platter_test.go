@@ -37,6 +37,8 @@ const (
 // what it was to write, and the next one is good; bits flip. The product's own log
 // runs on it, segments and all.
 type platter struct {
+	space
+
 	mu     sync.Mutex
 	rng    *rand.Rand
 	files  map[string]*file
@@ -372,6 +374,7 @@ func (d *platter) repairLocked() {
 func (d *platter) heal() {
 	d.repair()
 	d.restore()
+	d.freeAll()
 	d.setLucky(true)
 }
 

@@ -36,7 +36,12 @@ func simulate(t *testing.T, g grade, seed uint64, d time.Duration) result {
 	book := newLogBook(w)
 	for i, m := range w.machines {
 		m.disk.shortLogs = true
-		m.disk.check = func(log raft.LogStore, entries []*raft.Log) { book.checkAppend(m.name, log, entries) }
+		m.disk.check = func(log raft.LogStore, entries []*raft.Log) {
+			book.checkAppend(m.name, log, entries)
+			if err := m.disk.checkRoom(entries); err != nil && m.disk.well() {
+				w.violation("%s %v", m.name, err)
+			}
+		}
 		if i == votersCount {
 			time.Sleep(forming) // a cluster is formed by as many as are expected
 		}
@@ -166,6 +171,7 @@ func (w *world) settle(n *nemesis, a *admin.Client, ledgers map[string]*ledger, 
 		return
 	}
 	w.compareLogs(v.Index)
+	w.checkErasure(a)
 }
 
 func (w *world) checkHistory(ctx context.Context, a *admin.Client, id string) {
