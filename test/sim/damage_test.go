@@ -42,10 +42,8 @@ func (u unsyncedFiles) Create(dir, name string, size uint64) (types.WritableFile
 
 // onRealFiles runs play in a bubble with three machines that have not started. Their files are a copy of image, if that is not empty.
 func onRealFiles(t *testing.T, image string, play func(s *stage)) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, grades["light"])
+	inWorld(t, 1, grades["light"], func(t *testing.T, w *world) {
 		w.machines, w.realFiles, w.profile = w.machines[:votersCount], true, "wan"
-		defer w.close()
 		if image != "" {
 			must(t, os.RemoveAll(w.pki()))
 			must(t, copyFiles(w.dir, image))

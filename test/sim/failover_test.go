@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/baton-cluster/baton"
@@ -41,10 +40,8 @@ func sceneWith(t *testing.T, seed uint64, g grade, install func(*world, *server.
 
 // preparedScene calls prepare before the machines start.
 func preparedScene(t *testing.T, seed uint64, g grade, prepare func(*world), play func(s *stage)) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, seed, g)
+	inWorld(t, seed, g, func(t *testing.T, w *world) {
 		prepare(w)
-		defer w.close()
 		for i, m := range w.machines {
 			if i == votersCount {
 				time.Sleep(forming)

@@ -18,6 +18,7 @@ type clock struct {
 	rate  float64
 	wall  time.Duration // what the wall clock is wrong by
 	steps *steps        // nil: none
+	dog   *watchdog     // nil: none
 }
 
 // steps are what befalls a machine's clocks while it runs.
@@ -45,6 +46,7 @@ func (c clock) Wall() time.Time {
 	return t
 }
 func (c clock) AfterFunc(d time.Duration, f func()) env.Timer {
+	c.dog.feed()
 	// Rounded up: a timer that fires a nanosecond early would be set to zero
 	// again and again while virtual time stands still.
 	return afterFunc(time.Duration(math.Ceil(float64(d)/c.rate)), f)

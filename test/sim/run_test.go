@@ -16,7 +16,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 )
 
@@ -211,7 +210,7 @@ func runSeed(t *testing.T, g grade, seed uint64, hours string) (r result) {
 	t.Logf("replay with: %s", replay(g.name, seed, hours))
 	n, err := strconv.ParseFloat(hours, 64)
 	must(t, err)
-	synctest.Test(t, func(t *testing.T) { r = simulate(t, g, seed, time.Duration(n*float64(time.Hour))) })
+	inWorld(t, seed, g.sleepy(), func(t *testing.T, w *world) { r = simulate(t, w, time.Duration(n*float64(time.Hour))) })
 	return r
 }
 

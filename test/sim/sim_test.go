@@ -30,9 +30,7 @@ const (
 
 // simulate forms a cluster, loads it, injects faults, heals it, and compares
 // its state with what clients have received.
-func simulate(t *testing.T, g grade, seed uint64, d time.Duration) result {
-	w := newWorld(t, seed, g.sleepy())
-	defer w.close()
+func simulate(t *testing.T, w *world, d time.Duration) result {
 	book := newLogBook(w)
 	for i, m := range w.machines {
 		m.disk.shortLogs = true
@@ -60,8 +58,8 @@ func simulate(t *testing.T, g grade, seed uint64, d time.Duration) result {
 
 	ctx, stop := context.WithCancel(context.Background())
 	var movers sync.WaitGroup
-	w.move(ctx, ids, rand.New(rand.NewPCG(seed, 4)), &movers)
-	n := newNemesis(w, rand.New(rand.NewPCG(seed, 5)))
+	w.move(ctx, ids, rand.New(rand.NewPCG(w.seed, 4)), &movers)
+	n := newNemesis(w, rand.New(rand.NewPCG(w.seed, 5)))
 	for _, m := range w.machines {
 		m.disk.setLucky(false)
 	}

@@ -29,6 +29,7 @@ type world struct {
 	start     time.Time
 	rng       *rand.Rand
 	net       *network
+	dog       *watchdog
 	dir       string
 	machines  []*machine
 	clients   []*client
@@ -53,10 +54,10 @@ type world struct {
 // notesMax is how many events are printed when a run fails.
 const notesMax = 400
 
-func newWorld(t *testing.T, seed uint64, g grade) *world {
+func newWorld(t *testing.T, seed uint64, g grade, dog *watchdog) *world {
 	w := &world{
 		t: t, seed: seed, grade: g, start: time.Now(), rng: rand.New(rand.NewPCG(seed, 1)), net: newNetwork(seed),
-		dir: t.TempDir(), faults: map[string]int{},
+		dir: t.TempDir(), faults: map[string]int{}, dog: dog,
 	}
 	w.weather = weather{storm: true, change: make(chan struct{})}
 	w.profile, w.lease = g.draw(rand.New(rand.NewPCG(seed, 6)))
@@ -70,7 +71,7 @@ func newWorld(t *testing.T, seed uint64, g grade) *world {
 // addMachine gives a machine a disk, clocks and a certificate.
 func (w *world) addMachine(m *machine) {
 	m.disk = newPlatter(w.seed+uint64(len(w.machines))<<32, w.count, m.die)
-	m.clock = clock{start: w.start, rate: 1 + driftMax*(2*w.rng.Float64()-1), wall: time.Duration(w.rng.Int64N(int64(48*time.Hour))) - 24*time.Hour, steps: &steps{}}
+	m.clock = clock{start: w.start, rate: 1 + driftMax*(2*w.rng.Float64()-1), wall: time.Duration(w.rng.Int64N(int64(48*time.Hour))) - 24*time.Hour, steps: &steps{}, dog: w.dog}
 	must(w.t, pki.Issue(w.pki(), m.name, []string{m.ip}))
 	w.machines = append(w.machines, m)
 	if w.trueRates {
