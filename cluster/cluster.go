@@ -109,9 +109,6 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	c.registerPeerCalls(cfg.Services)
 	methodWallClock.Register(cfg.Services, c.timeKeeper.serveWallClock)
 	methodLevel.Register(cfg.Services, c.Levels.serveLevel)
-	if probeLevel != nil {
-		c.group.Go(func() { probeLevel(c) })
-	}
 	cfg.Mgmt.Handle(rpcnet.ALPNRaft, c.group.Transport().Handle)
 	c.group.Go(func() {
 		c.findCluster(c.ctx)

@@ -19,9 +19,6 @@ const levelTimeout = 5 * time.Second
 
 var methodLevel = peer.Method[*wire.LevelReq, *wire.LevelResp]{Name: "node.level", ServedBy: peer.NodeOfOwnCell}
 
-// probeLevel runs on each node of a build with the tag baton_nextlevel. It is nil in other builds.
-var probeLevel func(*Cluster)
-
 // Levels keeps a node within its cluster's feature level, and raises that level.
 //
 // Invariant: a server records a level in its data directory before its log can hold an entry of that

@@ -6,8 +6,8 @@ import "google.golang.org/protobuf/reflect/protoreflect"
 // FeatureLevel, and writes only the cluster's level, which an operator raises after an upgrade. Until
 // then the previous build can return.
 
-// newestLevel is the newest feature level of the product.
-const newestLevel = 2
+// FeatureLevel is the highest feature level that this build can read.
+const FeatureLevel = 2
 
 // fieldLevels holds the level of each field that was added to the message of a command after the first release. A node
 // refuses to propose a command that has a field above the cluster's level. A new command declares its level in

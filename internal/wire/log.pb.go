@@ -12650,8 +12650,7 @@ func (x *SnapshotEnd) GetLastSpace() uint64 {
 	return 0
 }
 
-// LevelProbe stands for the commands of a future release in tests of upgrades. Only builds with the tag
-// baton_nextlevel apply it.
+// LevelProbe is unused: no build proposes or applies it. It stays because its number was released.
 type LevelProbe struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields

@@ -1,4 +1,4 @@
-// Package upgrade_test rolls a live cluster between the last release and a build of a higher feature level.
+// Package upgrade_test rolls a live cluster between the last release and this build, which has a higher feature level.
 package upgrade_test
 
 import (
@@ -28,7 +28,7 @@ import (
 const (
 	root     = "../.."
 	sessions = 12
-	// hangLimit bounds the test after its builds.
+	// hangLimit bounds each part of the test after the builds.
 	hangLimit = 5 * time.Minute
 )
 
@@ -61,8 +61,7 @@ func lastRelease(t *testing.T) string {
 	return cmp.Or(os.Getenv("BATON_RELEASE"), commit)
 }
 
-// buildBoth builds the last release, and this tree with the next feature level. src is the release's tree, with
-// the clients of testdata.
+// buildBoth builds the last release, and this tree. src is the release's tree, with the clients of testdata.
 func buildBoth(t *testing.T) (release, next, src string) {
 	dir := t.TempDir()
 	release, next, src = filepath.Join(dir, "release"), filepath.Join(dir, "next"), filepath.Join(dir, "src")
@@ -72,7 +71,7 @@ func buildBoth(t *testing.T) (release, next, src string) {
 	must(t, os.Rename(filepath.Join(src, "clients", "client.go"), filepath.Join(src, "cmd", "client.go")))
 	run(t, src, "go", "build", "-trimpath", "-o", release, "./cmd/node")
 	run(t, src, "go", "build", "-trimpath", "-o", "client", "cmd/client.go")
-	run(t, root, "go", "build", "-trimpath", "-tags", "baton_nextlevel", "-o", next, "./cmd/node")
+	run(t, root, "go", "build", "-trimpath", "-o", next, "./cmd/node")
 	return release, next, src
 }
 
@@ -92,14 +91,22 @@ func (c *cluster) use(build string) {
 	must(c.t, os.Symlink(build, c.link))
 }
 
-// roll restarts nodes with a build, one after the other, and lets each serve some calls.
-func (c *cluster) roll(build string, nodes ...*localcluster.Node) {
+// restart restarts nodes with a build, one after the other.
+func (c *cluster) restart(build string, nodes ...*localcluster.Node) {
 	c.t.Helper()
 	c.use(build)
 	for _, n := range nodes {
 		must(c.t, n.Process.Terminate(time.Minute))
 		must(c.t, c.StartNode(n))
 		must(c.t, c.WaitHealthy(c.ctx, time.Minute))
+	}
+}
+
+// roll is restart, but lets each node serve some calls of the load.
+func (c *cluster) roll(build string, nodes ...*localcluster.Node) {
+	c.t.Helper()
+	for _, n := range nodes {
+		c.restart(build, n)
 		c.awaitCalls()
 	}
 }
@@ -115,11 +122,19 @@ func (c *cluster) awaitCalls() {
 	c.await("calls", func() bool { return c.acked.Load() > before+10*sessions })
 }
 
-// awaitProbes waits until each node has logged an outcome of the command that only the next level has.
-func (c *cluster) awaitProbes(outcome string) {
+// checkNewFeatures tries a command and a field that only the new level has, through each node. Each try must end with
+// the code want.
+func (c *cluster) checkNewFeatures(want wire.Code) {
 	c.t.Helper()
 	for _, n := range c.Nodes {
-		c.await("the probe of "+n.Name, func() bool { return c.logged(n, "outcome="+outcome) })
+		a, err := admin.Dial(c.ctx, admin.Config{Addrs: []string{n.Mgmt}, PKI: c.PKI})
+		must(c.t, err)
+		_, eraseErr := a.Erase(c.ctx, nil)
+		_, limitErr := a.SetLimits(c.ctx, admin.LimitsChange{EraseWithinUS: time.Hour.Microseconds()})
+		must(c.t, a.Close())
+		if wire.CodeOf(eraseErr) != want || wire.CodeOf(limitErr) != want {
+			c.t.Fatalf("through %s an erasure returns %v, and its limit %v; want %v", n.Name, eraseErr, limitErr, want)
+		}
 	}
 }
 
@@ -150,12 +165,6 @@ func (c *cluster) await(what string, ok func() bool) {
 			c.t.Fatalf("waiting for %s: %v", what, context.Cause(c.ctx))
 		}
 	}
-}
-
-func (c *cluster) logged(n *localcluster.Node, text string) bool {
-	log, err := os.ReadFile(n.Log)
-	must(c.t, err)
-	return bytes.Contains(log, []byte(text))
 }
 
 func (c *cluster) finalize() error {
@@ -204,27 +213,39 @@ func digestFiles(t *testing.T, dir string) map[string][32]byte {
 	return files
 }
 
-func TestUpgradeAndGrow(t *testing.T) {
-	if os.Getenv("BATON_UPGRADE") == "" {
-		t.Skip("builds two programs: make test-upgrade")
-	}
-	release, next, src := buildBoth(t)
-	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
-	defer cancel()
-	load, ctx := errgroup.WithContext(ctx)
+// newCluster prepares three nodes of the release, which end with the test.
+func newCluster(ctx context.Context, t *testing.T, release string) *cluster {
 	c := &cluster{t: t, ctx: ctx, link: filepath.Join(t.TempDir(), "baton")}
 	c.use(release)
 	var err error
 	c.Cluster, err = localcluster.New(c.link, "", 0)
 	must(t, err)
-	defer c.Close()
-	defer func() {
+	t.Cleanup(func() {
 		if t.Failed() {
 			c.KeepDir()
 			t.Logf("the load: %v; data and logs are in %s", context.Cause(ctx), c.Dir)
 		}
-	}()
+		c.Close()
+	})
 	c.EnableWeb()
+	return c
+}
+
+func TestUpgrade(t *testing.T) {
+	if os.Getenv("BATON_UPGRADE") == "" {
+		t.Skip("builds two programs: make test-upgrade")
+	}
+	release, next, src := buildBoth(t)
+	t.Run("under load", func(t *testing.T) { upgradeAndGrow(t, release, next, src) })
+	t.Run("exhausted budget", func(t *testing.T) { upgradeWithExhaustedBudget(t, release, next) })
+	t.Run("low disk", func(t *testing.T) { upgradeWithLowDisk(t, release, next) })
+}
+
+func upgradeAndGrow(t *testing.T, release, next, src string) {
+	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
+	defer cancel()
+	load, ctx := errgroup.WithContext(ctx)
+	c := newCluster(ctx, t, release)
 	must(t, c.Run(ctx))
 	st, err := c.Status(ctx)
 	must(t, err)
@@ -261,7 +282,7 @@ func TestUpgradeAndGrow(t *testing.T) {
 		t.Fatalf("finalizing with an old node: %v", err)
 	}
 	c.roll(next, c.Nodes[2])
-	c.awaitProbes("upgrade_not_final")
+	c.checkNewFeatures(wire.Code_UPGRADE_NOT_FINAL)
 	c.incrWithKey(2, false)
 	c.verify(st.FeatureLevel)
 	backup := filepath.Join(t.TempDir(), "backup")
@@ -274,7 +295,7 @@ func TestUpgradeAndGrow(t *testing.T) {
 	c.roll(next, c.Nodes...)
 	c.verify(st.FeatureLevel)
 	must(t, c.finalize())
-	c.awaitProbes("ok")
+	c.checkNewFeatures(wire.Code_OK)
 	c.incrWithKey(3, false)
 	c.Nodes = all
 	must(t, c.Run(ctx))
@@ -282,11 +303,11 @@ func TestUpgradeAndGrow(t *testing.T) {
 	for n := 1; n <= 4; n++ {
 		c.incrWithKey(n, n < 4)
 	}
-	c.verify(wire.FeatureLevel + 1)
+	c.verify(wire.FeatureLevel)
 
 	c.checkRefusedData(release)
 	c.roll(next, added[0])
-	c.verify(wire.FeatureLevel + 1)
+	c.verify(wire.FeatureLevel)
 	close(stop)
 	for _, o := range c.old {
 		must(t, o.input.Close())
