@@ -33,6 +33,9 @@ func TestCommand(t *testing.T) {
 	}
 	second := c.store()
 	c.checkFound(second)
+	if !second.crossed {
+		t.Fatal("no message has gone to another cell")
+	}
 
 	down := c.Node("n3")
 	c.SetUnreachable(down.Name, true)

@@ -27,6 +27,7 @@ type batch struct {
 	markers   []marker
 	deletions []func()
 	spread    []*baton.Session // of storeInManySessions
+	crossed   bool             // a message has gone to another cell
 }
 
 // store runs each route once.
@@ -195,6 +196,7 @@ func (b *batch) storeMessages() {
 		receiver := b.open()
 		b.call(sender, "send", input{Name: receiver.ID(), Value: b.long("delivered message")})
 		b.awaitWork(receiver, 1)
+		b.crossed = b.crossed || b.cellOf(receiver) != b.cellOf(sender)
 		b.call(sender, "send", input{Name: b.newID(), Value: b.short("returned message, discarded")})
 		b.call(closedSender, "send", input{Name: b.newID(), Value: b.short("returned message, closed")})
 	}
