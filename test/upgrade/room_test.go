@@ -309,6 +309,7 @@ func upgradeWithLowDisk(t *testing.T, release, next string) {
 		t.Skip("NOT TESTED: a low disk needs a mount namespace. Run make test-upgrade on a Linux where `unshare -rm true` succeeds")
 	}
 	c := newRoomTest(t, release, next)
+	c.SetProfile("lan") // the nodes of the profile local keep no ballast
 	c.mountVolumes()
 	c.start()
 	n1, n3 := c.Nodes[0], c.Nodes[2]
