@@ -79,7 +79,8 @@ func (a *Client) FollowJob(ctx context.Context, job uint64, progress func(DrainR
 	for {
 		j, err := a.Job(ctx, job)
 		if err == nil {
-			if r = reportOf(j); progress != nil {
+			r = reportOf(j)
+			if progress != nil {
 				progress(r)
 			}
 			if r.Ended() {

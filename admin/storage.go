@@ -78,7 +78,8 @@ func (a *Client) Audit(ctx context.Context, progress func([]NodeAudit)) ([]NodeA
 		cancel()
 		pending := false
 		for _, n := range nodes {
-			if silent[n.Node]++; !n.Unreachable {
+			silent[n.Node]++
+			if !n.Unreachable {
 				silent[n.Node] = 0
 			}
 			pending = pending || !n.Done && silent[n.Node] <= auditSilentMax

@@ -148,7 +148,8 @@ func TestTasks(t *testing.T) {
 				return 0, failure
 			}
 			body, _ := io.ReadAll(resp.Body)
-			if err = errors.Join(resp.Body.Close(), t.Emit(string(body))); n == 1 {
+			err = errors.Join(resp.Body.Close(), t.Emit(string(body)))
+			if n == 1 {
 				err = t.Checkpoint(n + 1)
 			}
 		}

@@ -135,7 +135,8 @@ func Emitted[T any](s *Session, output baton.TypedTopic[baton.Output[T]], key st
 		if o.Key != key {
 			continue
 		}
-		if values = values[:min(o.Index, uint64(len(values)))]; !o.Discard {
+		values = values[:min(o.Index, uint64(len(values)))]
+		if !o.Discard {
 			values = append(values, o.Value)
 		}
 	}

@@ -135,7 +135,8 @@ func newRevocationsCmd(con *console) *cobra.Command {
 	}, func(ctx context.Context, a *admin.Client, _ []string) (all []admin.Revocation, err error) {
 		for after := (admin.RevocationKey{}); ; after = all[len(all)-1].RevocationKey {
 			page, err := a.Revocations(ctx, after)
-			if all = append(all, page...); err != nil || len(page) < admin.RevocationsPage {
+			all = append(all, page...)
+			if err != nil || len(page) < admin.RevocationsPage {
 				return all, err
 			}
 		}

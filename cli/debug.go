@@ -135,7 +135,8 @@ func (r *clusterFlags) writeBundle(ctx context.Context, a *admin.Client, path st
 		err = ctx.Err()
 	}
 	for _, end := range []func() error{to.tar.Close, zip.Close, f.Close} {
-		if e := end(); err == nil {
+		e := end()
+		if err == nil {
 			err = e
 		}
 	}

@@ -156,7 +156,8 @@ func runDev(ctx context.Context, con *console, f *localcluster.Cluster, view *lo
 	printDev(con, f, view, redisAddr, user)
 	parts, ctx := errgroup.WithContext(ctx)
 	parts.Go(func() error {
-		if err := agent(ctx); ctx.Err() == nil {
+		err := agent(ctx)
+		if ctx.Err() == nil {
 			return err
 		}
 		return nil

@@ -138,7 +138,8 @@ func checkListAcrossCells(t *testing.T, dev devJSON) {
 			Sessions []struct{ ID string }
 			Next     string
 		}
-		if send(http.MethodGet, "/v1/sessions?limit=3&after="+after, "Baton-Credentials", "ada", "", &page); len(page.Sessions) == 0 {
+		send(http.MethodGet, "/v1/sessions?limit=3&after="+after, "Baton-Credentials", "ada", "", &page)
+		if len(page.Sessions) == 0 {
 			break
 		}
 		for _, s := range page.Sessions {

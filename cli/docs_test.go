@@ -136,7 +136,8 @@ func userTexts(t *testing.T) map[string]string {
 			return nil
 		}
 		data, err := fs.ReadFile(repo, path)
-		if texts[path] = string(data); isSource {
+		texts[path] = string(data)
+		if isSource {
 			texts[path] = stringLiterals(data)
 		}
 		if isSource && !strings.HasPrefix(path, "cmd/") { // there such literals are labels of keys

@@ -52,7 +52,8 @@ func printLockOut(w io.Writer, req admin.LockOutRequest, r admin.LockOutResult) 
 		fmt.Fprintln(w)
 	}
 	fmt.Fprintf(w, "%s\n\n", lockOutEffects)
-	switch names := strings.Join(req.Names, ", "); {
+	names := strings.Join(req.Names, ", ")
+	switch {
 	case len(rows) == 0:
 		fmt.Fprintf(w, "Locked out before: %s.\n", names)
 	case req.DryRun:

@@ -60,7 +60,8 @@ type loadSample struct {
 // addSample updates the decision with a new sample, and reports whether p.one has changed.
 func (p *processorPolicy) addSample(o loadSample) (changed bool) {
 	work := float64(o.cpu+o.disk) / float64(max(o.time, sampleInterval))
-	if p.late++; o.time <= sampleInterval+lateMax {
+	p.late++
+	if o.time <= sampleInterval+lateMax {
 		p.late = 0
 	}
 	if p.late >= 2 || o.heap > heapMax || o.goroutines > goroutinesMax || o.disk > diskMax*time.Duration(max(o.writes, 1)) {
@@ -70,7 +71,8 @@ func (p *processorPolicy) addSample(o loadSample) (changed bool) {
 		p.one, p.low = work <= highLoad, 0
 		return !p.one
 	}
-	if p.low++; work > lowLoad {
+	p.low++
+	if work > lowLoad {
 		p.low = 0
 	}
 	p.one = p.low == lowSamplesMin

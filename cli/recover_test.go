@@ -124,7 +124,8 @@ func TestLostQuorum(t *testing.T) {
 	if got["value"] != "blue" || d.number(put, "epoch") <= d.number(before, "epoch")+1<<31 || after["cluster_id"] == before["cluster_id"] {
 		t.Errorf("after the recovery: %v, %v; it was %v", got, after, before)
 	}
-	if <-session.Done(); !errors.Is(session.Err(), baton.ErrWrongCluster) {
+	<-session.Done()
+	if !errors.Is(session.Err(), baton.ErrWrongCluster) {
 		t.Errorf("the session of a client ends with %v", session.Err())
 	}
 	if _, err := client.Resume(t.Context(), session.ID(), session.Secret()); err != nil {

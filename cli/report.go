@@ -54,7 +54,8 @@ func printCostReport(w io.Writer, r admin.Report) {
 	}
 	at := func(t time.Time) string { return t.Local().Format(layout) }
 	section := func(title, head string, rows [][]string) {
-		if fmt.Fprintf(w, "\n%s\n", title); len(rows) > 0 {
+		fmt.Fprintf(w, "\n%s\n", title)
+		if len(rows) > 0 {
 			printTable(w, head, rows)
 		}
 	}
@@ -91,7 +92,8 @@ func printCostReport(w io.Writer, r admin.Report) {
 	rows = nil
 	var failed uint64
 	for i, m := range r.Errors {
-		if failed += m.Errors; i < reportRows {
+		failed += m.Errors
+		if i < reportRows {
 			rows = append(rows, []string{formatName(m.Method), m.Kind, formatInt(m.Calls), formatInt(m.Errors), formatCodes(m.Codes)})
 		}
 	}

@@ -27,7 +27,8 @@ func awaitNode(t *testing.T, f *localcluster.Cluster, name, what string, ok func
 		st, err := f.Status(ctx)
 		for _, n := range st.Nodes {
 			if err == nil && n.Name == name {
-				if last = n; ok(n) {
+				last = n
+				if ok(n) {
 					return n
 				}
 			}

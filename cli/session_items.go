@@ -71,7 +71,8 @@ func printItems(con *console, page admin.ItemPage, reverse bool) {
 			fmt.Fprintf(w, "%s\t%s\n", quoteUnlessPrintable(item.Key), quoteUnlessPrintable(string(item.Value)))
 		})
 	}
-	if flag := "--after"; page.More {
+	flag := "--after"
+	if page.More {
 		if reverse {
 			flag = "--before"
 		}

@@ -52,7 +52,8 @@ func newSessionRestoreCmd(con *console) *cobra.Command {
 	f.StringVar(&c.from, "from", "", "the backup")
 	f.StringVar(&c.prefix, "prefix", "", "restore all sessions whose ids begin with this, and skip those that exist")
 	f.Func("as", "restore under this `id`; with --prefix, replace the prefix by this", func(id string) error {
-		if c.as = id; id == "" { // as from an unset variable; with --overwrite it would replace the original
+		c.as = id
+		if id == "" { // as from an unset variable; with --overwrite it would replace the original
 			return errors.New("it must not be empty")
 		}
 		return nil
@@ -144,7 +145,8 @@ func (c *sessionRestore) printOutcome(w io.Writer, out restore.Outcome) {
 	} else if out.Timers > 0 {
 		fmt.Fprintf(w, ", without its %d alarms and tasks", out.Timers)
 	}
-	if fmt.Fprintln(w); out.Secret != "" {
+	fmt.Fprintln(w)
+	if out.Secret != "" {
 		fmt.Fprintf(w, "secret %s\n", out.Secret)
 	}
 }

@@ -191,7 +191,8 @@ func (c *snapshotRestore) obtainCertificate(ctx context.Context, con *console, h
 	if (n.InitPKI || enrols) && !hasPKIFlag {
 		n.PKI = node.ownPKI()
 	}
-	if node.pki = n.PKI; !enrols {
+	node.pki = n.PKI
+	if !enrols {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, enrolTimeout)

@@ -98,7 +98,8 @@ func (d download) encryptTo(ctx context.Context, f *os.File) (savedJSON, error) 
 func checkEncryptedSet(r io.Reader) error {
 	var set backup.Set
 	err := backup.ReadArchive(r, func(file backup.Info, r io.Reader) error {
-		if set = append(set, file); !backup.IsEncrypted(bufio.NewReader(r)) {
+		set = append(set, file)
+		if !backup.IsEncrypted(bufio.NewReader(r)) {
 			return errors.New("cell " + file.Cell + " does not encrypt its backups: start all nodes with --backup-encrypt-to")
 		}
 		return nil

@@ -57,7 +57,8 @@ func printSaved(w io.Writer, saved savedJSON) {
 		fmt.Fprintf(w, "saved %s, encrypted by the nodes; to verify the content, run `baton snapshot inspect` with --backup-key-file\n", formatSize(uint64(saved.Bytes)))
 		return
 	}
-	if printBackupText(w, *saved.SnapshotInfo); saved.Encrypted {
+	printBackupText(w, *saved.SnapshotInfo)
+	if saved.Encrypted {
 		fmt.Fprintln(w, "the backup is encrypted")
 	}
 }

@@ -447,7 +447,8 @@ func (p *program) stopNode(node *server.Node) error {
 	}()
 	err := node.Shutdown(ctx)
 	cut := ctx.Err() != nil
-	if closeErr := node.Close(); err == nil {
+	closeErr := node.Close()
+	if err == nil {
 		err = closeErr
 	}
 	if err != nil && !cut {

@@ -27,7 +27,8 @@ func TestAuditFile(t *testing.T) {
 		_ = os.Remove(path)
 	}
 	_ = os.Remove(dir)
-	if audit.Info("without a file"); !strings.Contains(output.String(), "without a file") {
+	audit.Info("without a file")
+	if !strings.Contains(output.String(), "without a file") {
 		t.Errorf("the log output has %q", output.String())
 	}
 }

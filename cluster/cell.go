@@ -36,7 +36,8 @@ type survey struct {
 // other cells refer to.
 func (f *cellFinder) survey(ctx context.Context) (s survey) {
 	answers, silent, refused := f.c.queryPeers(ctx, f.c.peerAddrs())
-	if s.silent = silent; len(answers) == 0 {
+	s.silent = silent
+	if len(answers) == 0 {
 		s.refused = refused
 	}
 	s.add(f.name, answers)

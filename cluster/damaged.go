@@ -68,7 +68,8 @@ func NewDamaged(cfg DamagedConfig) (*Damaged, error) {
 	d := &Damaged{cfg: cfg, ID: newNodeID(), waiting: "it looks for a leader"}
 	former, _, _ := readIdentity(cfg.Lock.dir)
 	record, found, err := readRecord(cfg.Lock.dir)
-	if d.formerID = former.ID; err == nil {
+	d.formerID = former.ID
+	if err == nil {
 		d.record = record
 	}
 	d.keepsLog = errors.Is(cfg.Cause, fsm.ErrCheckpointDamaged)

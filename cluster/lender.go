@@ -111,7 +111,8 @@ func (l *lender) withdraw(node string) *loan {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	o := l.loans[node]
-	if delete(l.loans, node); o != nil {
+	delete(l.loans, node)
+	if o != nil {
 		o.expiry.Stop()
 	}
 	return o

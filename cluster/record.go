@@ -146,7 +146,8 @@ func (r *Record) SetCell(name string) error {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the data directory %s belongs to cell %s, not %s: leave out --cell, or use an empty directory", r.dir, recorded, name)
 	}
 	return r.updateAndSync(func(d *recordData) {
-		if d.Cell = name; name == wire.FirstCellName {
+		d.Cell = name
+		if name == wire.FirstCellName {
 			d.Cell = ""
 		}
 	})

@@ -137,7 +137,8 @@ func (s *Survivor) salvage(disk raftlog.Disk, dir string) (conf raft.Configurati
 	s.State, s.Index, s.Term = nil, 0, 0
 	for _, snaps := range []raft.SnapshotStore{snaps, raft.NewInmemSnapshotStore()} {
 		from := &Survivor{}
-		if conf, _ = from.load(disk, dir, logs, snaps); from.Index > 0 { // an error ends the state
+		conf, _ = from.load(disk, dir, logs, snaps)
+		if from.Index > 0 { // an error ends the state
 			s.fsm, s.State, s.Index, s.Term, s.snapshot = from.fsm, from.State, from.Index, from.Term, from.snapshot
 			return conf, nil
 		}
@@ -358,7 +359,8 @@ func (o *Offline) writeRecovered(f *fsm.FSM, index, term uint64, id Identity, ad
 	if err == nil {
 		err = clearLog(logs, stable, term)
 	}
-	if cerr := closer.Close(); err == nil {
+	cerr := closer.Close()
+	if err == nil {
 		err = cerr
 	}
 	if err != nil {
@@ -366,7 +368,8 @@ func (o *Offline) writeRecovered(f *fsm.FSM, index, term uint64, id Identity, ad
 	}
 	return o.record.updateAndSync(func(d *recordData) {
 		*d = recordData{ClusterID: hex.EncodeToString(st.Cluster().GetClusterId()), Member: true, Level: st.FeatureLevel()}
-		if d.LogID = st.Cells().Row().GetLogId(); st.Cells().ID() != wire.FirstCell {
+		d.LogID = st.Cells().Row().GetLogId()
+		if st.Cells().ID() != wire.FirstCell {
 			d.Cell = st.Cells().Own().GetName()
 		}
 	})

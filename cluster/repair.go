@@ -60,7 +60,8 @@ func (r *repairer) compareHashes(ctx context.Context) ([]Server, error) {
 	for _, s := range slices.DeleteFunc(r.otherServers(), func(s Server) bool { return !s.Voter }) {
 		call, cancel := context.WithTimeout(ctx, r.cfg.Timings.Call)
 		hash, err := methodHash.Call(call, r.cfg.Peers, s.Addr, index)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			continue
 		}
 		if hash == own {
@@ -81,7 +82,8 @@ func (r *repairer) findIntactServer(ctx context.Context) []Server {
 		for err := error(nil); err == nil && !audit.Done; {
 			call, cancel := context.WithTimeout(ctx, r.cfg.Timings.Call)
 			audit, err = MethodAudit.Call(call, r.cfg.Peers, s.Addr, token)
-			if cancel(); err == nil && !audit.Done {
+			cancel()
+			if err == nil && !audit.Done {
 				err = env.Sleep(ctx, r.cfg.Clock, repairPoll)
 			}
 		}
@@ -102,7 +104,8 @@ func (r *repairer) replaceDatabase(ctx context.Context, sources []Server) (from 
 			break
 		}
 	}
-	if release(); err != nil {
+	release()
+	if err != nil {
 		return "", err
 	}
 	return from, r.group.TakeSnapshot() // the newest has the damaged files too

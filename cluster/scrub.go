@@ -125,14 +125,16 @@ func (s *Scrub) run(ctx context.Context) {
 		case <-rested:
 		case <-ctx.Done():
 		}
-		if timer.Stop(); ctx.Err() != nil {
+		timer.Stop()
+		if ctx.Err() != nil {
 			return
 		}
 		begun := s.clock.Now()
 		if s.pass(ctx, hurry, !hurry && begun-lastAudit >= auditEvery) {
 			lastAudit = begun
 		}
-		if rest = scrubRestMin; s.Status().Problem == "" {
+		rest = scrubRestMin
+		if s.Status().Problem == "" {
 			rest = max(rest, scrubRestFactor*(s.clock.Now()-begun))
 		}
 	}
@@ -182,7 +184,8 @@ func (s *Scrub) newPace(ctx context.Context, hurry, asked bool) database.Pace {
 			return nil
 		}
 		read := unpaid
-		switch unpaid = 0; {
+		unpaid = 0
+		switch {
 		case hurry:
 			return ctx.Err()
 		case len(s.wake) > 0:
@@ -196,7 +199,8 @@ func (s *Scrub) newPace(ctx context.Context, hurry, asked bool) database.Pace {
 func (s *Scrub) publish(problem error, audit, asked bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.status.Passes++; problem != nil {
+	s.status.Passes++
+	if problem != nil {
 		s.status.Problem, s.repairing = problem.Error(), true
 	} else if audit {
 		s.status.Problem = ""

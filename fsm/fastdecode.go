@@ -77,7 +77,8 @@ func decodePlainWrite(b []byte) *wire.Command {
 }
 
 func (c *decodedWrite) setNumber(num protowire.Number, v uint64) bool {
-	switch w := &c.write; num {
+	w := &c.write
+	switch num {
 	case 2:
 		w.Epoch = v
 	case 12:
@@ -93,7 +94,8 @@ func (c *decodedWrite) setNumber(num protowire.Number, v uint64) bool {
 }
 
 func (c *decodedWrite) setBytes(num protowire.Number, v []byte) bool {
-	switch w := &c.write; num {
+	w := &c.write
+	switch num {
 	case 1:
 		w.Session = string(v)
 		return utf8.Valid(v)

@@ -81,11 +81,13 @@ func (r *Replacement) Install(log EntryReader) error {
 	differs := r.store.Hash() != f.store.Hash()
 	f.mu.Lock()
 	old := f.replica
-	if f.replica = r.replica; differs {
+	f.replica = r.replica
+	if differs {
 		f.setReplica(r.replica)
 	}
 	f.mu.Unlock()
-	if r.replica = old; differs {
+	r.replica = old
+	if differs {
 		f.notifyRestored()
 	}
 	return nil

@@ -59,7 +59,8 @@ func (s *snapshotStore) replaceHeld(durable bool) (released []heldSnapshot, err 
 	if err != nil {
 		return nil, err
 	}
-	if s.dir.Hold(&m.Checkpoint); durable {
+	s.dir.Hold(&m.Checkpoint)
+	if durable {
 		released, s.held = s.held, nil
 	}
 	s.held = append(s.held, heldSnapshot{*meta, m})
@@ -201,7 +202,8 @@ func (r *receiver) Write(p []byte) (int, error) {
 	case err != nil:
 		return 0, err
 	}
-	if r.manifest = m; m.FilesFollow {
+	r.manifest = m
+	if m.FilesFollow {
 		if r.files, err = r.dir.NewReceiver(&m.Checkpoint); err == nil {
 			_, err = r.files.Write(rest)
 		}

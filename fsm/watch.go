@@ -29,7 +29,8 @@ func (f *FSM) WatchSession(id string) (changed <-chan struct{}, stop func()) {
 	return c, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if delete(w.of[id], c); len(w.of[id]) == 0 {
+		delete(w.of[id], c)
+		if len(w.of[id]) == 0 {
 			delete(w.of, id)
 		}
 	}

@@ -34,7 +34,8 @@ func TestWatchSession(t *testing.T) {
 	wantSignal("a snapshot", true)
 	apply(t, f, 13, &wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: "s000000", Epoch: 2, Owner: owner}}})
 	wantSignal("the close", true)
-	if stop(); len(f.watchers.of) != 0 {
+	stop()
+	if len(f.watchers.of) != 0 {
 		t.Errorf("watchers remain: %v", f.watchers.of)
 	}
 }

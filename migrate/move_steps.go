@@ -70,7 +70,8 @@ func (h *Move) handleConfirmed(now time.Duration, in Input) {
 // ends before its deadline. A job's move fails instead, so that another session can use
 // its slot.
 func (h *Move) handleObjection(now time.Duration, in Input) {
-	if h.deferredFor = in.Defer; in.Defer > 0 && h.p.Request.Job == 0 && now+in.Defer < h.deadline {
+	h.deferredFor = in.Defer
+	if in.Defer > 0 && h.p.Request.Job == 0 && now+in.Defer < h.deadline {
 		h.confirmRetryAt, h.deferral = now+in.Defer, wire.AsError(in.Err)
 		return
 	}

@@ -136,11 +136,13 @@ func TestTokenStates(t *testing.T) {
 		TokenGenerated: wire.Phase_PHASE_UNSPECIFIED, TokenActive: wire.Phase_PHASE_BEGUN,
 		TokenUsed: wire.Phase_PHASE_PIVOTED, TokenRevoked: wire.Phase_PHASE_ABORTED,
 	} {
-		if m.Phase = phase; StateOfToken(m, 1) != want {
+		m.Phase = phase
+		if StateOfToken(m, 1) != want {
 			t.Errorf("%v: %v", phase, StateOfToken(m, 1))
 		}
 	}
-	if m.Phase = wire.Phase_PHASE_BEGUN; StateOfToken(m, m.DeadlineUs) != TokenExpired {
+	m.Phase = wire.Phase_PHASE_BEGUN
+	if StateOfToken(m, m.DeadlineUs) != TokenExpired {
 		t.Error("does not expire at its deadline")
 	}
 	if StateOfToken(nil, 0) != TokenGenerated {

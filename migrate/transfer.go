@@ -66,7 +66,8 @@ func (o *Outgoing) NextMessage() *wire.TransferReq {
 		Migration: o.migration, Capture: o.capture, Total: uint64(len(o.sealed)), Sum: o.sum,
 		Offset: uint64(o.next), Sealed: o.sealed[o.next:end],
 	}
-	if o.next = end; end == len(o.sealed) {
+	o.next = end
+	if end == len(o.sealed) {
 		o.ended, req.Warm = true, o.warm
 	}
 	return req

@@ -134,10 +134,12 @@ func TestTransferHoldsTheLastChunkBack(t *testing.T) {
 			t.Fatalf("chunk %d: the window is not kept", n)
 		}
 	}
-	if o.Ack(ChunkBytes); o.NextMessage() != nil {
+	o.Ack(ChunkBytes)
+	if o.NextMessage() != nil {
 		t.Fatal("the last chunk overtakes")
 	}
-	if o.Ack(2 * ChunkBytes); o.NextMessage() == nil || o.NextMessage() != nil {
+	o.Ack(2 * ChunkBytes)
+	if o.NextMessage() == nil || o.NextMessage() != nil {
 		t.Fatal("the last chunk is not sent once")
 	}
 	// The response is lost although the target has all chunks: an empty message

@@ -174,7 +174,8 @@ func TestTicketsAcrossRotations(t *testing.T) {
 		if resumes(a) {
 			t.Error("a ticket of a generation that the node has not heard of resumes")
 		}
-		if a.SetRing(mustRing(t, n1, rows)); !resumes(b) || !resumes(a) {
+		a.SetRing(mustRing(t, n1, rows))
+		if !resumes(b) || !resumes(a) {
 			t.Error("rotated nodes do not take each other's tickets")
 		}
 		a.SetRing(mustRing(t, n1, rows[:2]))

@@ -160,7 +160,8 @@ func (id *Identity) Succeed(kept []*wire.Credential, clusterID []byte, generatio
 	}
 	key, _ := next.key.Bytes() // a generated key is valid
 	for _, c := range kept {
-		if s.Kept = append(s.Kept, c.GetId()); Role(c.GetRole()) != RoleNode {
+		s.Kept = append(s.Kept, c.GetId())
+		if Role(c.GetRole()) != RoleNode {
 			continue
 		}
 		ciphertext, err := sealTo(c.GetPublicKey(), next.cert, slices.Concat(key, secret, id.Secret()))

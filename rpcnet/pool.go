@@ -400,7 +400,8 @@ func (p *ConnPool) closeWhenIdle(pc *PooledConn) {
 			}
 		}
 		clear(p.conns[pc.addr][len(kept):])
-		if p.conns[pc.addr] = kept; len(kept) == 0 {
+		p.conns[pc.addr] = kept
+		if len(kept) == 0 {
 			delete(p.conns, pc.addr)
 		}
 		if pc.qc.Context().Err() != nil {

@@ -105,7 +105,8 @@ func (s *Server) Serve() error {
 	}
 	var first error
 	for range acceptors {
-		if err := <-failed; first == nil {
+		err := <-failed
+		if first == nil {
 			first = err
 		}
 	}

@@ -302,7 +302,8 @@ func (a *Access) serve(ctx context.Context, req clientsRequest) (resp clientsRes
 		if a.catchUp(ctx) != nil {
 			resp.Unreachable = []string{a.node}
 		}
-		if a.worker.Enforce(req.Session, req.Identity, instance); req.Client == "" {
+		a.worker.Enforce(req.Session, req.Identity, instance)
+		if req.Client == "" {
 			a.gate.Forget(req.Session, req.Identity)
 		}
 		return resp, nil
@@ -336,7 +337,8 @@ func (a *Access) addUnattached(resp *clientsResponse, f admin.ClientFilter) {
 		if c.Port == admission.HTTP {
 			info.Permission = c.Permission.Label()
 		}
-		if resp.Clients = append(resp.Clients, info); c.Token != nil {
+		resp.Clients = append(resp.Clients, info)
+		if c.Token != nil {
 			resp.Tokens++
 		}
 	}

@@ -96,7 +96,8 @@ func TestAccessEndsOnEveryPort(t *testing.T) {
 		}
 		attached, events := map[string]*frameStream{}, page(user).listen("room/pushes")
 		onEveryPort(user, func(port string, s *frameStream) {
-			if attached[port] = s; s.next().GetAttached() == nil {
+			attached[port] = s
+			if s.next().GetAttached() == nil {
 				t.Fatalf("%s: %s cannot attach", port, user)
 			}
 		})

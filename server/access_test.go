@@ -79,7 +79,8 @@ func TestRevocationLasts(t *testing.T) {
 	for _, client := range list.Clients {
 		got = append(got, client.Session+" "+client.Permission)
 	}
-	if slices.Sort(got); !slices.Equal(got, []string{"own close", "room call", "room listen"}) {
+	slices.Sort(got)
+	if !slices.Equal(got, []string{"own close", "room call", "room listen"}) {
 		t.Fatalf("Eve's clients are %q", got)
 	}
 

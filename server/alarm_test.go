@@ -24,7 +24,8 @@ func alarmMux() *server.Mux {
 	mux.HandleRead("ran", func(v *server.View, _ []byte) ([]byte, error) {
 		n := 0
 		for key, times := range v.Scan("ran/", "") {
-			if n++; string(times) != "1" {
+			n++
+			if string(times) != "1" {
 				return nil, fmt.Errorf("%s: %s times", key, times)
 			}
 		}

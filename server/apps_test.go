@@ -84,7 +84,8 @@ func (a *scriptedApp) read(ws *websocket.Conn, greeted func()) {
 			return
 		}
 		for _, m := range messages {
-			if m.from = ws; m.Type == "nodes" {
+			m.from = ws
+			if m.Type == "nodes" {
 				greeted()
 			} else {
 				a.inbox <- m
@@ -184,7 +185,8 @@ func (s *appSession) expectState(a *scriptedApp, want string) string {
 	a.respond(a.expect("run"), "miss", "")
 	m := a.expect("run")
 	a.respond(m, "result", "")
-	if done("null"); string(m.State) != want {
+	done("null")
+	if string(m.State) != want {
 		s.t.Fatalf("the state is %s, want %s", m.State, want)
 	}
 	return m.Version
@@ -380,7 +382,8 @@ func testAppMove(t *testing.T, c *testCluster, s *appSession, connect func() *sc
 	awaitReports(t, c, "move", len(c.nodes))
 	moveAway(t, c, s)
 	after := <-a.inbox
-	if other := <-a.inbox; after.Type == "cancel" { // they come from different nodes
+	other := <-a.inbox
+	if after.Type == "cancel" { // they come from different nodes
 		after = other
 	}
 	if after.Request != before.Request || after.from == before.from {
@@ -487,7 +490,8 @@ func testAppWaiting(t *testing.T, _ *testCluster, s *appSession, connect func() 
 	a = connect()
 	second := a.expect("run")
 	a.respond(second, "result", `"reply":1`)
-	if done("1"); second.Request != first.Request {
+	done("1")
+	if second.Request != first.Request {
 		t.Errorf("the idempotency key has changed from %s to %s", first.Request, second.Request)
 	}
 }
@@ -532,7 +536,8 @@ func testAppPlaced(t *testing.T, c *testCluster, s *appSession, connect func() *
 	})
 	awaitReports(t, c, "placed", 1)
 	for i := range 6 {
-		if s.id = fmt.Sprint("placed:new", i); i%2 == 0 {
+		s.id = fmt.Sprint("placed:new", i)
+		if i%2 == 0 {
 			_, _, err := s.node.OpenSession(s.ctx, server.SessionOptions{ID: s.id})
 			must(t, err)
 		} else {

@@ -44,7 +44,8 @@ func (n *Node) serveClient(st *rpcnet.Stream, first *wire.ClientFrame, who worke
 		err = caller.Listen(attach.GetInstance())
 	}
 	if err == nil && (caller.HasRate() || who.Grant.GetIdentity() != "") { // only a user's quota asks which sessions are in use
-		if st.SetMeter(clientMeter{caller}); len(attach.GetToken()) == 0 { // a move waits for its clients
+		st.SetMeter(clientMeter{caller})
+		if len(attach.GetToken()) == 0 { // a move waits for its clients
 			err = caller.Await(st.Context(), attachWork(n.cluster.FSM().View, attach))
 		}
 	}

@@ -137,7 +137,8 @@ func (s eventStream) expect(texts ...string) eventStream {
 		event := ""
 		for !strings.HasSuffix(event, "\n\n") && !strings.HasSuffix(event, "EOF") {
 			line, err := s.lines.ReadString('\n')
-			if event += line; err != nil {
+			event += line
+			if err != nil {
 				event += " " + err.Error() + " EOF"
 			}
 			event = strings.TrimPrefix(event, "event: heartbeat\ndata: {}\n\n") // on a slow machine
@@ -362,7 +363,8 @@ func (c *redisClient) expectLines(want string) {
 	for range 7 {
 		line, err := c.r.ReadString('\n')
 		must(c.t, err)
-		if lines = append(lines, line); line == want+"\r\n" {
+		lines = append(lines, line)
+		if line == want+"\r\n" {
 			return
 		}
 	}

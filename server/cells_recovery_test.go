@@ -222,7 +222,8 @@ func TestAllCellsAreRestored(t *testing.T) {
 	target, joinFrom := backup.Folder(t.TempDir()), 0
 	c := startRecoveryTest(t, "s", func(_ int, cfg *server.Config) {
 		cfg.Web = &server.Web{}
-		if cfg.Join = cfg.Join[joinFrom:]; joinFrom == 0 {
+		cfg.Join = cfg.Join[joinFrom:]
+		if joinFrom == 0 {
 			cfg.Backups = &server.Backups{To: target, Every: time.Second, Keep: -1}
 		}
 	})

@@ -169,7 +169,8 @@ func (r *routeTest) testHandoffs(t *testing.T) {
 				if err == nil {
 					_, err = n.Call(ctx, counted, "add", nil)
 				}
-				if adds.Add(1); err != nil {
+				adds.Add(1)
+				if err != nil {
 					t.Errorf("%s during the handoffs: %v", n.Name(), err)
 					return
 				}
@@ -190,7 +191,8 @@ func (r *routeTest) testHandoffs(t *testing.T) {
 	if got := receiveFrom(r, t, "the listener gets a push", pushes); got != "moved" {
 		t.Errorf("the listener got %q", got)
 	}
-	if r.wantCount(t, relayed, "add", 1); ownerOf(relayed) < 3 {
+	r.wantCount(t, relayed, "add", 1)
+	if ownerOf(relayed) < 3 {
 		t.Errorf("%s still owns the relayed client's session", relayed.Owner().Name)
 	}
 
@@ -217,7 +219,8 @@ func (r *routeTest) testClients(t *testing.T) {
 			cl := r.dial(t, foreign, baton.ClientConfig{RelayOnly: relay})
 			s, err := cl.Open(r.ctx, baton.OpenOptions{ID: r.newID(cell), Node: r.name(foreign)})
 			must(t, err)
-			if r.wantCount(t, s, "add", 1); ownerOf(s)/3 != cell {
+			r.wantCount(t, s, "add", 1)
+			if ownerOf(s)/3 != cell {
 				t.Fatalf("%s owns a session of cell %d", s.Owner().Name, cell)
 			}
 			stream, err := s.OpenStream(r.ctx, "mirror", nil)
@@ -360,7 +363,8 @@ func (r *routeTest) testStoppedCell(t *testing.T, down int, silent bool) {
 		_, _, err := n.OpenSession(r.ctx, server.SessionOptions{})
 		must(t, err)
 		token, err := operator.CreateOpenToken(r.ctx, admin.OpenTokenRequest{})
-		if must(t, err); cellOfID(token.Session) != up {
+		must(t, err)
+		if cellOfID(token.Session) != up {
 			t.Errorf("an open token is for the stopped cell")
 		}
 	}

@@ -204,7 +204,8 @@ func (c collection[T]) encode(v T) ([]byte, error) {
 }
 
 func (c collection[T]) decode(value []byte) (T, error) {
-	if value = bytes.Clone(value); c.codec == nil { // the session keeps the original
+	value = bytes.Clone(value)
+	if c.codec == nil { // the session keeps the original
 		return any(value).(T), nil
 	}
 	return codec.Decode[T](c.codec, value, "item", c.id.Name)

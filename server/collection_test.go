@@ -71,7 +71,8 @@ func TestOperatorsAndBackEndsSeeCollections(t *testing.T) {
 			for _, item := range page.Items {
 				got += fmt.Sprintf("%s=%s ", item.Key, item.Value)
 			}
-			if got += fmt.Sprint(page.More); err != nil {
+			got += fmt.Sprint(page.More)
+			if err != nil {
 				got = baton.CodeOf(err).String()
 			}
 			if got != c.want {

@@ -62,7 +62,8 @@ func TestDashboard(t *testing.T) {
 				r.Header.Set("Authorization", "Bearer "+token)
 			}
 			h.ServeHTTP(w, r)
-			if body = w.Body.String(); w.Code != status || !strings.Contains(w.Header().Get("Content-Security-Policy"), "default-src 'none'") {
+			body = w.Body.String()
+			if w.Code != status || !strings.Contains(w.Header().Get("Content-Security-Policy"), "default-src 'none'") {
 				t.Fatalf("%s: status %d, want %d: %v %s", request, w.Code, status, w.Header(), body)
 			}
 		}

@@ -235,7 +235,8 @@ func TestReadyzTurnsRedWithoutQuorum(t *testing.T) {
 	waits.Go(func() {
 		w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "/dashboard/api/status", nil)
 		r.Header.Set("Authorization", "Bearer a token that this node has missed")
-		if c.nodes[0].HTTPHandler().ServeHTTP(w, r); w.Code != http.StatusServiceUnavailable {
+		c.nodes[0].HTTPHandler().ServeHTTP(w, r)
+		if w.Code != http.StatusServiceUnavailable {
 			t.Errorf("the dashboard: status %d, %s", w.Code, w.Body)
 		}
 	})
@@ -281,7 +282,8 @@ func TestMetricsAndProfiles(t *testing.T) {
 		req.Host, req.Close = "rebound.example", true
 		resp, err := http.DefaultClient.Do(req)
 		must(t, err)
-		if resp.Body.Close(); resp.StatusCode != http.StatusForbidden {
+		resp.Body.Close()
+		if resp.StatusCode != http.StatusForbidden {
 			t.Errorf("%s under a foreign name: %s", path, resp.Status)
 		}
 	}

@@ -226,7 +226,8 @@ func TestLockOutOfAnotherCellsLeader(t *testing.T) {
 	op := m.on(0)
 	for _, name := range []string{"b1", "b2", "b3"} {
 		i := m.enrolWith(name, m.joinToken(op))
-		if m.configs[i].Cell = "b"; name == "b1" {
+		m.configs[i].Cell = "b"
+		if name == "b1" {
 			m.configs[i].Expect = 1
 		}
 		m.run(i)
@@ -266,7 +267,8 @@ func TestLockOutOutlastsARestore(t *testing.T) {
 	for _, c := range []struct{ backup, files, plan string }{{before, m.pki, plan}, {after, formerFiles, ""}, {after, "", ""}} {
 		i := m.add("n1")
 		cfg := &m.configs[i]
-		if cfg.Join, cfg.Expect = nil, 1; c.files != "" {
+		cfg.Join, cfg.Expect = nil, 1
+		if c.files != "" {
 			cfg.PKI = c.files
 		}
 		_, err := server.Restore(server.NewCluster{Data: cfg.Data, PKI: cfg.PKI, InitPKI: c.files == "", Name: "n1", MgmtAddr: cfg.MgmtAddr}, strings.NewReader(c.backup))

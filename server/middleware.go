@@ -163,7 +163,8 @@ func (a application) Invoke(tx *handler.Tx, c handler.Call) ([]byte, error) {
 	case KindTaskResult:
 		r.Tx.taskKey = c.Peer
 	case KindAlarmFailure:
-		if r.Tx.task = c.Task; c.Task != nil {
+		r.Tx.task = c.Task
+		if c.Task != nil {
 			r.Tx.taskKey = c.Task.Key
 		}
 	}

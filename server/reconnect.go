@@ -45,7 +45,8 @@ func (n *Node) reconnectSpread() (s worker.Spread) {
 		arrivals := min(arrivalsMax, arrivalsPerProcessor*processors) // assume that the other nodes have as many processors
 		s.Members = min(time.Duration(members)*time.Second/time.Duration(arrivals*max(1, countOtherWorkers(n.cluster.FSM().View, n.id))), spreadMax)
 	}
-	if s.Listeners = s.Members; listeners > stormMin {
+	s.Listeners = s.Members
+	if listeners > stormMin {
 		arrivals := min(arrivalsMax, listenersPerProcessor*processors)
 		s.Listeners = min(s.Members+time.Duration(listeners)*time.Second/time.Duration(arrivals), spreadMax)
 	}

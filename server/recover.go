@@ -89,7 +89,8 @@ func InspectSnapshot(r io.Reader, keys ...backup.PrivateKey) (SnapshotInfo, erro
 			return err
 		}
 		info := snapshotInfo(s)
-		if info.Bytes = file.Bytes; file.Cell != "" {
+		info.Bytes = file.Bytes
+		if file.Cell != "" {
 			sum += s.Snapshot().Part().Sum
 		}
 		if info.Cell == wire.FirstCellName {

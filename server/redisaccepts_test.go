@@ -46,7 +46,8 @@ func TestRedisClientsAreSentToNamesInCertificates(t *testing.T) {
 	if p.acceptsClients(t.Context(), byIP) {
 		t.Errorf("clients are sent to %s, which the certificate does not name", byIP)
 	}
-	if p.tls = nil; !p.acceptsClients(t.Context(), byIP) {
+	p.tls = nil
+	if !p.acceptsClients(t.Context(), byIP) {
 		t.Errorf("no client is sent to %s, though they use no TLS", byIP)
 	}
 }

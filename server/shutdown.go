@@ -68,7 +68,8 @@ func (n *Node) Shutdown(ctx context.Context) error {
 		server.Drain(ctx.Done())
 	}
 	n.takeLastSnapshot(ctx)
-	if cerr := n.Close(); err == nil {
+	cerr := n.Close()
+	if err == nil {
 		err = cerr
 	}
 	return err

@@ -167,7 +167,8 @@ func applyDetach(tx *state.Tx, c *wire.Detach, res *wire.Result) {
 // attached, its TTL starts after returnUS, the time that clients need to reconnect. Otherwise the TTL keeps running (S8).
 func detachAllClients(tx *state.Tx, s *state.Session, returnUS uint64) {
 	attached := s.HasAttachedClient()
-	if s.Attachments, s.AttachHigh = nil, 0; attached {
+	s.Attachments, s.AttachHigh = nil, 0
+	if attached {
 		s.ResetTTL(state.SaturatingAdd(tx.TimeUS(), returnUS))
 	}
 }

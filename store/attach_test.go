@@ -211,7 +211,8 @@ func TestGuests(t *testing.T) {
 
 	leave := h.detachCmd("s", 2)
 	leave.GetDetach().Forget = true
-	if h.ok(leave); h.s.Header("s").Window("tab 2") != nil {
+	h.ok(leave)
+	if h.s.Header("s").Window("tab 2") != nil {
 		t.Error("a guest that has left keeps its window")
 	}
 }

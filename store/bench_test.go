@@ -70,7 +70,8 @@ func BenchmarkApplyWrite(b *testing.B) {
 	for i := range b.N {
 		c := writeTo(i%n, uint64(i/n)+2, seen[i%n], &wire.Change{Key: "key7", Value: value})
 		res, _ := s.Apply(s.Index()+1, &wire.Entry{Commands: []*wire.Command{c}})
-		if seen[i%n] = res[0].After; res[0].Code != wire.Code_OK {
+		seen[i%n] = res[0].After
+		if res[0].Code != wire.Code_OK {
 			b.Fatalf("%v", res[0])
 		}
 	}
@@ -110,7 +111,8 @@ func BenchmarkApplyCall(b *testing.B) {
 	value, seen := make([]byte, 64), make([]uint64, n)
 	apply := func(i int, c *wire.Command) {
 		res, _ := s.Apply(s.Index()+1, &wire.Entry{TimeUs: uint64(max(i, 0)) * 10_000, Commands: []*wire.Command{c}})
-		if seen[(i+n)%n] = res[0].After; res[0].Code != wire.Code_OK {
+		seen[(i+n)%n] = res[0].After
+		if res[0].Code != wire.Code_OK {
 			b.Fatalf("%v", res[0])
 		}
 	}

@@ -25,7 +25,8 @@ func findAttached(s *state.Session, instance []byte, res *wire.Result) *state.Wi
 	if s.IsAttached(string(instance)) {
 		return s.Window(string(instance))
 	}
-	if res.Code = wire.Code_NOT_ATTACHED; s.IsExclusive(cmp.Or(s.Window(string(instance)), &state.Window{})) && s.HasAttachedReceiver() {
+	res.Code = wire.Code_NOT_ATTACHED
+	if s.IsExclusive(cmp.Or(s.Window(string(instance)), &state.Window{})) && s.HasAttachedReceiver() {
 		res.Code = wire.Code_DISPLACED
 	}
 	return nil
@@ -90,7 +91,8 @@ func applyNodeWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Res
 	case tx.IsExpiryAnnounced(s):
 		res.Code = wire.Code_SESSION_EXPIRED
 	case !tx.IsValidCaller(caller):
-		if res.Code = wire.Code_CLIENT_GONE; tx.MayBecomeValidCaller(caller) {
+		res.Code = wire.Code_CLIENT_GONE
+		if tx.MayBecomeValidCaller(caller) {
 			res.Code = wire.Code_RETRY
 		}
 	case resolveDuplicate(tx, s, w, from.GetSeq(), res):
@@ -132,7 +134,8 @@ func applyCall(tx *state.Tx, s *state.Session, c *wire.Write, from call, res *wi
 	}
 	evict, freed := windowsToEvict(tx, s)
 	isNew := s.Window(client) == nil
-	if p.grown += kept.Minus(from.window.Replies).Charge() - freed; isNew {
+	p.grown += kept.Minus(from.window.Replies).Charge() - freed
+	if isNew {
 		p.grown += from.window.Charge()
 	}
 	if res.Code = p.checkRoom(tx, s, c); res.Code != wire.Code_OK {

@@ -237,7 +237,8 @@ func TestRestoredCells(t *testing.T) {
 				t.Run(fmt.Sprint(fates, " at step ", now, " from ", then), func(t *testing.T) {
 					c := &trio{t: t, cells: make([]*testStore, 3)}
 					for cell, fate := range fates {
-						if c.load(uint32(cell), backups[now][cell]); fate == 'b' {
+						c.load(uint32(cell), backups[now][cell])
+						if fate == 'b' {
 							c.load(uint32(cell), backups[then][cell])
 						}
 					}
@@ -266,7 +267,8 @@ func (c *trio) checkRecovery(fates string, ids []string) {
 		}
 	}
 	for cell, fate := range fates {
-		if cell := uint32(cell); fate != '-' {
+		cell := uint32(cell)
+		if fate != '-' {
 			c.recover(cell)
 			c.expect(wire.Code_RETRY, cell, c.openCmd(cell, "new"))
 			for _, id := range ids {
@@ -286,7 +288,8 @@ func (c *trio) checkRecovery(fates string, ids []string) {
 		checkInvariants(t, s)
 		for _, run := range s.Cells().Own().GetSlots() {
 			for slot := run.First; slot < run.First+run.Count; slot++ {
-				if homes[slot]++; slices.ContainsFunc(c.cells, func(o *testStore) bool { return o.Cells().HomeOf(slot) != uint32(cell) }) {
+				homes[slot]++
+				if slices.ContainsFunc(c.cells, func(o *testStore) bool { return o.Cells().HomeOf(slot) != uint32(cell) }) {
 					t.Fatalf("cell %d claims slot %d, and another cell disagrees", cell, slot)
 				}
 			}
@@ -414,7 +417,8 @@ func TestRestoredFirstCellRegainsItsSettings(t *testing.T) {
 		c.must(0, &wire.SetLimits{ByteBudget: 1 << 33})
 		c.must(0, &wire.SetCellState{Cell: 2, State: wire.CellState_CELL_STATE_LEAVING})
 		c.exchange()
-		if c.load(0, backup); empty {
+		c.load(0, backup)
+		if empty {
 			s := New()
 			_ = s.BecomeEmptyCell(c.cells[1].Store, wire.FirstCellName)
 			c.load(0, records(t, s.Snapshot()))
@@ -451,7 +455,8 @@ func TestPurgeIsBoundedAndEndsClients(t *testing.T) {
 	c.recover(0)
 	c.must(0, c.survey(0))
 	for _, recovering := range []bool{true, false} {
-		if c.must(0, &wire.PurgeSessions{}); c.cells[0].Cells().Recovering() != recovering {
+		c.must(0, &wire.PurgeSessions{})
+		if c.cells[0].Cells().Recovering() != recovering {
 			t.Fatalf("recovering is %v with %d sessions left", !recovering, c.cells[0].Counts().Sessions)
 		}
 	}

@@ -149,7 +149,8 @@ func (w *world) auditRow(c *testCell, id string, cmd *wire.Command) (err error) 
 	now := *e
 	now.in, now.parcelIn, now.exists, now.row, now.ownerValid = c, nil, true, r, c.s.IsValid(h.Owner)
 	now.expiresUS, now.alarmUS, now.alarmLeftUS = w.realTime(c, c.s.ExpiryOf(h)), w.realTime(c, h.DueUS()), state.TimeLeft(h.DueUS(), c.s.TimeUS())
-	if now.inbox = c.s.Inbox(id, 0, 1); c.s.IsExpiryAnnounced(h) { // the TTL has ended, so no jump extends it
+	now.inbox = c.s.Inbox(id, 0, 1)
+	if c.s.IsExpiryAnnounced(h) { // the TTL has ended, so no jump extends it
 		now.expiresUS = w.realTime(c, h.ExpiresUS)
 	}
 	switch {
@@ -193,9 +194,11 @@ func (w *world) auditOpen(e *sessionEntry, r *wire.SessionRow) error {
 // auditDeparture records that a row has left its cell.
 func (w *world) auditDeparture(c *testCell, id string, cmd *wire.Command) error {
 	e, pivot := w.sessions[id], cmd.GetPivot()
-	switch e.in = nil; {
+	e.in = nil
+	switch {
 	case cmd.GetClose() != nil || cmd.GetExpire() != nil || cmd.GetWrite().GetDelivery() != nil:
-		if e.exists = false; cmd.GetExpire() != nil {
+		e.exists = false
+		if cmd.GetExpire() != nil {
 			w.seen["expiry"]++
 		}
 		return nil

@@ -78,7 +78,8 @@ func (a *actors) run(steps int) {
 		}
 	}
 	for step := 0; a.unsettled() != ""; step++ {
-		if a.step(); step == 10*steps {
+		a.step()
+		if step == 10*steps {
 			a.t.Fatalf("without faults, %s", a.unsettled())
 		}
 	}
@@ -97,7 +98,8 @@ func (a *actors) unsettled() string {
 	slots := 0
 	for _, c := range a.cells {
 		own := c.s.Cells().Own()
-		switch slots += own.SlotCount(); {
+		slots += own.SlotCount()
+		switch {
 		case own.GetOutgoing() != nil || own.GetIncoming() != nil:
 			return fmt.Sprintf("a handoff of cell %d does not end: %v", c.id, own)
 		case c.s.Cells().OutgoingMessages()+c.s.WaitingMessages() > 0:
@@ -168,7 +170,8 @@ func (a *actors) likelyCellOf(id string) *testCell {
 
 // open opens a session, repeats an earlier Open, or changes a revocation.
 func (a *actors) open(id string) {
-	switch c := a.likelyCellOf(id); {
+	c := a.likelyCellOf(id)
+	switch {
 	case a.oneIn(8):
 		a.send(c, &wire.Revoke{Session: id, Identity: revokedIdentity, IssuedUs: 1, LifeUs: uint64(a.rnd.IntN(2)) * 100_000 * second}, nil)
 	case a.oneIn(8):
@@ -223,7 +226,8 @@ func (a *actors) call(id string) {
 // withEffects addresses a Write to the row's owner, and gives it new effects.
 func (a *actors) withEffects(r *state.Session, w *wire.Write) *wire.Write {
 	w.Session, w.Epoch, w.Owner, w.Seen = r.ID, r.Epoch, r.Owner.Proto(), r.Change
-	if w.Sends, w.Timers = nil, nil; a.calm {
+	w.Sends, w.Timers = nil, nil
+	if a.calm {
 		return w
 	}
 	value := strconv.FormatUint(a.next(), 10)
@@ -249,7 +253,8 @@ func (a *actors) serve(id string) {
 		return
 	}
 	r, inbox := c.s.Header(id), c.s.Inbox(id, 0, 1)
-	switch owner := r.Owner.Proto(); {
+	owner := r.Owner.Proto()
+	switch {
 	case r.IsAsleep() && len(inbox) == 0 && !a.oneIn(4):
 	case !c.s.IsValid(r.Owner):
 		a.send(c, &wire.Assign{Session: id, Replaces: r.Epoch, Owner: a.workerOf(c)}, nil)
@@ -287,7 +292,8 @@ func (a *actors) disturb(c *testCell) {
 		c.down = true
 	case first.down || first.s.Cells().Row() == nil:
 	case n < 9 && len(first.s.Cells().List().GetMembers()) < 4:
-		if added := a.addCell(); !a.oneIn(4) {
+		added := a.addCell()
+		if !a.oneIn(4) {
 			a.setState(added, wire.CellState_CELL_STATE_ACTIVE)
 		}
 	case c != first:
@@ -361,7 +367,8 @@ func (a *actors) beginHandoff(c *testCell) {
 	case len(own.Slots) > 0 && cells.List().Member(other.Id).GetState() == wire.CellState_CELL_STATE_ACTIVE && (leaving || a.fault(2)):
 		run := pick(a.world, own.Slots)
 		h := &wire.Handoff{Generation: own.Generation + 1, Source: c.id, Target: other.Id, First: run.First, Count: run.Count}
-		if blocks := run.Count / slotsInBlock; !leaving {
+		blocks := run.Count / slotsInBlock
+		if !leaving {
 			skipped := a.rnd.Uint32N(blocks)
 			h.First, h.Count = run.First+skipped*slotsInBlock, (1+a.rnd.Uint32N(blocks-skipped))*slotsInBlock
 		}

@@ -33,7 +33,8 @@ func checkCells(t fataler, s *testStore, tables *storetest.Tables) {
 	}
 	bound := 0
 	for l := range state.Links.All(s) {
-		if bound += len(l.GetBatch()); len(l.GetBatch()) > 0 && cells.List().HasRemoved(l.GetCell()) {
+		bound += len(l.GetBatch())
+		if len(l.GetBatch()) > 0 && cells.List().HasRemoved(l.GetCell()) {
 			t.Fatalf("messages are bound to the removed cell %d", l.GetCell())
 		}
 	}

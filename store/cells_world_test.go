@@ -197,7 +197,8 @@ func (w *world) resume(c *testCell) {
 	if w.oneIn(3) {
 		sync.Decision = wire.JumpDecision_JUMP_DECISION_DISMISS
 	}
-	if c.down, c.missedUS = false, 0; w.mustApply(c, sync).TimeUs != 0 {
+	c.down, c.missedUS = false, 0
+	if w.mustApply(c, sync).TimeUs != 0 {
 		w.seen["jump"]++
 	}
 }

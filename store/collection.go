@@ -34,7 +34,8 @@ func (p *writePlan) planCollections(tx *state.Tx, s *state.Session, changes []*w
 		case old != nil && after == nil:
 			added = -1
 		}
-		if all, p.grown = all+added, p.grown+added*state.CollectionCharge(c.GetName()); !wire.IsOutputList(c.GetName()) {
+		all, p.grown = all+added, p.grown+added*state.CollectionCharge(c.GetName())
+		if !wire.IsOutputList(c.GetName()) {
 			own += added
 		}
 	}

@@ -106,7 +106,8 @@ func applyCommand(tx *state.Tx, c *wire.Command) *wire.Result {
 	case cells.Enabled() && d.waits(cells, c):
 		res.Code = wire.Code_RETRY
 	default:
-		if d.apply(tx, c, res); res.Code == wire.Code_OTHER_CELL && c.Session() != "" {
+		d.apply(tx, c, res)
+		if res.Code == wire.Code_OTHER_CELL && c.Session() != "" {
 			res.Cell, _ = cells.OtherHomeOf(c.Session())
 		}
 	}

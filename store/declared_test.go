@@ -86,7 +86,8 @@ func TestDeclaredRowsAreHashedAndCharged(t *testing.T) {
 		t.Errorf("%d bytes have become %d, of which the session has %d", before, a.s.RowBytes(), sum.Bytes)
 	}
 	b.edit(addNote("s", "n", "seven b", second))
-	if a.edit(func(*state.Tx) {}); a.s.Hash() != b.s.Hash() {
+	a.edit(func(*state.Tx) {})
+	if a.s.Hash() != b.s.Hash() {
 		t.Error("states with the same notes have different hashes")
 	}
 }
@@ -102,7 +103,8 @@ func TestDeclaredRowsExpire(t *testing.T) {
 	h.tick(2 * second)
 	wantNotes(t, h.s, "s", "late 3")
 	h.tick(3 * second)
-	if wantNotes(t, h.s, "s"); h.s.RowBytes() != before {
+	wantNotes(t, h.s, "s")
+	if h.s.RowBytes() != before {
 		t.Errorf("%d bytes are left of %d", h.s.RowBytes(), before)
 	}
 }

@@ -49,7 +49,8 @@ func (w *twoCells) changeRandomItem(values map[string]map[string]string) {
 		values[name] = map[string]string{}
 	}
 	old, exists := values[name][key]
-	if values[name][key] = value; exists {
+	values[name][key] = value
+	if exists {
 		c.Items[0].Replaced = state.Replacing([]byte(old))
 	}
 	if exists && w.oneIn(2) {
@@ -120,14 +121,16 @@ func TestImportNeedsAllCopiedItems(t *testing.T) {
 	w.appendItems("3")
 	cells := w.from.s.Cells()
 	w.mustApply(w.from, cells.NextChanges(w.from.s.Header("s0"), cells.ItemCopy("s0"), 200).Settle) // the target has lost the piece
-	if w.move("s0"); w.to.s.HasSession("s0") {
+	w.move("s0")
+	if w.to.s.HasSession("s0") {
 		t.Fatal("the session has arrived without its last item")
 	}
 	page, parcel := &wire.ImportSessions{}, cells.Parcel("s0")
 	(&state.ParcelReader{Whole: true}).Read(cells, parcel, page, 1<<20)
 	page.Parcels = append(page.Parcels, parcel)
 	cells.Address(page, w.handoff)
-	if w.mustApply(w.to, page); !w.to.s.HasSession("s0") || !slices.Equal(storedItems(w.to), storedItems(w.from)) {
+	w.mustApply(w.to, page)
+	if !w.to.s.HasSession("s0") || !slices.Equal(storedItems(w.to), storedItems(w.from)) {
 		t.Fatalf("the target has %v", storedItems(w.to))
 	}
 }
@@ -170,7 +173,8 @@ func TestCopySlowsItsWriterWhileItMakesProgress(t *testing.T) {
 	expect(wire.Code_OK, large)
 	expect(wire.Code_RETRY, "x")
 	w.passTime(state.CopyPatienceUS)
-	if expect(wire.Code_OK, "x"); w.from.s.Cells().ItemCopy("s0") != nil {
+	expect(wire.Code_OK, "x")
+	if w.from.s.Cells().ItemCopy("s0") != nil {
 		t.Fatal("the copy has lost a change, and goes on")
 	}
 }
@@ -181,7 +185,8 @@ func TestExpectSlotsReservesDiskBudget(t *testing.T) {
 	if res := w.apply(to, commandOf(&wire.ExpectSlots{Handoff: h, DiskBytes: wire.DiskBudgetDefault + 1})); res.Code != wire.Code_BUDGET_EXCEEDED {
 		t.Fatal(res.Code)
 	}
-	if w.mustApply(to, &wire.ExpectSlots{Handoff: h, DiskBytes: wire.DiskBudgetDefault}); !to.s.WouldExceedBudget(1) {
+	w.mustApply(to, &wire.ExpectSlots{Handoff: h, DiskBytes: wire.DiskBudgetDefault})
+	if !to.s.WouldExceedBudget(1) {
 		t.Fatal("nothing is reserved")
 	}
 	w.to.s.edit(func(tx *state.Tx) { tx.UpdateCellRow(func(row *wire.CellRow) { row.ReservedBytes = 1 << 20 }) })

@@ -170,7 +170,8 @@ func TestJoinTokensInASnapshot(t *testing.T) {
 		for _, token := range h.s.JoinTokens() {
 			list = append(list, proto.CloneOf(token))
 		}
-		if change(list); !slices.ContainsFunc(list, func(token *wire.JoinToken) bool { return !state.JoinTokens.Valid(token) }) {
+		change(list)
+		if !slices.ContainsFunc(list, func(token *wire.JoinToken) bool { return !state.JoinTokens.Valid(token) }) {
 			t.Errorf("%s: loads", name)
 		}
 	}

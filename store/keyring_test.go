@@ -69,7 +69,8 @@ func TestKeysRotate(t *testing.T) {
 		"no root":      with(rotateCmd(3, "three", 0), func(c *wire.Command) { c.GetRotateKeys().Root = nil }),
 		"short root":   with(rotateCmd(3, "three", 0), func(c *wire.Command) { c.GetRotateKeys().Root = make([]byte, wire.RootBytes) }),
 	} {
-		if h.refuse(wire.Code_BAD_REQUEST, bad); h.ring() != " 0 1 2*" {
+		h.refuse(wire.Code_BAD_REQUEST, bad)
+		if h.ring() != " 0 1 2*" {
 			t.Fatalf("%s changed the ring", name)
 		}
 	}

@@ -35,10 +35,12 @@ func TestMessageSkipsLaterSession(t *testing.T) {
 		late := c.dispatch(inB, inFirst)
 		c.reopen(0, inFirst, afterUS)
 		c.exchange()
-		if c.deliver(late); c.cells[0].WaitingMessages() != 0 || c.cells[1].WaitingMessages() != 1 {
+		c.deliver(late)
+		if c.cells[0].WaitingMessages() != 0 || c.cells[1].WaitingMessages() != 1 {
 			t.Fatalf("the message has not returned from a session that was opened %d µs after its receiver ended", afterUS)
 		}
-		if c.deliver(c.dispatch(inB, inFirst)); c.cells[0].WaitingMessages() != 1 {
+		c.deliver(c.dispatch(inB, inFirst))
+		if c.cells[0].WaitingMessages() != 1 {
 			t.Error("a message for the later session has not arrived")
 		}
 	}
@@ -51,7 +53,8 @@ func TestMessageFollowsItsReceiver(t *testing.T) {
 	c.handOff(toThird, inFirst)
 	c.load(1, unaware)
 	c.must(1, &wire.CopyRoster{Records: []*wire.CellRecord{c.cells[0].Cells().Record(0)}})
-	if c.must(2, c.dispatch(inB, inFirst)); c.cells[2].WaitingMessages() != 1 {
+	c.must(2, c.dispatch(inB, inFirst))
+	if c.cells[2].WaitingMessages() != 1 {
 		t.Error("the message has not arrived")
 	}
 }

@@ -34,13 +34,15 @@ func checkListing(t fataler, s *testStore, sessions []*wire.SessionRow) {
 	t.Helper()
 	want := map[string][]string{}
 	for _, r := range sessions {
-		if want[""] = append(want[""], r.Id); r.Identity != "" {
+		want[""] = append(want[""], r.Id)
+		if r.Identity != "" {
 			want[r.Identity] = append(want[r.Identity], r.Id)
 		}
 	}
 	for identity, ids := range want {
 		got := slices.DeleteFunc(s.ListSessions(identity, Page{Limit: 1 << 30}), s.Cells().HasExported)
-		if slices.Sort(ids); !slices.Equal(got, ids) {
+		slices.Sort(ids)
+		if !slices.Equal(got, ids) {
 			t.Fatalf("the sessions of %q are listed as %v, want %v", identity, got, ids)
 		}
 	}

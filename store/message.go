@@ -50,7 +50,8 @@ func hasRoomToSend(tx *state.Tx, from string, sends []*wire.Message) bool {
 // numberMessage gives m its place in a queue and, in its first queue, its cause. Other cells, and other restores of the
 // same backup, use the same message ids. Their cluster id or their log id differs, and both are random.
 func numberMessage(tx *state.Tx, m *wire.Message) {
-	if m.Id = tx.AllocateEpoch(); m.Cause == 0 {
+	m.Id = tx.AllocateEpoch()
+	if m.Cause == 0 {
 		m.Cause = hashOfLog(tx) + m.Id
 	}
 }

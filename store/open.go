@@ -134,7 +134,8 @@ func sessionsToReplace(tx *state.Tx, s *state.Session, replaceable iter.Seq[*sta
 	if exceeded(ofIdentity) {
 		for idle := range replaceable {
 			replaced = append(replaced, idle.ID)
-			if release(&ofIdentity, idle); bytes.Equal(idle.Address, s.Address) {
+			release(&ofIdentity, idle)
+			if bytes.Equal(idle.Address, s.Address) {
 				release(&ofAddress, idle)
 			}
 			if idle.Token == s.Token {

@@ -72,7 +72,8 @@ func TestLargePushMakesRoomAtOnce(t *testing.T) {
 	limit := h.s.PushHistoryBytes()
 	h.ok(limitsCmd(wire.PushHistoryDivisor * limit))
 	h.open("large", "w1")
-	if h.push("large", 1, wire.ValueBytesMax); h.s.PushHistoryBytes() > limit {
+	h.push("large", 1, wire.ValueBytesMax)
+	if h.s.PushHistoryBytes() > limit {
 		t.Errorf("the history has %d bytes, above its limit of %d", h.s.PushHistoryBytes(), limit)
 	}
 }

@@ -77,7 +77,8 @@ func TestTokenQuota(t *testing.T) {
 		want wire.Code
 	}{{"own", wire.Code_OK}, {"room", wire.Code_QUOTA_EXCEEDED}, {"third", wire.Code_OK}} {
 		h.ok(h.attachCmd(c.id, "c", 1))
-		if write := h.writeCmd(c.id, "c", 1, 0, put("a", string(make([]byte, 5000)))); c.want == wire.Code_OK {
+		write := h.writeCmd(c.id, "c", 1, 0, put("a", string(make([]byte, 5000))))
+		if c.want == wire.Code_OK {
 			h.ok(write)
 		} else {
 			h.refuse(c.want, write)

@@ -94,7 +94,8 @@ func TestRecoveredSessionsOutliveTheRest(t *testing.T) {
 	rested := h.s.AssignAfterUS() + 60*second
 	h.index = h.s.Index()
 	h.tick(rested - second - h.s.TimeUS())
-	if h.refuse(wire.Code_RETRY, h.expireCmd("away")); len(h.s.ExpiredSessions(1)) > 0 {
+	h.refuse(wire.Code_RETRY, h.expireCmd("away"))
+	if len(h.s.ExpiredSessions(1)) > 0 {
 		t.Error("a session whose client was away is listed as expired")
 	}
 	h.tick(second)

@@ -39,7 +39,8 @@ func TestRefusedOpensAreBounded(t *testing.T) {
 	h.entry(opens...)
 	h.refuse(wire.Code_RETRY, repeatedOpen(h.openCmd("s", "w1")))
 	h.refuse(wire.Code_BUDGET_EXCEEDED, h.openCmd("s", "w1"))
-	if h.tick(2 * state.ClosedMemoryUS); h.s.RefusedOpens() != 0 || h.s.RowBytes() != 0 {
+	h.tick(2 * state.ClosedMemoryUS)
+	if h.s.RefusedOpens() != 0 || h.s.RowBytes() != 0 {
 		t.Errorf("%d records of %d bytes remain", h.s.RefusedOpens(), h.s.RowBytes())
 	}
 }

@@ -219,13 +219,15 @@ func addRestoredSession(tx *state.Tx, s *state.Session, c *wire.EndRestore) {
 	if old := tx.Edit(s.ID); old != nil {
 		ofAllClients := tx.Revocation(s.ID, "")
 		owner = old.Owner
-		if endSession(tx, old, wire.Code_SESSION_CLOSED, "session restored"); ofAllClients != nil {
+		endSession(tx, old, wire.Code_SESSION_CLOSED, "session restored")
+		if ofAllClients != nil {
 			tx.MergeRevocation(ofAllClients, ofAllClients.GetUntilUs())
 		}
 	}
 	s.ResetTTL(tx.TimeUS())
 	s.Opened = tx.SlotVersionForOpen(s.ID)
-	if tx.SkipToOwnFirstEpoch(); tx.IsValid(owner) {
+	tx.SkipToOwnFirstEpoch()
+	if tx.IsValid(owner) {
 		s.ResetTTL(tx.TimeUS() + formerLeaseUS) // an expiry would free the id for another owner
 		tx.AssignOwner(s, owner, &wire.OwnerChange{Reason: state.ReasonRestored, By: truncateNote(c.GetBy())})
 	} else {

@@ -72,7 +72,8 @@ func TestUnfinishedRestoreLeavesNothing(t *testing.T) {
 	h, r := newHarness(t), newRestore(false)
 	for _, end := range []func(){func() { h.ok(r.end(true)) }, func() { h.tick(uint64(wire.RestoreIdleMax.Microseconds())) }} {
 		h.stageAll(r)
-		if end(); h.s.RowBytes() != 0 || h.s.Restores() != 0 {
+		end()
+		if h.s.RowBytes() != 0 || h.s.Restores() != 0 {
 			t.Errorf("%d bytes remain", h.s.RowBytes())
 		}
 		h.refuse(wire.Code_CHANGE_MISMATCH, r.end(false))
@@ -85,7 +86,8 @@ func TestLateRestoreRevivesNothing(t *testing.T) {
 	h.ok(r.end(false))
 	h.ok(commandOf(&wire.CloseUnowned{Session: "s", Epoch: h.row("s").Epoch}))
 	for range 2 { // while the close is remembered, and afterwards
-		if h.entry(sent...); h.s.HasSession("s") {
+		h.entry(sent...)
+		if h.s.HasSession("s") {
 			t.Fatal("the closed session is back")
 		}
 		h.tick(1000 * second)

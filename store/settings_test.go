@@ -180,7 +180,8 @@ func TestRevocationsAreCopiedInRanges(t *testing.T) {
 		t.Errorf("one change takes %d ranges", len(ranges))
 	}
 	first.wait(second)
-	if other.copyFrom(first); other.s.RevocationCount() != 51 {
+	other.copyFrom(first)
+	if other.s.RevocationCount() != 51 {
 		t.Errorf("%d revocations after 50 of 101 have lapsed", other.s.RevocationCount())
 	}
 

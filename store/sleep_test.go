@@ -51,7 +51,8 @@ func TestSleepLeavesSessionsThatNeedAnOwner(t *testing.T) {
 			h.open("s", "w1")
 			h.open("idle", "w1")
 			prepare(h)
-			if h.ok(h.sleepCmd("idle", "s")); h.s.Header("s").IsAsleep() || !h.s.Header("idle").IsAsleep() {
+			h.ok(h.sleepCmd("idle", "s"))
+			if h.s.Header("s").IsAsleep() || !h.s.Header("idle").IsAsleep() {
 				t.Fatalf("%+v", h.s.Counts())
 			}
 		})
@@ -124,7 +125,8 @@ func TestLowDiskRefusesGrowth(t *testing.T) {
 	h.refuse(wire.Code_BUDGET_EXCEEDED, h.writeCmd("s", "c", 2, 1, put("l", "v")))
 	h.ok(h.writeCmd("s", "c", 2, 1, del("k")))
 	h.ok(report("w2", false))
-	if h.refuse(wire.Code_BUDGET_EXCEEDED, h.openCmd("new", "w1")); h.s.BudgetLeft() > 0 {
+	h.refuse(wire.Code_BUDGET_EXCEEDED, h.openCmd("new", "w1"))
+	if h.s.BudgetLeft() > 0 {
 		t.Error("Redis keys may grow")
 	}
 	h.ok(fenceCmd(h.owner("w3")))

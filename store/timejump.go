@@ -86,7 +86,8 @@ func postponeDeadlines(tx *state.Tx, jumpUS uint64) {
 	}
 	for _, j := range tx.OpenJobs() {
 		updateJob(tx, j.Id, func(j *wire.Job) {
-			if j.BegunUs += jumpUS; j.DeadlineUs != 0 {
+			j.BegunUs += jumpUS
+			if j.DeadlineUs != 0 {
 				j.DeadlineUs = state.SaturatingAdd(j.DeadlineUs, jumpUS)
 			}
 		})

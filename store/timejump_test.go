@@ -71,7 +71,8 @@ func TestDoubtfulJumpIsPending(t *testing.T) {
 			t.Errorf("%s: %v", name, h.s.WallClock())
 		}
 		jump.GetSyncTime().Decision = wire.JumpDecision_JUMP_DECISION_CONFIRM
-		if h.ok(jump); h.s.WallClock().GetPendingUs() != 0 || h.s.TimeUS() != before+pending {
+		h.ok(jump)
+		if h.s.WallClock().GetPendingUs() != 0 || h.s.TimeUS() != before+pending {
 			t.Errorf("%s, confirmed: %v", name, h.s.WallClock())
 		}
 	}

@@ -88,7 +88,8 @@ func (w *twin) replaceIdle(c *wire.OpenSession) (fits bool, toCheck []string) {
 		}
 	}
 	for _, r := range gone {
-		if w.sessions[r.Id] = r; fits && toCheck == nil {
+		w.sessions[r.Id] = r
+		if fits && toCheck == nil {
 			w.retire(r, wire.Code_SESSION_EXPIRED, "session expired")
 		}
 	}

@@ -23,7 +23,8 @@ func (w *twin) createAPIToken(c *wire.CreateAPIToken) *wire.Result {
 			return code(wire.Code_NAME_IN_USE)
 		}
 	}
-	if t.WallUs, t.ExpiresUs = w.wall, 0; c.LifeUs != 0 {
+	t.WallUs, t.ExpiresUs = w.wall, 0
+	if c.LifeUs != 0 {
 		t.ExpiresUs = w.cluster.TimeUs + c.LifeUs
 	}
 	w.cluster.ApiTokens = append(w.cluster.ApiTokens, t)

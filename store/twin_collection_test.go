@@ -28,12 +28,14 @@ func (w *twin) changeCollections(r *wire.SessionRow, c *wire.Write) (changed map
 			if !change.Clear && list[i].List != change.List {
 				return nil, false, wire.Code_BAD_REQUEST
 			}
-			if list = slices.Delete(list, i, i+1); !change.Clear {
+			list = slices.Delete(list, i, i+1)
+			if !change.Clear {
 				maps.Copy(items, w.items[id])
 			}
 		}
 		for _, item := range change.Items {
-			if items[item.Key], onlyDeletes = item.Value, onlyDeletes && item.Delete; item.Delete {
+			items[item.Key], onlyDeletes = item.Value, onlyDeletes && item.Delete
+			if item.Delete {
 				delete(items, item.Key)
 			}
 		}
@@ -44,7 +46,8 @@ func (w *twin) changeCollections(r *wire.SessionRow, c *wire.Write) (changed map
 				return nil, false, wire.Code_BAD_REQUEST
 			}
 		}
-		if changed[id] = items; l.Count+l.Last > 0 {
+		changed[id] = items
+		if l.Count+l.Last > 0 {
 			list = append(list, l)
 		}
 	}

@@ -70,7 +70,8 @@ func (w *twin) setTrust(c *wire.SetTrust) *wire.Result {
 	if c.Trust.Version != w.cluster.Trust.GetVersion()+1 || keys != nil && keys.Generation != w.newestOf(7)+1 {
 		return code(wire.Code_RETRY)
 	}
-	if w.cluster.Trust = c.Trust; keys != nil {
+	w.cluster.Trust = c.Trust
+	if keys != nil {
 		w.cluster.Keys = []*wire.KeyGeneration{{Generation: keys.Generation, Root: keys.Root, Nonce: keys.Nonce, Kinds: 7, MadeUs: w.cluster.TimeUs, WallUs: w.wall, By: keys.By}}
 		w.cluster.JoinTokens = nil
 		w.dropAPITokens(func(t *wire.APIToken) bool { return !bytes.Equal(t.Hash, c.LockOut.KeptTokens[0]) })

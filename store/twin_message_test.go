@@ -38,7 +38,8 @@ func (w *twin) exchange(r, old *wire.SessionRow, c *wire.Write) {
 	w.sessions[r.Id] = r
 	if d := c.GetDelivery(); d != nil {
 		m := w.inbox(r.Id)[0]
-		if w.removeMessage(m, d.Failure, d.FailureText); m.ExpiresUs != 0 && m.ExpiresUs == r.ExpiresUs {
+		w.removeMessage(m, d.Failure, d.FailureText)
+		if m.ExpiresUs != 0 && m.ExpiresUs == r.ExpiresUs {
 			w.retire(r, wire.Code_SESSION_EXPIRED, "session expired")
 		}
 	}
@@ -48,7 +49,8 @@ func (w *twin) exchange(r, old *wire.SessionRow, c *wire.Write) {
 func (w *twin) openFor(sender *wire.SessionRow, m *wire.Message) wire.Code {
 	o, log := m.Open, xxhash.Sum64(w.cluster.ClusterId)
 	size := 2048 + len(m.To) + len(o.Identity)
-	switch w.account(); {
+	w.account()
+	switch {
 	case w.lacksRoom(uint64(size + len(m.Payload) + 1024)):
 		return wire.Code_BUDGET_EXCEEDED
 	case w.overQuota(o.Identity, nil, o.Token, 1, size, o.Shared):

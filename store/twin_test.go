@@ -768,7 +768,8 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 		deletes = proto.Equal(a.Id, ran.Id) && a.KeepPayload && a.Attempt == nil
 	}
 	for _, ch := range c.Changes {
-		if deletes = deletes && ch.Delete; ch.Delete {
+		deletes = deletes && ch.Delete
+		if ch.Delete {
 			delete(keys, ch.Key)
 		} else {
 			keys[ch.Key] = ch.Value
@@ -814,7 +815,8 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 		return undo(wire.Code_REPLY_CACHE_FULL)
 	}
 	if why := w.checkRoom(r, c, oldUsed, deletes); why != wire.Code_OK {
-		if r.Outbox = r.Outbox[len(r.Outbox)-len(c.Pushes):]; len(receivers(r)) > 0 || w.checkRoom(r, c, oldUsed, deletes) != wire.Code_OK {
+		r.Outbox = r.Outbox[len(r.Outbox)-len(c.Pushes):]
+		if len(receivers(r)) > 0 || w.checkRoom(r, c, oldUsed, deletes) != wire.Code_OK {
 			return undo(why)
 		}
 	}
@@ -858,7 +860,8 @@ func (w *twin) changeMembers(r *wire.SessionRow, c *wire.Write) {
 	for _, change := range c.Members {
 		m := proto.CloneOf(change.Member)
 		r.Members = slices.DeleteFunc(r.Members, func(old *wire.Member) bool { return old.Id == m.Id })
-		if m.Set = w.cluster.Position; !change.Delete {
+		m.Set = w.cluster.Position
+		if !change.Delete {
 			r.Members = append(r.Members, m)
 		}
 	}
@@ -884,7 +887,8 @@ func (w *twin) ring(r *wire.SessionRow, c *wire.Write) {
 		drop(c.GetTimer().Id)
 	}
 	for _, a := range c.Timers {
-		if drop(a.Id); !a.Cancel {
+		drop(a.Id)
+		if !a.Cancel {
 			r.Timers = append(r.Timers, &wire.Timer{
 				Id: a.Id, DueUs: cmp.Or(a.DueUs, max(w.cluster.TimeUs, 1)+a.AfterUs), Payload: a.Payload, Set: w.cluster.Position, State: a.State, Attempt: a.Attempt,
 			})
@@ -992,7 +996,8 @@ func (w *twin) expire(c *wire.Expire) *wire.Result {
 	res := code(wire.Code_STALE_EPOCH)
 	res.Before, res.After = r.Change, r.Change
 	if r.Epoch == c.Epoch {
-		if res.Code = wire.Code_RETRY; !twinInUse(r) && r.TtlUs != wire.TTLNeverUS && r.ExpiresUs <= w.cluster.TimeUs {
+		res.Code = wire.Code_RETRY
+		if !twinInUse(r) && r.TtlUs != wire.TTLNeverUS && r.ExpiresUs <= w.cluster.TimeUs {
 			if r.ExpiresUs = w.ttlEnd(r); r.ExpiresUs > w.cluster.TimeUs {
 				res.Code, res.TimeUs = wire.Code_OK, r.ExpiresUs
 				return res

@@ -108,7 +108,8 @@ func applySetWorkerState(tx *state.Tx, c *wire.SetWorkerState, res *wire.Result)
 		res.Duplicate = true
 	default:
 		updateWorker(tx, old, func(w *wire.WorkerRow) {
-			if w.State, w.UntilRegister, w.Reason = c.GetState(), until, truncateNote(c.GetBy()); active {
+			w.State, w.UntilRegister, w.Reason = c.GetState(), until, truncateNote(c.GetBy())
+			if active {
 				endDrainOf(tx, old, "undrained by "+c.GetBy())
 				w.Job = 0
 			}

@@ -70,11 +70,13 @@ func applyUnattendedWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wi
 	if code == wire.Code_OK {
 		code = p.checkRoom(tx, s, c)
 	}
-	if res.Code = code; code != wire.Code_OK {
+	res.Code = code
+	if code != wire.Code_OK {
 		return false
 	}
 	p.apply(tx, s, c, res)
-	if res.Digest = c.GetDigest(); c.GetHook().GetUpgrade() {
+	res.Digest = c.GetDigest()
+	if c.GetHook().GetUpgrade() {
 		s.StateVersion = tx.Worker(s.Owner.Worker).GetStateVersion()
 	}
 	return true

@@ -45,7 +45,8 @@ func (v *Voters) runAutopilot(ctx context.Context) {
 		v.g.transferLeadershipIfDiskLow(ctx)
 		a.transferLeadershipIfDiskSlow(ctx, v)
 		pending, err := a.changeVotersIfDue(ctx, v)
-		if pause = v.g.cfg.Timings.Pilot; pending {
+		pause = v.g.cfg.Timings.Pilot
+		if pending {
 			pause = min(pause, v.g.cfg.Timings.Find)
 		}
 		a.logError(v, err)

@@ -43,7 +43,8 @@ func (g *Group) ReportServerEnded(id string) {
 			}
 			// While those entries arrived, two voters may each have ranked the other first. Both
 			// would stand now and split the vote, so they compare their final logs.
-			if turn--; first && g.NeedsElection(id) {
+			turn--
+			if first && g.NeedsElection(id) {
 				turn = g.electionRank(id)
 			}
 		}

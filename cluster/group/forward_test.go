@@ -49,7 +49,8 @@ func TestRoundWaitsForTheRoundBefore(t *testing.T) {
 				_, err := s.admit(t.Context(), 7, round)
 				outcomes[round] <- err
 			}()
-			if synctest.Wait(); len(outcomes[round]) > 0 {
+			synctest.Wait()
+			if len(outcomes[round]) > 0 {
 				t.Fatalf("round %d has overtaken a batch of round 0", round)
 			}
 		}
@@ -75,7 +76,8 @@ func TestRoundRisesBeforeARetry(t *testing.T) {
 		l.prop.setRoute(0, "leader")
 		_, err := AwaitResults(t.Context(), func(done func([]*wire.Result, error)) { l.prop.propose([]*wire.Command{toyCommand("a")}, done, 0) })
 		must(t, err)
-		if l.prop.wait(); !slices.Equal(rounds, []uint64{0, 1, 2}) {
+		l.prop.wait()
+		if !slices.Equal(rounds, []uint64{0, 1, 2}) {
 			t.Errorf("the copies had the rounds %v", rounds)
 		}
 	})

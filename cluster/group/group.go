@@ -346,12 +346,14 @@ func (g *Group) closeAll() error {
 	// leading at once, and then waits for a snapshot that is being written.
 	err := g.raft.Shutdown().Error()
 	g.compacts.Wait()
-	if terr := g.trans.Close(); err == nil {
+	terr := g.trans.Close()
+	if err == nil {
 		err = terr
 	}
 	g.log.WaitForSyncGoroutines()
 	// The disk last, when no other part writes any more.
-	if derr := g.closer.Close(); err == nil {
+	derr := g.closer.Close()
+	if err == nil {
 		err = derr
 	}
 	return err

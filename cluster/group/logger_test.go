@@ -15,7 +15,8 @@ func TestRaftIsQuietInRestarts(t *testing.T) {
 	if log.Len() > 0 {
 		t.Errorf("logged %s", &log)
 	}
-	if l.Error("failed to take a snapshot"); log.Len() == 0 {
+	l.Error("failed to take a snapshot")
+	if log.Len() == 0 {
 		t.Error("other errors are not logged")
 	}
 }

@@ -41,7 +41,8 @@ func TestLogClock(t *testing.T) {
 		{"no leader", 0, 0, 200 * s, 20*s + 800*ms + logTimeAhead},
 		{"a leader that was restarted", 3, 21 * s, 201 * s, 21 * s},
 	} {
-		if clock.now = st.now; st.term != 0 {
+		clock.now = st.now
+		if st.term != 0 {
 			l.addSample(st.term, uint64(st.sample.Microseconds()))
 		}
 		if _, got := l.estimate(); got != uint64(st.want.Microseconds()) {

@@ -173,7 +173,8 @@ func TestResultsThatFitNoAnswer(t *testing.T) {
 		}
 		var results []*wire.Result
 		l.prop.propose(cmds, func(rs []*wire.Result, err error) {
-			if results = rs; err != nil {
+			results = rs
+			if err != nil {
 				t.Error(err)
 			}
 		}, 0)
@@ -204,7 +205,8 @@ func TestResultThatFitsNoAnswer(t *testing.T) {
 		l.prop.propose([]*wire.Command{locate("large")}, func(_ []*wire.Result, err error) { got = err }, 0)
 		l.prop.setRoute(0, "leader")
 		time.Sleep(time.Minute)
-		if l.prop.wait(); wire.CodeOf(got) != wire.Code_REPLY_TOO_LARGE {
+		l.prop.wait()
+		if wire.CodeOf(got) != wire.Code_REPLY_TOO_LARGE {
 			t.Errorf("%v", got)
 		}
 	})
@@ -219,7 +221,8 @@ func TestAwaitedBatchIsExpedited(t *testing.T) {
 		close(l.release)
 		for want, cmd := range []*wire.Command{toyCommand("word"), (&toy{}).Noop()} {
 			l.prop.propose([]*wire.Command{cmd}, func([]*wire.Result, error) {}, 1)
-			if synctest.Wait(); expedited != want {
+			synctest.Wait()
+			if expedited != want {
 				t.Errorf("after %v: expedited %d times, want %d", cmd, expedited, want)
 			}
 		}

@@ -51,7 +51,8 @@ func (g *Group) CheckAndRenewLease(r *Term) bool {
 	if left < leaderLeaseTime/2 && r.lease.renewed.CompareAndSwap(false, true) {
 		renew := func() {
 			defer r.lease.renewed.Store(false)
-			if begun := env.BootTime(g.cfg.Clock); g.ConfirmTermWithQuorum(r.ctx, r.term, "", 0) {
+			begun := env.BootTime(g.cfg.Clock)
+			if g.ConfirmTermWithQuorum(r.ctx, r.term, "", 0) {
 				g.extendLease(r, begun)
 			}
 		}

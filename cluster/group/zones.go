@@ -32,7 +32,8 @@ func planVoteMove(servers []statusResponse, leader string, wanted int) (move vot
 		case s.Voter && (s.err != nil || s.stopping):
 			return voteMove{}, false
 		case s.Voter:
-			if voters++; s.ID != leader && n > most {
+			voters++
+			if s.ID != leader && n > most {
 				move.from, most = s.ID, n
 			}
 		case s.isSpare() && s.caughtUp() && s.zone != "" && (move.to == "" || n < fewest):

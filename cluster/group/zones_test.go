@@ -27,7 +27,8 @@ func TestPlanVoteMove(t *testing.T) {
 		var servers []statusResponse
 		for _, id := range strings.Fields(c.voters + " " + c.spares) {
 			s := statusResponse{Server: Server{ID: id, Voter: strings.Contains(c.voters, id)}, zone: strings.Trim(id[:1], "x")}
-			switch s.willing = true; id[1:] {
+			s.willing = true
+			switch id[1:] {
 			case "-down":
 				s.err = errors.New("unreachable")
 			case "-late":

@@ -63,7 +63,8 @@ func uploadUntilStopped(ctx context.Context, s *baton.Session, stop chan struct{
 			copy(block, fmt.Sprint(bytes))
 			h.Write(block)
 			n, err := st.Write(block)
-			if bytes += n; err != nil {
+			bytes += n
+			if err != nil {
 				return bytes, err
 			}
 		}

@@ -56,7 +56,8 @@ func (b *ByteStream) run() {
 		if b.handleLinkEnd(opened, err) {
 			return
 		}
-		if failures++; opened {
+		failures++
+		if opened {
 			failures = 1
 		}
 		last = s
@@ -84,7 +85,8 @@ func (b *ByteStream) handleLinkEnd(opened bool, err error) bool {
 		return final || refused && code == wire.Code_OK
 	}
 	if final {
-		if b.ended = err; refused {
+		b.ended = err
+		if refused {
 			b.ended = bye.why
 		}
 		b.cancel()
@@ -127,7 +129,8 @@ func (b *ByteStream) connect(s site, failures int) (opened bool, err error) {
 		b.write(link, frame)
 	})
 	err = b.read(link, func() { silent.Stop() })
-	if silent.Stop(); pc.Stats().PacketsReceived == before {
+	silent.Stop()
+	if pc.Stats().PacketsReceived == before {
 		pool.Retire(pc) // the node is lost or out of reach
 	}
 	b.mu.Lock()
@@ -227,7 +230,8 @@ func (b *ByteStream) gotData(link *byteLink, d *wire.StreamData) error {
 		return err
 	}
 	if d.GetFin() && b.outcome == nil {
-		if b.outcome = io.EOF; d.GetCode() != wire.Code_OK {
+		b.outcome = io.EOF
+		if d.GetCode() != wire.Code_OK {
 			b.outcome = wire.Errorf(d.GetCode(), "%s", d.GetMessage())
 		}
 	}

@@ -213,7 +213,8 @@ func (h *herd) fenced() {
 
 func (h *herd) answer(cl *herdClient, id int, seq uint64) {
 	cl.m.handleFrame(h.now, id, replyFrame(seq, 6, "done"))
-	if h.carryOut(cl); cl.served == 0 {
+	h.carryOut(cl)
+	if cl.served == 0 {
 		cl.served = h.now
 		h.served++
 	}

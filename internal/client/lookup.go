@@ -242,7 +242,8 @@ func (m *sessionMachine) failAttempt(now time.Duration, err error, wait time.Dur
 	}
 	l.round++
 	l.hops = 0
-	if l.nextAt = now + wait; !atOnce {
+	l.nextAt = now + wait
+	if !atOnce {
 		m.scheduleLookup(now, max(wait, m.cfg.backoff(l.round, lookupMin, lookupMax)))
 	}
 	m.stepLookup(now)

@@ -346,7 +346,8 @@ func popCall(list *[]*call) *call {
 	l := *list
 	p := l[0]
 	l[0] = nil
-	if *list = l[1:]; len(l) == 1 {
+	*list = l[1:]
+	if len(l) == 1 {
 		*list = l[:0]
 	}
 	return p

@@ -554,7 +554,8 @@ func TestModel(t *testing.T) {
 	}
 	total := map[string]int{}
 	for seed := range seeds {
-		if t.Run(fmt.Sprint(seed), func(t *testing.T) { runWorld(t, uint64(seed), total) }); t.Failed() {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { runWorld(t, uint64(seed), total) })
+		if t.Failed() {
 			return
 		}
 	}

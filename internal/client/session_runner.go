@@ -364,7 +364,8 @@ func (r *runner) readFrames(id int, br *bufio.Reader) error {
 		if err != nil {
 			return rpcnet.StreamError(err)
 		}
-		if buf = b; cap(b) > rpcnet.FrameStepBytes {
+		buf = b
+		if cap(b) > rpcnet.FrameStepBytes {
 			buf = nil
 		}
 		f, err := rpcnet.DecodeServerFrame(b)

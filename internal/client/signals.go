@@ -80,7 +80,8 @@ func (m *sessionMachine) resumeSignals(now time.Duration) {
 }
 
 func (m *sessionMachine) wantSignals(mark uint64) {
-	if m.signals.wants = true; m.serving != nil {
+	m.signals.wants = true
+	if m.serving != nil {
 		m.out.send(m.serving, &wire.ClientFrame{Kind: &wire.ClientFrame_SignalsWanted{SignalsWanted: &wire.SignalsWanted{Mark: mark}}})
 	}
 }
@@ -137,7 +138,8 @@ func (s *Session) OnSignal(fn func(*wire.Signal)) {
 // OnPresence sets the function that is called with the presence of all other tabs after each change, from the goroutine of OnPush.
 func (s *Session) OnPresence(fn func([]*wire.Signal)) {
 	s.receiveSignals(func() {
-		if s.signals.onPresence = fn; s.signals.others != nil {
+		s.signals.onPresence = fn
+		if s.signals.others != nil {
 			s.queueEvent(action{kind: actSignals})
 		}
 	})
@@ -145,7 +147,8 @@ func (s *Session) OnPresence(fn func([]*wire.Signal)) {
 
 func (s *Session) receiveSignals(set func()) {
 	s.do(func(time.Duration) {
-		if set(); s.signals.others == nil {
+		set()
+		if s.signals.others == nil {
 			s.signals.others = map[string]*wire.Signal{}
 			s.machine.wantSignals(0)
 		}

@@ -64,7 +64,8 @@ func TestStatesOfALateMove(t *testing.T) {
 		{func() { s.opened(2); s.frame(2, attachedFrame("b", 6)) }, stateServing},
 		{func() { s.frame(2, byeFrame(wire.Code_SESSION_CLOSED)) }, stateEnded},
 	} {
-		if step.do(); s.m.state != step.want {
+		step.do()
+		if s.m.state != step.want {
 			t.Fatalf("step %d: state %d, want %d", i, s.m.state, step.want)
 		}
 	}

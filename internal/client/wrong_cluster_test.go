@@ -145,7 +145,8 @@ func TestStrangersEndNoLivingSession(t *testing.T) {
 		"certificates that have run out": func(string) error { return expired },
 	} {
 		s := attached(t)
-		if out := outage(t, s, answer); s.m.ended != nil {
+		out := outage(t, s, answer)
+		if s.m.ended != nil {
 			t.Errorf("%s: the session has ended with %v:\n%s", name, s.m.ended, out)
 		}
 	}

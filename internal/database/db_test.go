@@ -51,7 +51,8 @@ func (m model) compare(t *testing.T, src table.Source, from, to string) {
 	want := slices.DeleteFunc(slices.Sorted(maps.Keys(m)), func(key string) bool { return key < from || key >= to })
 	var got []string
 	src.Scan([]byte(from), []byte(to), func(key, value []byte) bool {
-		if got = append(got, string(key)); !bytes.Equal(value, m[string(key)]) {
+		got = append(got, string(key))
+		if !bytes.Equal(value, m[string(key)]) {
 			t.Fatalf("the scan has a wrong value for %q", key)
 		}
 		return true
@@ -113,7 +114,8 @@ func (w *walk) change() {
 		}
 		return
 	}
-	if w.rows[key] = value; value == nil {
+	w.rows[key] = value
+	if value == nil {
 		delete(w.rows, key)
 	}
 }
@@ -147,7 +149,8 @@ func TestDatabaseEqualsMap(t *testing.T) {
 				pending, saved := w.db.Checkpoint(), maps.Clone(w.rows)
 				for range 300 {
 					w.change()
-					if w.db.Commit(); rng.IntN(10) == 0 {
+					w.db.Commit()
+					if rng.IntN(10) == 0 {
 						synctest.Wait()
 					} else if rng.IntN(150) == 0 {
 						w.discardSpace()

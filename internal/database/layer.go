@@ -51,7 +51,8 @@ func (l *layer) remove(at *table.Slot, key []byte) {
 }
 
 func (l *layer) fill(at *table.Slot, key []byte, tag byte, value []byte) {
-	if l.bytes += 1 + len(value) - len(at.Value); !at.Exists {
+	l.bytes += 1 + len(value) - len(at.Value)
+	if !at.Exists {
 		l.bytes += len(key) + rowOverheadBytes
 	}
 	room := l.rows.Fill(at, key, 1+len(value))

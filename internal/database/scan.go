@@ -54,7 +54,8 @@ func (m *merger) next() (key, value []byte) {
 			m.last = m.below.key
 			return m.below.key, m.below.value
 		}
-		if m.last = top.key; top.value[0] != tagDeleted {
+		m.last = top.key
+		if top.value[0] != tagDeleted {
 			return top.key, top.value[1:]
 		}
 		m.deleted++

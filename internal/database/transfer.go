@@ -22,7 +22,8 @@ func (d *Dir) NewSender(c *Checkpoint) *Sender { return &Sender{dir: d, checkpoi
 
 func (s *Sender) Read(p []byte) (n int, err error) {
 	for s.file == nil || s.file.left == 0 {
-		if s.Close(); s.next == len(s.checkpoint.Files) {
+		s.Close()
+		if s.next == len(s.checkpoint.Files) {
 			return 0, io.EOF
 		}
 		f := s.checkpoint.Files[s.next]
@@ -80,7 +81,8 @@ func (r *Receiver) Write(p []byte) (written int, err error) {
 			return written, errors.New("bytes follow the checkpoint's last file")
 		}
 		n, err := r.file.Write(p[written:][:min(int64(len(p)-written), r.left)])
-		if written, r.left = written+n, r.left-int64(n); err != nil {
+		written, r.left = written+n, r.left-int64(n)
+		if err != nil {
 			return written, err
 		}
 	}

@@ -39,7 +39,8 @@ func (a apiTokens) create(ctx context.Context, req admin.APITokenReq) (out admin
 	if t.Role == wire.TokenRole_TOKEN_ROLE_BACKEND || req.Permission != "" {
 		t.Permission = wire.Permission(cmp.Or(wire.Permission_value["PERMISSION_"+strings.ToUpper(cmp.Or(req.Permission, "internal"))], -1))
 	}
-	if t.Rate = req.Limits.Rate; req.Limits.Sessions > 0 || req.Limits.Bytes > 0 {
+	t.Rate = req.Limits.Rate
+	if req.Limits.Sessions > 0 || req.Limits.Bytes > 0 {
 		t.Quota = &wire.Quota{Sessions: req.Limits.Sessions, Bytes: req.Limits.Bytes}
 	}
 	if err := t.Check(); err != nil {

@@ -33,7 +33,8 @@ func (a allCells) audit(ctx context.Context, req admin.AuditRequest) (out []admi
 		if wire.CodeOf(r.err) == wire.Code_BAD_REQUEST {
 			return nil, r.err
 		}
-		if out = append(out, r.resp...); r.err != nil {
+		out = append(out, r.resp...)
+		if r.err != nil {
 			out = append(out, admin.NodeAudit{Node: fmt.Sprint("cell ", r.cell.GetName()), Unreachable: true})
 		}
 	}

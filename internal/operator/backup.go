@@ -155,7 +155,8 @@ func mergeBackupStatus(reports map[string]nodeReport, leader string) (out admin.
 	}
 	led, responded := reports[leader]
 	out.Last, out.Failures, out.Error = last, failures, led.Backup.Error
-	if out.Encrypted = encrypted && !plain; encrypted && plain && out.Error == "" {
+	out.Encrypted = encrypted && !plain
+	if encrypted && plain && out.Error == "" {
 		out.Error = "only some nodes encrypt: start every node with --backup-encrypt-to"
 	}
 	if responded && out.Target != "" && led.Backup.Target == "" {

@@ -130,7 +130,8 @@ func (c cellBackups) fetchAll(ctx context.Context) ([]cellFile, error) {
 		var err error
 		at := c.o.cfg.Clock.Wall().UTC().Truncate(time.Second)
 		for _, r := range forEachCell(c.o.cells.members(), func(cell uint32) (cellFile, error) { return c.fetch(ctx, cell) }) {
-			if r.resp.info.Time = at; r.err != nil {
+			r.resp.info.Time = at
+			if r.err != nil {
 				err = wire.Errorf(wire.Code_RETRY, "no backup of cell %s: %s; with --cell, the cells can be saved one by one, which needs no room on the nodes", r.cell.GetName(), wire.AsError(r.err).Message)
 			}
 			files = append(files, r.resp)
@@ -138,7 +139,8 @@ func (c cellBackups) fetchAll(ctx context.Context) ([]cellFile, error) {
 		if err == nil && setOf(files).IsComplete() {
 			return files, nil
 		}
-		if closeFiles(files); err != nil {
+		closeFiles(files)
+		if err != nil {
 			return nil, err
 		}
 	}

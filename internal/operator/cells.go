@@ -152,7 +152,8 @@ func (c cellAdmin) balance(ctx context.Context, _ struct{}) (none struct{}, err 
 	fresh := slices.DeleteFunc(slices.Clone(c.dir.members()), func(m *wire.CellMember) bool { return m.GetState() != wire.CellState_CELL_STATE_NEW })
 	var cmds []*wire.Command
 	for _, r := range forEachCell(fresh, func(cell uint32) (string, error) { return c.findLeader(ctx, cell) }) {
-		if name := r.cell.GetName(); r.err != nil {
+		name := r.cell.GetName()
+		if r.err != nil {
 			return none, wire.Errorf(wire.Code_RETRY, "the new cell %s is unreachable or has no leader: start its nodes, or run `baton cells remove %s`", name, name)
 		}
 		cmds = append(cmds, setCellState(r.cell.GetId(), wire.CellState_CELL_STATE_ACTIVE))

@@ -44,7 +44,8 @@ func (f *forgetter) findOverdue() (ids []string) {
 		if !seen {
 			since = now
 		}
-		if dead[s.ID] = since; !s.Voter && now-since >= f.cfg.ForgetAfter {
+		dead[s.ID] = since
+		if !s.Voter && now-since >= f.cfg.ForgetAfter {
 			ids = append(ids, s.ID)
 		}
 	}

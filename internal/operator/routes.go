@@ -273,7 +273,8 @@ func (o *Operator) debug(ctx context.Context, req struct{}) (admin.Debug, error)
 // whenServing makes fn fail while this node's cell is recovering, because the state that it uses is that of a backup.
 func whenServing[Req, Resp any](o *Operator, fn handler[Req, Resp]) handler[Req, Resp] {
 	return func(ctx context.Context, req Req) (resp Resp, err error) {
-		if o.cells.read(func(cells store.Cells) { err = cells.CheckServing() }); err != nil {
+		o.cells.read(func(cells store.Cells) { err = cells.CheckServing() })
+		if err != nil {
 			return resp, err
 		}
 		return fn(ctx, req)

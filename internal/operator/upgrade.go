@@ -41,7 +41,8 @@ func combineUpgrades(results []cellResult[admin.Upgrade]) (admin.Upgrade, error)
 	first := results[0]
 	all := first.resp
 	for _, r := range results {
-		switch name := r.cell.GetName(); {
+		name := r.cell.GetName()
+		switch {
 		case r.err != nil:
 			return admin.Upgrade{}, wire.Errorf(wire.CodeOf(r.err), "cell %s cannot be finalized: %s", name, wire.AsError(r.err).Message)
 		case r.resp.To != all.To:

@@ -34,7 +34,8 @@ func TestVerifySeesSlotsWithoutOneHome(t *testing.T) {
 		"forgotten too early":  {[]slotClaims{first(4000, nil, false), expecting}, 4096, []string{"the slots 4000 to 4095 have no home"}},
 	} {
 		var v admin.Verdict
-		if checkHomes(&v, tc.claims); v.Slots != tc.slots || !slices.Equal(v.Violations, tc.want) {
+		checkHomes(&v, tc.claims)
+		if v.Slots != tc.slots || !slices.Equal(v.Violations, tc.want) {
 			t.Errorf("%s: %d slots checked, violations %q; want %d, %q", name, v.Slots, v.Violations, tc.slots, tc.want)
 		}
 	}

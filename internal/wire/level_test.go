@@ -50,7 +50,8 @@ func collectUnleveledFields(m protoreflect.MessageDescriptor, released []string,
 		f := m.Fields().Get(i)
 		line := describeField(f)
 		if fieldLevels[f.FullName()] == 0 && !into[line] && (m.Name() != "Command" || slices.Contains(released, line)) {
-			if into[line] = true; f.Message() != nil {
+			into[line] = true
+			if f.Message() != nil {
 				collectUnleveledFields(f.Message(), released, into)
 			}
 		}
@@ -71,7 +72,8 @@ func TestFormatsOnlyGrow(t *testing.T) {
 	collectUnleveledFields((&Entry{}).ProtoReflect().Descriptor(), released, logged)
 	collectUnleveledFields((&SnapshotRecord{}).ProtoReflect().Descriptor(), released, logged)
 	for _, line := range released {
-		if delete(logged, line); !today[line] {
+		delete(logged, line)
+		if !today[line] {
 			t.Errorf("this was released, and is removed or changed: %s", line)
 		}
 	}

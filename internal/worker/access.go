@@ -67,7 +67,8 @@ func (a *access) removeClient(att *attachment) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if delete(a.byIdentity[identity], att); len(a.byIdentity[identity]) == 0 {
+	delete(a.byIdentity[identity], att)
+	if len(a.byIdentity[identity]) == 0 {
 		delete(a.byIdentity, identity)
 	}
 }
@@ -99,7 +100,8 @@ func (a *access) isGrantValid(session string, g *wire.Grant) (ok bool) {
 func (a *access) checkGrant(ctx context.Context, session string, g *wire.Grant) error {
 	var denial *wire.Error
 	check := func(st *store.Reader) { denial = denialError(st, session, g) }
-	if a.w.cfg.View(check); denial != nil && a.w.cfg.CatchUp != nil {
+	a.w.cfg.View(check)
+	if denial != nil && a.w.cfg.CatchUp != nil {
 		if err := a.w.router.CatchUpPassively(ctx); err != nil {
 			return err
 		}

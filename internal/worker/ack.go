@@ -139,7 +139,8 @@ func (s *session) handlePushAck(q *queue, seq uint64) {
 		q.att.sent, q.att.awaitsAck = max(q.att.sent, min(seq, s.act.outbox.next-1)), false
 	}
 	hasUnsent := q.att.sent+1 < s.act.outbox.next || q.att.hidden.unsent.count > 0
-	if q.att.pushAcked = max(q.att.pushAcked, seq); hasUnsent && !s.stale && s.freeze == nil {
+	q.att.pushAcked = max(q.att.pushAcked, seq)
+	if hasUnsent && !s.stale && s.freeze == nil {
 		s.sendPushes(q.att)
 	}
 }
@@ -172,7 +173,8 @@ func (s *session) proposeJointAck() {
 	}
 	s.jointAckQueued = true
 	s.enqueueOp(ackOp(func(s *session) (cmds []*wire.Command) {
-		if s.jointAckQueued = false; s.act == nil {
+		s.jointAckQueued = false
+		if s.act == nil {
 			return nil
 		}
 		upTo := s.lastPushReceivedByAll()

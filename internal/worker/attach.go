@@ -480,7 +480,8 @@ func detachOp(att *attachment, requested bool) op {
 				s.stale = true
 			}
 			s.act.change, s.act.last = res[0].GetAfter(), res[0].GetPosition()
-			if delete(s.act.numbers, att.name); forget {
+			delete(s.act.numbers, att.name)
+			if forget {
 				delete(s.act.windows, att.name)
 			}
 			s.act.presence.invalidate()

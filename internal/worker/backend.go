@@ -53,7 +53,8 @@ func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string, cli
 	}
 	code := res.GetCode()
 	if code == wire.Code_OK && !secretMatches(f.GetSecret(), &wire.Location{SecretHash: res.GetRow().GetSecretHash()}) {
-		if code = wire.Code_SESSION_EXISTS; byToken { // an earlier request had the same nonce
+		code = wire.Code_SESSION_EXISTS
+		if byToken { // an earlier request had the same nonce
 			code = wire.Code_BAD_SECRET
 		}
 	}

@@ -56,7 +56,8 @@ func BenchmarkSessions(b *testing.B) {
 	b.ReportAllocs()
 	i := 0
 	for b.Loop() {
-		if c := clients[i%len(clients)]; i < len(clients) {
+		c := clients[i%len(clients)]
+		if i < len(clients) {
 			c.ackedSend()
 		} else {
 			c.mustAnswer()

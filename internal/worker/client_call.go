@@ -68,7 +68,8 @@ const callerTurnsMax = 256
 // recordTurn notes that a client's write was answered. s.mu is held.
 func (s *session) recordTurn(q *queue) {
 	s.writesAnswered++
-	if q.turn = s.writesAnswered; s.act == nil || len(s.act.numbers) < 2 {
+	q.turn = s.writesAnswered
+	if s.act == nil || len(s.act.numbers) < 2 {
 		return
 	}
 	if s.callerTurns == nil || len(s.callerTurns) == callerTurnsMax {

@@ -36,7 +36,8 @@ func (s *session) clients() iter.Seq[*queue] {
 	return func(yield func(*queue) bool) {
 		for e := s.order.Front(); e != nil; {
 			q := e.Value.(*queue)
-			if e = e.Next(); !yield(q) {
+			e = e.Next()
+			if !yield(q) {
 				return
 			}
 		}

@@ -64,7 +64,8 @@ func (s *session) readContents(forQuery bool) (c contents, ok bool) {
 			return contents{}, false
 		}
 	}
-	switch c.recent = act.recentItems.layers(); {
+	c.recent = act.recentItems.layers()
+	switch {
 	case act.allKeys == nil:
 		c.Ordered = act.recentKeys.over(c.replica.keys(), c.replica.session.Change)
 	case forQuery:

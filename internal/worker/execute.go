@@ -133,7 +133,8 @@ func (b *batch) runHandlers() {
 		if w, b.err = r.work.run(b, r); b.err != nil {
 			return
 		}
-		if b.addWrite(r, w); len(w.GetExpel()) > 0 {
+		b.addWrite(r, w)
+		if len(w.GetExpel()) > 0 {
 			return // a later request may be of that user
 		}
 	}
@@ -149,7 +150,8 @@ func (b *batch) addWrite(r *request, w *wire.Write) {
 	if w.Follows = len(b.cmds) > 0; !w.Follows {
 		w.Seen = b.act.change
 	}
-	if r.reply, r.label = w.Reply, b.over.Label(); !r.policy.hasCaller {
+	r.reply, r.label = w.Reply, b.over.Label()
+	if !r.policy.hasCaller {
 		w.Reply = nil
 	}
 	w.Digest = wire.Digest(w)
@@ -167,7 +169,8 @@ func (s *session) commitBatch(b *batch) {
 	s.enter(actorCommitting)
 	b.propose(func(res []*wire.Result, err error) {
 		s.enter(actorWorking)
-		if b.settle(res, err); b.overtime.hasBegun.Load() {
+		b.settle(res, err)
+		if b.overtime.hasBegun.Load() {
 			s.answerListsEarly(nil)
 		}
 		s.settleRoom()

@@ -198,7 +198,8 @@ func TestExternalCallersAccess(t *testing.T) {
 		call.Seq++
 		fences = append(fences, (<-x.send(from, call)).GetReplies()[0].GetMessage())
 	}
-	if x.seq = call.Seq; fences[0] != fences[1] || fences[0][:4] != "ada " {
+	x.seq = call.Seq
+	if fences[0] != fences[1] || fences[0][:4] != "ada " {
 		t.Errorf("identity, client and seq through two nodes: %q", fences)
 	}
 

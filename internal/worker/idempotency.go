@@ -63,7 +63,8 @@ func (b *batch) lookUpKey(k *wire.KeyedCall) (reply *wire.Reply, code wire.Code)
 		applied = st.Index()
 		reply, code = st.LookUpKey(b.s.id, b.act.life.FirstEpoch, k)
 	}
-	if w.cfg.View(lookUp); applied < recent.base {
+	w.cfg.View(lookUp)
+	if applied < recent.base {
 		if !w.awaitApplied(recent.base) {
 			recent.base = 0 // do not delay each further call
 		}

@@ -43,7 +43,8 @@ type itemLayer struct {
 
 // add adds the changes of a Write that was committed at a position.
 func (r *recentItems) add(changes []*wire.CollectionChange, position uint64) {
-	if r.copied = nil; r.byName == nil {
+	r.copied = nil
+	if r.byName == nil {
 		r.byName = map[string]*recentCollection{}
 	}
 	for _, c := range changes {
@@ -66,7 +67,8 @@ func (r *recentItems) dropUpTo(index uint64) {
 	position := (index+1)<<store.PositionBits - 1
 	for name, recent := range r.byName {
 		before := len(recent.changes)
-		if recent.dropUpTo(position); len(recent.changes) < before {
+		recent.dropUpTo(position)
+		if len(recent.changes) < before {
 			r.copied = nil
 		}
 		if recent.cleared != 0 && recent.cleared <= position {
@@ -115,7 +117,8 @@ func (s *session) watchRecentItems() {
 	s.w.cfg.Clock.AfterFunc(recentItemsTime, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if act.recentItems.isWatched = false; s.act == act && s.w.ctx.Err() == nil {
+		act.recentItems.isWatched = false
+		if s.act == act && s.w.ctx.Err() == nil {
 			s.dropAppliedItems()
 			s.watchRecentItems()
 		}

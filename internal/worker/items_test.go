@@ -81,7 +81,8 @@ func TestItemsThatTheReplicaLacks(t *testing.T) {
 
 		x.replicas["a"].Resume()
 		x.rest()
-		if x.clock.advance(recentItemsTime); x.hasRecentItems("a") {
+		x.clock.advance(recentItemsTime)
+		if x.hasRecentItems("a") {
 			t.Error("an idle session keeps the changes that its replica has")
 		}
 		want("1=d")

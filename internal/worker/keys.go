@@ -35,7 +35,8 @@ func (k *allKeys) Keys(from string) iter.Seq2[string, []byte] {
 
 func (k *allKeys) apply(changes []*wire.Change) {
 	for _, c := range changes {
-		if k.copied = nil; c.GetDelete() {
+		k.copied = nil
+		if c.GetDelete() {
 			k.values.Delete(c.GetKey())
 		} else {
 			k.values.Set(c.GetKey(), c.GetValue())
@@ -105,7 +106,8 @@ func (k *recentChanges) dropUpTo(position uint64) {
 // over returns the activation's keys, given those of a view that has the change position and is not ahead of the
 // activation. It drops the changes that the view has, because no later view lacks them. The result is immutable.
 func (k *recentChanges) over(keys state.Ordered, change uint64) state.Ordered {
-	if k.dropUpTo(change); k.latest.Len() == 0 {
+	k.dropUpTo(change)
+	if k.latest.Len() == 0 {
 		return keys
 	}
 	return handler.Layered[recentChange]{Changes: k.latest.Copy(), Older: keys}

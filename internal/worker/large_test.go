@@ -272,7 +272,8 @@ func TestReplicaIsAhead(t *testing.T) {
 		query := reader.query("get", "key000007")
 		fromNode := x.sendFromNode("a", "a", &wire.CallReq{Query: &wire.NodeCall{Seq: 1, Method: "get", Payload: []byte("key000007")}})
 		x.rest()
-		if reader.silent(); len(fromNode) > 0 {
+		reader.silent()
+		if len(fromNode) > 0 {
 			t.Fatalf("the node's query did not wait: %v", <-fromNode)
 		}
 		held.Answer()
@@ -386,10 +387,12 @@ func TestAttachAfterEviction(t *testing.T) {
 		return &wire.SessionRow{PushNext: 1, Clients: []*wire.ClientWindow{window}}
 	}
 	a := newActivation(header(&wire.ClientWindow{Client: []byte("c"), Last: 1, Replies: []*wire.CachedReply{{Reply: &wire.Reply{Seq: 1}}}}), 1)
-	if a.adoptHeader(header(&wire.ClientWindow{Client: []byte("c"), Last: 1}), 2); len(a.windows["c"].replies) != 1 {
+	a.adoptHeader(header(&wire.ClientWindow{Client: []byte("c"), Last: 1}), 2)
+	if len(a.windows["c"].replies) != 1 {
 		t.Error("the client's reply is gone")
 	}
-	if a.adoptHeader(header(&wire.ClientWindow{Client: []byte("c")}), 3); len(a.windows["c"].replies) != 0 {
+	a.adoptHeader(header(&wire.ClientWindow{Client: []byte("c")}), 3)
+	if len(a.windows["c"].replies) != 0 {
 		t.Error("the client's new window has a reply")
 	}
 }
@@ -426,7 +429,8 @@ func TestLayeredKeys(t *testing.T) {
 		if got, want := read(handler.Layered[recentChange]{Changes: &recent.latest, Older: &replica}), read(&all); !slices.Equal(got, want) {
 			t.Fatalf("%q, want %q", got, want)
 		}
-		if recent.dropUpTo(uint64(len(changes))); recent.bytes != 0 || recent.latest.Len() != 0 {
+		recent.dropUpTo(uint64(len(changes)))
+		if recent.bytes != 0 || recent.latest.Len() != 0 {
 			t.Fatalf("%d bytes and %d keys are left", recent.bytes, recent.latest.Len())
 		}
 	})

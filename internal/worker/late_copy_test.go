@@ -41,7 +41,8 @@ func TestLateCopyOfARefusedWrite(t *testing.T) {
 			}
 			w.setBudget(wire.ByteBudgetDefault)
 			bob.response(bob.write("put", "title=Bob"))
-			if batch.Apply(); w.state("room", "title") != "Bob" {
+			batch.Apply()
+			if w.state("room", "title") != "Bob" {
 				t.Error("the late copy has replaced Bob's write")
 			}
 		})

@@ -64,7 +64,8 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 		},
 		before: wake.before,
 		done: func(s *session, res []*wire.Result, err error) {
-			if wake.done(s, res, err); s.act == nil {
+			wake.done(s, res, err)
+			if s.act == nil {
 				refuse(wire.Code_RETRY, "the session has another owner: retry")
 				return
 			}

@@ -72,7 +72,8 @@ func TestExpulsionEndsBatch(t *testing.T) {
 	w.block <- struct{}{}
 	eve.ok(banned, "")
 	eve.bye(wire.Code_RETRY)
-	if w.idle("a", "s"); w.state("s", "late") == "1" {
+	w.idle("a", "s")
+	if w.state("s", "late") == "1" {
 		t.Fatal("a call of the expelled user has taken effect")
 	}
 }

@@ -45,7 +45,8 @@ func (src messageSource) offer(b *batch) {
 		r := s.w.newMessageRequest(s.id, m, m.GetExpiresUs() == sum.ExpiresUS && len(s.act.numbers) == 0)
 		r.again, r.old = m.GetId() < s.act.epoch, s.act.guard.precedesEpoch(m.GetId()) // ids and epochs come from one counter
 		// A hook cannot return its message, so it waits for room.
-		if r.work, r.lane, r.policy = (delivery{m}), src, &messagePolicy; r.origin != handler.FromMessage && r.outcome == nil {
+		r.work, r.lane, r.policy = (delivery{m}), src, &messagePolicy
+		if r.origin != handler.FromMessage && r.outcome == nil {
 			r.policy = &hookPolicy
 		}
 		b.add(r)
@@ -141,7 +142,8 @@ func (w *Worker) recordDelivery(session string, m *wire.Message, reply *wire.Rep
 // reportDroppedMessage logs and counts a dropped message on one node. A node that replays its log has no
 // incarnation yet, and does not report the message again.
 func (w *Worker) reportDroppedMessage(e store.Event) {
-	if m := e.Message; e.Worker == w.cfg.ID && w.Incarnation() != 0 {
+	m := e.Message
+	if e.Worker == w.cfg.ID && w.Incarnation() != 0 {
 		w.counters.add(MessageDropped)
 		w.cfg.Logger.Error("an undeliverable message is dropped", "from", m.GetFrom(), "to", m.GetTo(), "method", m.GetMethod(), "code", m.GetFailure().Label(), "err", m.GetFailureText())
 	}

@@ -116,7 +116,8 @@ func (rd *read) recordRun(took time.Duration, reply []byte, code wire.Code) {
 // session's mutex is held.
 func (a *attachment) recordPause(s *session, waitedUS uint64) {
 	first := !a.hadRequest
-	if a.hadRequest = true; first && waitedUS > 0 {
+	a.hadRequest = true
+	if first && waitedUS > 0 {
 		took := time.Duration(min(waitedUS, uint64(meter.PauseMax.Microseconds()))) * time.Microsecond
 		s.w.cfg.Meter.RecordPause(meter.Pause{At: s.w.cfg.Clock.Wall(), Session: s.id, Identity: a.grant.GetIdentity(), Took: took})
 	}

@@ -145,7 +145,8 @@ func (nodeSource) offer(b *batch) {
 			continue
 		}
 		for _, r := range l.pending() {
-			if r.work, r.lane, r.policy = l, l, &nodePolicy; r.resent {
+			r.work, r.lane, r.policy = l, l, &nodePolicy
+			if r.resent {
 				r.policy = &resentPolicy
 			}
 			if !b.add(r) {

@@ -99,7 +99,8 @@ func (q nodeQuery) bindToActivation(ctx context.Context) (*read, error) {
 			rd = q.bind(s.act, c)
 			rd.refusal = s.upgrade.refusal(s)
 		}
-		if close(done); rd != nil && isDecided.Swap(true) {
+		close(done)
+		if rd != nil && isDecided.Swap(true) {
 			rd.state.close()
 		}
 		return true

@@ -156,7 +156,8 @@ func TestReopenedSession(t *testing.T) {
 	c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Close{Close: &wire.CloseReq{}}})
 	c.bye(wire.Code_SESSION_CLOSED)
 
-	if delayed.Apply(); delayed.Results[0].GetCode() == wire.Code_OK || w.row("s") != nil {
+	delayed.Apply()
+	if delayed.Results[0].GetCode() == wire.Code_OK || w.row("s") != nil {
 		t.Fatalf("a delayed Open brought the session back: %v", delayed.Results[0])
 	}
 	again := w.open("b", "s", false)
@@ -173,7 +174,8 @@ func TestReopenedSession(t *testing.T) {
 	gone.attach("b", false)
 	gone.bye(wire.Code_DISPLACED)
 	again.ok(again.write("incr", "k"), "1")
-	if delayed.Apply(); delayed.Results[0].GetCode() == wire.Code_OK {
+	delayed.Apply()
+	if delayed.Results[0].GetCode() == wire.Code_OK {
 		t.Fatal("a delayed Open was taken for the session of today")
 	}
 }

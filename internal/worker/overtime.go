@@ -93,7 +93,8 @@ func (b *batch) stopClock() {
 	b.reqs, b.cmds, b.spans = b.reqs[n:], b.cmds[n:], b.spans.after(n)
 	switch {
 	case !early.tookEffect || s.act != b.act || s.stale: // the last handler has seen other state than the row's
-		if b.cmds = nil; b.err != errNotServed {
+		b.cmds = nil
+		if b.err != errNotServed {
 			b.err = nil
 		}
 	case len(b.cmds) > 0:

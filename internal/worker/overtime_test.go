@@ -61,7 +61,8 @@ func TestReplyDoesNotWaitForLaterHandlers(t *testing.T) {
 		w.finishHandler()
 		w.beginOvertime()
 		resp := <-done
-		if wantOutcomes(t, resp, wire.Code_OK, "1"); resp.GetDropped() != 3 {
+		wantOutcomes(t, resp, wire.Code_OK, "1")
+		if resp.GetDropped() != 3 {
 			t.Errorf("%d calls were dropped, want the 3 that have not begun", resp.GetDropped())
 		}
 		done = w.sendFromNode("b", "a", slowCalls(2, 1))

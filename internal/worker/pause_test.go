@@ -198,7 +198,8 @@ func (s *pauseSim) collect(c *pauseClient) {
 			}
 		case r == nil || c.busy == nil || r.GetSeq() != c.seq:
 		case r.GetCode() != wire.Code_OK:
-			if c.sent = false; !c.busyWrite() {
+			c.sent = false
+			if !c.busyWrite() {
 				c.busy = nil
 			}
 		default:

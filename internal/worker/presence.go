@@ -96,7 +96,8 @@ func (src presenceSource) offer(b *batch) {
 		p.changed, p.missing = false, nil
 		return
 	}
-	if s.updateMissingMembers(attached); !p.changed {
+	s.updateMissingMembers(attached)
+	if !p.changed {
 		return
 	}
 	if apps.Away { // the app's return changes the version, but the end of its token does not
@@ -121,7 +122,8 @@ func (src presenceSource) offer(b *batch) {
 		}
 	}
 	changes := p.markPendingHooks(&b.act.committed, attached)
-	if p.changed = paused || len(changes) > 0; len(changes) > 0 {
+	p.changed = paused || len(changes) > 0
+	if len(changes) > 0 {
 		b.add(&request{
 			work: memberChanges(changes), lane: presenceLane{}, policy: &joinPolicy,
 			origin: handler.FromJoin, method: "members", seq: b.act.change, outcome: &wire.Reply{}, event: &event{},
@@ -202,7 +204,8 @@ func (c memberChanges) run(b *batch, r *request) (*wire.Write, error) {
 }
 
 func (memberChanges) finish(b *batch, r *request, _ *wire.Result, err error) {
-	if w := b.s.w; err == nil && r.reply.GetCode() != wire.Code_OK {
+	w := b.s.w
+	if err == nil && r.reply.GetCode() != wire.Code_OK {
 		w.counters.add(HookFailed)
 		w.cfg.Logger.Error("a hook failed", "hook", r.method, "session", b.s.id, "member", r.event.member.ID, "code", r.reply.GetCode().Label(), "err", r.reply.GetMessage())
 	}

@@ -61,7 +61,8 @@ func (s *session) sendHiddenRun(att *attachment) bool {
 	if !att.hasRoomFor(h.unsentAfter, run.first) {
 		return false
 	}
-	if h.unsent = (hiddenRun{}); run.count > 1 {
+	h.unsent = (hiddenRun{})
+	if run.count > 1 {
 		h.inFlight, h.saved = append(h.inFlight, run), h.saved+run.count-1
 	}
 	_ = att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Push{Push: &wire.PushFrame{Seq: run.last(), Epoch: s.act.epoch, Hidden: run.count}}})

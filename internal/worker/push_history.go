@@ -30,7 +30,8 @@ func (h pastPushes) isBehindOutbox(att *attachment) bool {
 // listener gets pushes that have left the outbox.
 func (h pastPushes) resumeAfter(att *attachment) (seq uint64, isPast bool) {
 	out := &h.s.act.outbox
-	if seq = min(att.sent, out.next-1); !att.listens {
+	seq = min(att.sent, out.next-1)
+	if !att.listens {
 		seq = max(seq, out.firstSeq()-1)
 	}
 	return seq, seq+1 < out.firstSeqInMemory()
@@ -133,7 +134,8 @@ func (h pastPushes) sendAfterCatchUp() {
 		if s.act == nil {
 			return
 		}
-		if s.act.offered = 0; !s.stale && s.freeze == nil {
+		s.act.offered = 0
+		if !s.stale && s.freeze == nil {
 			s.sendAllPushes()
 		}
 	})

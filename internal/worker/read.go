@@ -111,7 +111,8 @@ func (s *session) startQueriesAfterResult(q *queue) {
 	q.awaitsResult = true
 	s.enqueueOp(op{park: true, build: func(s *session) []*wire.Command {
 		q.awaitsResult = false
-		if s.markStaleIfReplicaIsAhead(); s.queues[q.att.name] == q {
+		s.markStaleIfReplicaIsAhead()
+		if s.queues[q.att.name] == q {
 			s.startReadyQueries(q)
 		}
 		return nil
@@ -224,7 +225,8 @@ func (rd *read) runHandler() (_ []byte, err error) {
 	}
 	limit := w.startTimeLimit(&rd.run.fence, r, true)
 	payload, err := w.runQuery(&rd.view, r)
-	if limit.stop(err); r.caller.err(0) == handler.ErrTimeLimit {
+	limit.stop(err)
+	if r.caller.err(0) == handler.ErrTimeLimit {
 		return nil, handler.ErrTimeLimit
 	}
 	return payload, err

@@ -156,7 +156,8 @@ func TestHarmlessHandlersAreNotBlamed(t *testing.T) {
 		runs.Store(0)
 		for i := range int64(3) {
 			crash()
-			if c.ok(c.write("put", "k=v"), "k"); runs.Load() != i+1 {
+			c.ok(c.write("put", "k=v"), "k")
+			if runs.Load() != i+1 {
 				t.Fatalf("the hook has run at %d of %d owners", runs.Load(), i+1)
 			}
 		}

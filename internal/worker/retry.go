@@ -31,7 +31,8 @@ type retry struct {
 func (s *session) retryOf(l lane) *retry {
 	if s.retries[l] == nil {
 		now := s.w.cfg.Clock.Now()
-		if s.forgetRetries(now - workRetryMax); s.retries == nil {
+		s.forgetRetries(now - workRetryMax)
+		if s.retries == nil {
 			s.retries = map[lane]*retry{}
 		}
 		s.retries[l] = &retry{at: now}

@@ -301,7 +301,8 @@ func (s *session) runNextBatch() {
 	if b.state.failure() == error(errReplicaIsAhead) && s.act == b.act {
 		s.stale = true
 	}
-	if s.running = nil; len(b.cmds) > 0 {
+	s.running = nil
+	if len(b.cmds) > 0 {
 		s.commitBatch(b)
 		return
 	}

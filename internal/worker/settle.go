@@ -73,7 +73,8 @@ func (b *batch) applyResult(r *request, cmd *wire.Command, res *wire.Result) {
 	case s.stale || res.GetDuplicate() || res.GetBefore() != s.act.change || res.GetDigest() != cmd.GetWrite().GetDigest():
 		s.stale = true
 	default:
-		if s.act.applyCommand(cmd, res); cmd.GetWrite() != nil {
+		s.act.applyCommand(cmd, res)
+		if cmd.GetWrite() != nil {
 			s.act.label = r.label
 			s.sendSignals(r.signals)
 		}

@@ -35,7 +35,8 @@ func TestSleepLeavesLiveState(t *testing.T) {
 		app.OnFreeze(func(string, handler.Fence) ([]byte, error) { return nil, nil })
 	}, "a")
 	w.leave("s")
-	if w.sleepAll(); w.row("s").GetOwner().GetWorker() != "a" {
+	w.sleepAll()
+	if w.row("s").GetOwner().GetWorker() != "a" {
 		t.Error("the session sleeps without its live state")
 	}
 }

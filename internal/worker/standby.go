@@ -120,7 +120,8 @@ func (b *standbys) removeLocked(sb *standby) {
 	id := sb.req.GetSession()
 	if of := b.listeners[id]; of[sb.att.name] == sb {
 		b.adjustCounts(sb, -1)
-		if delete(of, sb.att.name); len(of) == 0 {
+		delete(of, sb.att.name)
+		if len(of) == 0 {
 			delete(b.listeners, id)
 		}
 	}

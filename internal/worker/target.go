@@ -193,7 +193,8 @@ func (t *Target) checkMigrationToken(f *wire.AttachReq) (*incoming, error) {
 		m = in.m // the local state machine lags, so use the migration that the director sent
 	}
 	var tok migrate.Token
-	if copy(tok[:], f.GetToken()); len(f.GetToken()) != len(tok) {
+	copy(tok[:], f.GetToken())
+	if len(f.GetToken()) != len(tok) {
 		return nil, wire.Errorf(wire.Code_TOKEN_UNKNOWN, "a token has %d bytes", len(tok))
 	}
 	// A client that has seen a later epoch than the migration's holds the token

@@ -99,7 +99,8 @@ func (r *request) applyTaskReport(tx *handler.Tx, payload []byte) error {
 // keepDiscard returns the change that appends a Write's only push to a task's output, if the task has any.
 func keepDiscard(collections []*wire.Collection, list string) []*wire.CollectionChange {
 	for _, l := range collections {
-		if number := l.GetLast() + 1; l.GetName() == list {
+		number := l.GetLast() + 1
+		if l.GetName() == list {
 			return []*wire.CollectionChange{{Name: list, List: true, Last: number, Items: []*wire.ItemChange{{Key: wire.ListKey(number), Push: 1}}}}
 		}
 	}

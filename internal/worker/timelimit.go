@@ -62,7 +62,8 @@ func (l timeLimit) stop(err error) {
 	if l.w == nil || l.timer != nil && !l.timer.Stop() {
 		return
 	}
-	if took := l.w.cfg.Clock.Now() - l.began; err == handler.ErrTimeLimit {
+	took := l.w.cfg.Clock.Now() - l.began
+	if err == handler.ErrTimeLimit {
 		l.recordExcess()
 	} else if took >= slowHandler {
 		l.w.cfg.Logger.Warn("a handler was slow; use a task for slow work", "session", l.fence.Session, "method", l.r.method, "took", took)

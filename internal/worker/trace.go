@@ -61,7 +61,8 @@ func (t *requestSpan) endHandler(b *batch, reply *wire.Reply) {
 		return
 	}
 	endSpan(t.child, reply.GetCode(), reply.GetMessage())
-	if t.child = nil; reply == nil {
+	t.child = nil
+	if reply == nil {
 		t.span.AddEvent("not run here: the request runs again")
 		t.span.End()
 		return

@@ -59,7 +59,8 @@ func TestKeptTx(t *testing.T) {
 	var reply *wire.Reply
 	for _, method := range []string{"keep", "look", "next"} {
 		write := b.runTestRequest(&request{method: method})
-		if reply = write.GetReply(); method == "next" && len(write.GetChanges()) > 0 {
+		reply = write.GetReply()
+		if method == "next" && len(write.GetChanges()) > 0 {
 			t.Errorf("committed with the next call: %v", write.GetChanges())
 		}
 	}

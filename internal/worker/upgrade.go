@@ -52,7 +52,8 @@ func (u *upgrade) offer(b *batch) {
 		return
 	}
 	b.refusal = u.failure
-	if (clientSource{}).offer(b); len(b.reqs) == 0 {
+	(clientSource{}).offer(b)
+	if len(b.reqs) == 0 {
 		nodeSource{}.offer(b)
 	}
 }

@@ -149,7 +149,8 @@ const refusalFault = "refusal"
 var workFaults = map[string]func(*workWorld, *memlog.Proposal){
 	refusalFault: func(w *workWorld, p *memlog.Proposal) {
 		w.setBudget(1)
-		if p.Apply().Answer(); p.Results[0].GetCode() != wire.Code_BUDGET_EXCEEDED {
+		p.Apply().Answer()
+		if p.Results[0].GetCode() != wire.Code_BUDGET_EXCEEDED {
 			w.t.Errorf("not refused: %v", p.Results)
 		}
 		synctest.Wait()
@@ -172,7 +173,8 @@ var workFaults = map[string]func(*workWorld, *memlog.Proposal){
 
 func (w *workWorld) shutDown(p *memlog.Proposal) {
 	p.Fail(wire.Code_SHUTTING_DOWN)
-	if synctest.Wait(); w.workers["a"].Sessions() != 0 {
+	synctest.Wait()
+	if w.workers["a"].Sessions() != 0 {
 		w.t.Error("the session is still active")
 	}
 	w.workers["a"].Close()
@@ -186,7 +188,8 @@ func (w *workWorld) moveDuring(answer func()) {
 		resp, err := mv.from.Source().SendSession(w.t.Context(), &wire.SendSessionReq{Migration: mv.m, TargetAddr: "b", Disconnect: true})
 		done <- handed{resp, err}
 	}()
-	if synctest.Wait(); mv.phase() != wire.Phase_PHASE_BEGUN {
+	synctest.Wait()
+	if mv.phase() != wire.Phase_PHASE_BEGUN {
 		w.t.Error("the session has moved while a Write was in flight")
 	}
 	answer()

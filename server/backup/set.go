@@ -87,7 +87,8 @@ func WriteArchive(w io.Writer, set Set, open func(Info) (io.ReadCloser, error)) 
 		if err = archive.WriteHeader(&tar.Header{Name: b.Name(), Size: b.Bytes, Mode: 0o600, ModTime: b.Time, Format: tar.FormatGNU}); err == nil {
 			_, err = io.Copy(archive, r)
 		}
-		if _ = r.Close(); err != nil {
+		_ = r.Close()
+		if err != nil {
 			return err
 		}
 	}

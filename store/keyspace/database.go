@@ -47,7 +47,8 @@ type census struct{ keys, expiring int64 }
 // updateCensus adds a row to its database's census, or removes it if sign is -1.
 func (t *Table) updateCensus(r row, sign int64) {
 	db, _ := SplitQualifiedKey(keyOf(r.rec))
-	if t.census[db].keys += sign; uint64At(r.rec, atExpires) != 0 {
+	t.census[db].keys += sign
+	if uint64At(r.rec, atExpires) != 0 {
 		t.census[db].expiring += sign
 	}
 }

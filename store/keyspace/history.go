@@ -92,7 +92,8 @@ func (e *eval) lastChangeRevision(key []byte, f found) uint64 {
 		return uint64At(f.row.rec, atRevision)
 	}
 	hash := hashKey(key)
-	if e.spendWork(len(e.removed)); e.flushed || slices.Contains(e.removed, hash) {
+	e.spendWork(len(e.removed))
+	if e.flushed || slices.Contains(e.removed, hash) {
 		return e.t.history.revision + 1
 	}
 	return max(e.t.history.latest[hash], e.t.history.horizon)

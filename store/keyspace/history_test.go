@@ -46,7 +46,8 @@ func TestChangesAreNoticed(t *testing.T) {
 		}
 		run(c.before)
 		unchanged := w.watch("k")
-		if run(c.after); unchanged() != c.unchanged {
+		run(c.after)
+		if unchanged() != c.unchanged {
 			t.Errorf("%s: unchanged is not %t", name, c.unchanged)
 		}
 	}
@@ -55,7 +56,8 @@ func TestChangesAreNoticed(t *testing.T) {
 func TestAKeyThatExistsWithinOneWriteIsNoticed(t *testing.T) {
 	w := newWorld(t)
 	unchanged := w.watch("k")
-	if w.write(op(sadd, "k", "m"), op(srem, "k", "m")); unchanged() {
+	w.write(op(sadd, "k", "m"), op(srem, "k", "m"))
+	if unchanged() {
 		t.Error("the key counts as unchanged")
 	}
 }

@@ -79,7 +79,8 @@ func (t *Table) runWrite(c *wire.KeyWrite, now uint64, room int64) *wire.KeyAnsw
 // commitRevision advances the table's revision and records the write's removals.
 func (e *eval) commitRevision() {
 	h := &e.t.history
-	if h.revision++; e.flushed {
+	h.revision++
+	if e.flushed {
 		h.horizon = h.revision
 	}
 	for _, hash := range e.removed {

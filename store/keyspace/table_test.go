@@ -180,7 +180,8 @@ func TestAWriteWithoutRoomChangesNothing(t *testing.T) {
 		}
 		w.reload()
 	}
-	if w.write(op(del, "old"), op(del, "h")); w.t.Len() != 0 || w.t.UsedBytes() != 0 || w.t.Hash() == sum {
+	w.write(op(del, "old"), op(del, "h"))
+	if w.t.Len() != 0 || w.t.UsedBytes() != 0 || w.t.Hash() == sum {
 		t.Errorf("%d keys are left", w.t.Len())
 	}
 }
@@ -420,7 +421,8 @@ func TestTableEqualsMap(t *testing.T) {
 		case 0, 1:
 			v, us := strconv.Itoa(step), uint64(rng.IntN(30))*second
 			w.write(lasting(op(set, key, v), us))
-			if e = (entry{value: v}); us > 0 {
+			e = (entry{value: v})
+			if us > 0 {
 				e.ends = w.now + us
 			}
 			model[key] = e

@@ -55,7 +55,8 @@ func (e *eval) setExpiry(i *item, op *wire.KeyOp, refresh bool) {
 	if ttl == 0 {
 		return
 	}
-	if i.expires = addSaturating(e.now, ttl); refresh {
+	i.expires = addSaturating(e.now, ttl)
+	if refresh {
 		i.expires = addSaturating(i.expires, min(ttl/10, slackMaxUS))
 	}
 	if op.GetDeadlineMs() != 0 {

@@ -43,7 +43,8 @@ func (tx *Tx) PublishRecord(change func(*wire.CellRecord)) {
 		return
 	}
 	tx.UpdateCellRow(func(row *wire.CellRow) {
-		if row.Record.Version++; change != nil {
+		row.Record.Version++
+		if change != nil {
 			change(row.Record)
 		}
 		if row.Record.Id == wire.FirstCell {

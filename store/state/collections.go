@@ -181,7 +181,8 @@ func (tx *Tx) ChangeCollection(s *Session, c *wire.CollectionChange) {
 		if r := item.GetReplaced(); r != nil {
 			former = &table.Former{ValueHash: r.GetHash(), Charge: replacedCharge(item)}
 		}
-		if e := (&entry{item.GetKey(), item.GetValue()}); item.GetDelete() {
+		e := (&entry{item.GetKey(), item.GetValue()})
+		if item.GetDelete() {
 			items.In(&l.items).DeleteBlind(tx, e, former)
 		} else {
 			items.In(&l.items).PutBlind(tx, e, former)

@@ -19,7 +19,8 @@ func (tx *Tx) Expel(s *Session, users []string) {
 
 func codeExpulsions(c *table.Coder, e **wire.Expulsions) {
 	count := (*e).GetCount()
-	if c.Uint(&count); count == 0 {
+	c.Uint(&count)
+	if count == 0 {
 		return
 	}
 	if _, decoding := c.Decoding(); decoding {

@@ -45,7 +45,8 @@ func (r *Reader) KeyBytes(s *Session, key string) int {
 
 // ChangeKey sets or deletes a key of a session.
 func (tx *Tx) ChangeKey(s *Session, c *wire.Change) {
-	if e := (&entry{c.GetKey(), c.GetValue()}); c.GetDelete() {
+	e := (&entry{c.GetKey(), c.GetValue()})
+	if c.GetDelete() {
 		s.stateBytes -= entries.In(&s.Rows).Delete(tx, e).size()
 	} else {
 		s.stateBytes += e.size() - entries.In(&s.Rows).Put(tx, e).size()

@@ -39,7 +39,8 @@ func (h *historyCodec) codeChange(p **wire.OwnerChange, c *table.Coder) {
 	codeDifference(c, &v.Epoch, h.before.Epoch)
 	codeDifference(c, &v.Index, h.before.Index)
 	codeDifference(c, &wall, uint64(h.before.WallUs))
-	if c.Bool(&moved); moved {
+	c.Bool(&moved)
+	if moved {
 		codeDifference(c, &v.Migration, CommandPosition(v.Index, 0))
 		c.Uint(&v.PauseUs)
 	}
@@ -52,7 +53,8 @@ func (h *historyCodec) codeText(c *table.Coder, p *string) {
 	if _, decoding := c.Decoding(); !decoding && slices.Contains(h.texts, *p) {
 		i = slices.Index(h.texts, *p)
 	}
-	switch table.Number(c, &i); {
+	table.Number(c, &i)
+	switch {
 	case i < len(h.texts):
 		*p = h.texts[i]
 	case i == len(h.texts):

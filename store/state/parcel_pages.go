@@ -33,7 +33,8 @@ func (p *ParcelReader) Read(c Cells, parcel *wire.Parcel, into *wire.ImportSessi
 		if p.part == 1+len(spaces)-len(s.collections) && !p.Whole {
 			if copied := c.ItemCopy(s.ID); copied != nil && copied.ScannedAll {
 				piece, more := c.lastChanges(s, copied, p.after, maxBytes-added)
-				if p.UsedCopy = true; piece.Bytes > 0 {
+				p.UsedCopy = true
+				if piece.Bytes > 0 {
 					into.Pieces, p.after = append(into.Pieces, piece.ItemPiece), piece.Settle.ChangedTo
 				}
 				return added + piece.Bytes, more
@@ -104,7 +105,8 @@ func (c Cells) ScanRevocations(h *wire.Handoff, after string) (found []*wire.Rev
 		if n++; n > scanMax && v.Session != current {
 			return found, current
 		}
-		if current = v.Session; h.Contains(wire.SlotOf(v.Session)) {
+		current = v.Session
+		if h.Contains(wire.SlotOf(v.Session)) {
 			if v.UntilUs != 0 {
 				v.UntilUs = max(TimeLeft(v.UntilUs, c.r.TimeUS()), 1)
 			}

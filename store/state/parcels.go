@@ -151,7 +151,8 @@ func sweepVoid[V any](tx *Tx, t *table.Table[V], isVoid func(*V) bool) (more boo
 		void = append(void, v)
 	}
 	for _, v := range void {
-		if t.Delete(tx, v); t.Spaces != nil {
+		t.Delete(tx, v)
+		if t.Spaces != nil {
 			for _, space := range t.Spaces(v) {
 				space.Drop(tx)
 			}

@@ -242,13 +242,15 @@ func (tx *Tx) sweepPushes() {
 				more = room > 1 && l.history().Count > 0 && l.oldestUS < tx.EntryTimeUS()
 			}
 		}
-		if _, id := key.CutUint(); !ended {
+		_, id := key.CutUint()
+		if !ended {
 			sweep(&tx.Edit(string(id)).Pushes)
 			tx.Flush()
 			continue
 		}
 		p := lastPushesTable.Get(tx, key)
-		if sweep(&p.log); p.log.all.Count == 0 {
+		sweep(&p.log)
+		if p.log.all.Count == 0 {
 			lastPushesTable.Delete(tx, p)
 		} else {
 			lastPushesTable.Put(tx, p)

@@ -81,7 +81,8 @@ func (tx *Tx) StageRestorePage(v *Restore, page *wire.RestorePage) {
 	}
 	if c := page.GetCollection(); c != nil {
 		tx.ChangeCollection(&v.Draft, c)
-		if v.lastCollection, v.lastKey = c.GetName(), ""; len(c.Items) > 0 {
+		v.lastCollection, v.lastKey = c.GetName(), ""
+		if len(c.Items) > 0 {
 			v.lastKey = c.Items[len(c.Items)-1].GetKey()
 		}
 	}

@@ -152,7 +152,8 @@ func (r *Reader) RevocationRange(first, last uint64, limit int) *wire.Revocation
 		if place <= last && place != previous && len(out.Revocations) >= limit {
 			out.Last = previous
 		}
-		if previous = place; place > out.Last {
+		previous = place
+		if place > out.Last {
 			break
 		}
 		identity, key := key.CutText()
@@ -188,7 +189,8 @@ func (c Cells) RevocationsDifferingFrom(sums []uint64, from uint64) *wire.CopyRo
 	own, room := c.RevocationSums(), rangeRecordsMax
 	out := &wire.CopyRoster{RevocationsVersion: c.Record(wire.FirstCell).GetVersion()}
 	for b := from / placesInBucket; b < revocationBuckets && len(out.Revocations) < rangesMax && room > 0; b++ {
-		if first := b * placesInBucket; sums[b] != own[b] {
+		first := b * placesInBucket
+		if sums[b] != own[b] {
 			r := c.r.RevocationRange(max(first, from), first+(placesInBucket-1), room)
 			out.Revocations, room = append(out.Revocations, r), room-len(r.Revocations)
 		}

@@ -126,7 +126,8 @@ func (r *Reader) LostTasks(o *wire.Owner) (ids []string) {
 		runner.Worker, key = key.CutText()
 		runner.Incarnation, _ = key.CutUint()
 		prefix := table.NewKey().Text(runner.Worker).Uint(runner.Incarnation)
-		if from = append(prefix, 0xff); r.IsValidCaller(runner) { // the number of a space follows, which begins lower
+		from = append(prefix, 0xff)
+		if r.IsValidCaller(runner) { // the number of a space follows, which begins lower
 			continue
 		}
 		for _, id := range tasksByRunner.Scan(r, table.Range{Prefix: prefix}) {

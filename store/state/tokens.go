@@ -66,7 +66,8 @@ func newAPITokenIndex(list []*wire.APIToken) apiTokenIndex {
 		if t.GetQuota() != nil {
 			x.quotas[t.Key().Share()] = t.GetQuota()
 		}
-		if x.byHash[string(t.GetHash())] = t; t.GetRole() == wire.TokenRole_TOKEN_ROLE_APP {
+		x.byHash[string(t.GetHash())] = t
+		if t.GetRole() == wire.TokenRole_TOKEN_ROLE_APP {
 			x.appPrefixes = append(x.appPrefixes, t.GetPrefix())
 		}
 	}

@@ -28,7 +28,8 @@ func (o Owner) Proto() *wire.Owner { return &wire.Owner{Worker: o.Worker, Incarn
 
 // key appends the owner of a session to an index key. An incarnation names its worker, because a cell never uses one twice.
 func (o Owner) key(k table.Key) table.Key {
-	if k = k.Uint(o.Incarnation); o.Incarnation == 0 {
+	k = k.Uint(o.Incarnation)
+	if o.Incarnation == 0 {
 		return k.Text(o.Worker)
 	}
 	return k

@@ -108,7 +108,8 @@ type source struct {
 }
 
 func (s source) noteRead(key []byte) {
-	if s.reads.Add(1); s.onRead != nil {
+	s.reads.Add(1)
+	if s.onRead != nil {
 		s.onRead(key)
 	}
 }

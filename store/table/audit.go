@@ -82,7 +82,8 @@ func (t *Table[V]) audit(a *audit, in *Space, sum *tally, key, value []byte, ind
 	if err != nil {
 		return nil, Mismatch(err.Error())
 	}
-	if sum.add(key, value, t.charge(v)); indexed {
+	sum.add(key, value, t.charge(v))
+	if indexed {
 		a.list = t.In(in).derive(a.list, key[1:], v)
 		list := a.list
 		for range t.Indexes {

@@ -19,7 +19,8 @@ func (p Rows[V]) PutBlind(w Writable, v *V, former *Former) {
 	tx := w.writer()
 	p.space.allocate(tx)
 	relative, value := p.beginBlind(tx, v, former), p.t.encodeIn(tx, v)
-	if p.space.add(relative, value, p.t.charge(v)); former == nil {
+	p.space.add(relative, value, p.t.charge(v))
+	if former == nil {
 		tx.engine.Insert(tx.fullKey, value)
 	} else {
 		tx.engine.Set(tx.fullKey, value)
@@ -37,7 +38,8 @@ func (p Rows[V]) DeleteBlind(w Writable, v *V, former *Former) {
 func (p Rows[V]) beginBlind(tx *Tx, v *V, former *Former) (relative Key) {
 	prefix := p.space.prefix(tx.fullKey[:0])
 	tx.fullKey = p.t.Key(append(prefix, p.t.ID), v)
-	if relative = tx.fullKey[len(prefix):]; former != nil {
+	relative = tx.fullKey[len(prefix):]
+	if former != nil {
 		p.space.addHashed(relative, former.ValueHash, -former.Charge)
 	}
 	return relative

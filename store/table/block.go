@@ -84,7 +84,8 @@ func fieldAt(entries []byte, at int) (from, to int) {
 	size := 0
 	for shift := 0; ; shift += 7 {
 		b := entries[at]
-		if at, size = at+1, size|int(b&0x7f)<<shift; b < 0x80 {
+		at, size = at+1, size|int(b&0x7f)<<shift
+		if b < 0x80 {
 			return at, at + size
 		}
 	}

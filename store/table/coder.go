@@ -38,7 +38,8 @@ func (c *Coder) Fail() { c.err, c.at = errMalformed, len(c.buf) }
 func (c *Coder) Uint(p *uint64) {
 	switch {
 	case !c.decoding:
-		if c.buf = binary.AppendUvarint(c.buf, *p); *p != 0 {
+		c.buf = binary.AppendUvarint(c.buf, *p)
+		if *p != 0 {
 			c.at = len(c.buf)
 		}
 	case c.at == len(c.buf):
@@ -59,7 +60,8 @@ func (c *Coder) Uint(p *uint64) {
 // Number codes a small number that is not negative, such as a count or an enum.
 func Number[T ~int | ~int32 | ~uint32](c *Coder, p *T) {
 	v := uint64(*p)
-	if c.Uint(&v); c.decoding {
+	c.Uint(&v)
+	if c.decoding {
 		if *p = T(v); *p < 0 || uint64(*p) != v {
 			c.Fail()
 		}
@@ -69,7 +71,8 @@ func Number[T ~int | ~int32 | ~uint32](c *Coder, p *T) {
 // Int codes a number that may be negative.
 func (c *Coder) Int(p *int64) {
 	v := uint64(*p<<1) ^ uint64(*p>>63)
-	if c.Uint(&v); c.decoding {
+	c.Uint(&v)
+	if c.decoding {
 		*p = int64(v>>1) ^ -int64(v&1)
 	}
 }
@@ -80,7 +83,8 @@ func (c *Coder) Bool(p *bool) {
 	if *p {
 		v = 1
 	}
-	if c.Uint(&v); c.decoding {
+	c.Uint(&v)
+	if c.decoding {
 		*p = v != 0
 	}
 }
@@ -88,7 +92,8 @@ func (c *Coder) Bool(p *bool) {
 // span decodes a length, and returns the range of that many following bytes.
 func (c *Coder) span() (from, to int) {
 	var n uint64
-	if c.Uint(&n); n > uint64(len(c.buf)-c.at) {
+	c.Uint(&n)
+	if n > uint64(len(c.buf)-c.at) {
 		c.Fail()
 		return 0, 0
 	}
@@ -97,7 +102,8 @@ func (c *Coder) span() (from, to int) {
 }
 
 func encodeText[T string | []byte](c *Coder, v T) {
-	if c.buf = append(binary.AppendUvarint(c.buf, uint64(len(v))), v...); len(v) > 0 {
+	c.buf = append(binary.AppendUvarint(c.buf, uint64(len(v))), v...)
+	if len(v) > 0 {
 		c.at = len(c.buf)
 	}
 }
@@ -142,7 +148,8 @@ func (c *Coder) String(p *string) {
 // List codes the length of a slice, and then each element. Decoding fails above math.MaxUint16 elements.
 func List[T any](c *Coder, p *[]T, code func(*T, *Coder)) {
 	n := len(*p)
-	if Number(c, &n); c.decoding && n > 0 {
+	Number(c, &n)
+	if c.decoding && n > 0 {
 		if n > math.MaxUint16 || c.err != nil {
 			c.Fail()
 			return

@@ -55,7 +55,8 @@ func (p Rows[V]) expiryKey(k, rowKey Key, v *V) Key {
 		return nil
 	}
 	// Rows with the same time expire in the same order on all replicas, because all number their spaces alike.
-	if k = append(k, expiryID, p.t.ID).Uint(at); p.space != nil {
+	k = append(k, expiryID, p.t.ID).Uint(at)
+	if p.space != nil {
 		k = k.Uint(p.space.id)
 	}
 	return append(k, rowKey...)

@@ -37,7 +37,8 @@ func (x *Index[V]) In(s *Space) Range { return Range{Prefix: NewKey().Uint(s.id)
 
 // entryKey appends to k the key in the engine of the index entry for v. It returns nil if there is no entry.
 func (x *Index[V]) entryKey(k Key, in *Space, rowKey Key, v *V) Key {
-	if k = append(k, x.ID); x.PerSpace {
+	k = append(k, x.ID)
+	if x.PerSpace {
 		k = k.Uint(in.id)
 	}
 	if k = x.Key(k, v); k == nil || in == nil {
@@ -90,7 +91,8 @@ func (tx *Tx) addToSum(key Key, plus, minus Counts) {
 	sum, value, end := decodeCounts(old), tx.counts[:0], 0
 	for i := range sum {
 		n := sum[i] + plus[i] - minus[i]
-		if value = binary.AppendVarint(value, n); n != 0 {
+		value = binary.AppendVarint(value, n)
+		if n != 0 {
 			end = len(value)
 		}
 	}
@@ -162,7 +164,8 @@ func (d *derived) cutTerm() (k Key, c Counts) {
 
 // derive returns the list for a row, which may be nil, in the memory of d.
 func (p Rows[V]) derive(d derived, key Key, v *V) derived {
-	if d = d[:0]; v == nil {
+	d = d[:0]
+	if v == nil {
 		return d
 	}
 	for _, x := range p.t.Indexes {
@@ -170,7 +173,8 @@ func (p Rows[V]) derive(d derived, key Key, v *V) derived {
 	}
 	for _, s := range p.t.Sums {
 		k, counts := s.Term(append(d.beginKey(), s.ID), v)
-		if d = d.endKey(k); k != nil {
+		d = d.endKey(k)
+		if k != nil {
 			for _, n := range counts {
 				d = binary.LittleEndian.AppendUint64(d, uint64(n))
 			}
@@ -200,7 +204,8 @@ func (p Rows[V]) updateDerived(tx *Tx, old, now derived) {
 		tx.addToSum(nowKey, plus, minus)
 	}
 	expiry := now.cutKey()
-	if tx.moveEntry(old.cutKey(), expiry, p.space); expiry != nil {
+	tx.moveEntry(old.cutKey(), expiry, p.space)
+	if expiry != nil {
 		at, _ := expiry[2:].CutUint()
 		tx.nextExpiry[p.t.ID] = min(tx.nextExpiry[p.t.ID], at)
 	}

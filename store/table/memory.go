@@ -68,7 +68,8 @@ func (t blocks) scan(from, to []byte, changing uint64, yield func(key, value []b
 			if b.generation == changing {
 				key, value, _ = cutEntry(bytes.Clone(entries[:len(entries)-len(rest)]))
 			}
-			if entries = rest; !yield(key, value) {
+			entries = rest
+			if !yield(key, value) {
 				return false
 			}
 		}
@@ -131,7 +132,8 @@ func (m *Memory) Fill(s *Slot, key []byte, size int) (value []byte) {
 		b, from, to = blockAt(boundBetween(last, key)), 0, 0
 	}
 	b, gap, isNew := m.resize(b, from, to, uvarintLen(len(key))+len(key)+uvarintLen(size)+size)
-	if binary.AppendUvarint(appendBytes(gap[:0], key), uint64(size)); isNew && m.store(b) {
+	binary.AppendUvarint(appendBytes(gap[:0], key), uint64(size))
+	if isNew && m.store(b) {
 		return m.Find(key).Value
 	}
 	return gap[len(gap)-size:]
@@ -216,7 +218,8 @@ func (m *Memory) newBlock(bound []byte, size int) block {
 	b.data = append([]byte(nil), make([]byte, len(bound)+sizeBytes+size)...) // with the rest of its size class
 	b.data = b.data[:cap(b.data)]
 	copy(b.data, bound)
-	if b.setSize(size); size <= blockBytesMax {
+	b.setSize(size)
+	if size <= blockBytesMax {
 		b.generation = m.generation.Load()
 	}
 	return b

@@ -14,7 +14,8 @@ func checkSource(t *rapid.T, src Source, model map[string][]byte, from string) {
 	want := slices.DeleteFunc(slices.Sorted(maps.Keys(model)), func(key string) bool { return key < from })
 	var got []string
 	src.Scan([]byte(from), nil, func(key, value []byte) bool {
-		if got = append(got, string(key)); !bytes.Equal(value, model[string(key)]) {
+		got = append(got, string(key))
+		if !bytes.Equal(value, model[string(key)]) {
 			t.Fatalf("the scan has a wrong value for %q", key)
 		}
 		return true

@@ -33,7 +33,8 @@ func (r *Reader) Export(write func(Row) error) (err error) {
 				return false
 			}
 			for _, s := range t.spacesOf(key[1:], value) {
-				if prefix := s.prefix(nil); err == nil && s.id != 0 {
+				prefix := s.prefix(nil)
+				if err == nil && s.id != 0 {
 					r.src.Scan(prefix, prefix.PrefixEnd(), visit)
 				}
 			}

@@ -23,7 +23,8 @@ type Space struct {
 // Code passes the space to a Coder. holder is the name that indexes and Sweep report for the space.
 func (s *Space) Code(c *Coder, holder string) {
 	s.holder = holder
-	if c.Uint(&s.id); s.id != 0 {
+	c.Uint(&s.id)
+	if s.id != 0 {
 		c.Uint(&s.hash)
 		c.Uint(&s.bytes)
 	}

@@ -255,7 +255,8 @@ func (p Rows[V]) change(tx *Tx, key Key, v *V, value []byte, indexed bool) (old 
 		totals.add(relative, oldValue, -t.charge(old))
 	}
 	if cache != nil {
-		if cache[string(key)] = v; v == nil {
+		cache[string(key)] = v
+		if v == nil {
 			delete(cache, string(key))
 		}
 	}
@@ -290,7 +291,8 @@ func (t *Table[V]) charge(v *V) int {
 
 func (t *Table[V]) decode(v *V, c *Coder, key Key, value []byte) error {
 	*c = Coder{decoding: true, buf: value, key: key}
-	if t.Code(v, c); c.at != len(value) {
+	t.Code(v, c)
+	if c.at != len(value) {
 		c.Fail()
 	}
 	return c.err
@@ -312,7 +314,8 @@ func (t *Table[V]) mustDecodeInto(v *V, c *Coder, key Key, value []byte) *V {
 func (t *Table[V]) Encode(v *V) []byte { return t.encode(new(Coder), v) }
 
 func (t *Table[V]) encode(c *Coder, v *V) []byte {
-	if t.Code(v, c); c.err != nil {
+	t.Code(v, c)
+	if c.err != nil {
 		panic(fmt.Sprintf("table: cannot encode a row of %q: %v", t.Name, c.err))
 	}
 	return c.buf[:c.at]

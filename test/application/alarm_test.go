@@ -47,7 +47,8 @@ func TestAlarmIsRetriedAndThenReported(t *testing.T) {
 				a.Advance(11500 * time.Millisecond)
 				a.CrashOwner("s") // between two runs; the count of failures survives
 				a.Advance(2 * time.Minute)
-				if a.wantJournal("s", c.journal); runs.Load() != c.runs {
+				a.wantJournal("s", c.journal)
+				if runs.Load() != c.runs {
 					t.Errorf("%d runs, want %d", runs.Load(), c.runs)
 				}
 			})

@@ -133,7 +133,8 @@ func TestTaskDoesNotReadALaterSession(t *testing.T) {
 		}
 		a.do(a.open("s"), appendLines("secret"))
 		done <- nil
-		if wantCode(t, <-done, baton.CodeTaskSuperseded); slices.Contains(seen, "secret") {
+		wantCode(t, <-done, baton.CodeTaskSuperseded)
+		if slices.Contains(seen, "secret") {
 			t.Error("the task has read the later session")
 		}
 	})

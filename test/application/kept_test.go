@@ -86,7 +86,8 @@ func TestBadDeployLosesNothing(t *testing.T) {
 						t.Errorf("the runs of kind %s have the keys %s", kind, got)
 					}
 				}
-				if a.Advance(48 * time.Hour); a.Owner("s") != "" {
+				a.Advance(48 * time.Hour)
+				if a.Owner("s") != "" {
 					t.Error("the session does not expire")
 				}
 			})
@@ -140,7 +141,8 @@ func TestRecurringAlarmKeepsItsFirstFailure(t *testing.T) {
 		a.retry("s")
 		a.Advance(time.Hour)
 		a.wantKept("s", 0)
-		if a.wantJournal("s", "! at 02:00", "! at 02:30", "! at 03:00"); keys.causes(server.KindAlarm) != "aaaaaabbbbbbcad" {
+		a.wantJournal("s", "! at 02:00", "! at 02:30", "! at 03:00")
+		if keys.causes(server.KindAlarm) != "aaaaaabbbbbbcad" {
 			t.Errorf("the runs have the keys %s", keys.causes(server.KindAlarm))
 		}
 
@@ -179,7 +181,8 @@ func TestResultFitsInsteadOfItsCopy(t *testing.T) {
 			a.do(s, fill)
 			a.Advance(wait)
 			d.breakKinds()
-			if a.Advance(time.Minute); wait > 0 {
+			a.Advance(time.Minute)
+			if wait > 0 {
 				a.wantKept(id, 1)
 				a.retry(id)
 			}

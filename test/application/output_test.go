@@ -20,7 +20,8 @@ func kept(task server.TypedTask[int], from server.Source) (values []string, err 
 		var page []baton.Output[json.RawMessage]
 		page, more, err = task.Output(from, after)
 		for _, o := range page {
-			if values = values[:o.Index]; !o.Discard {
+			values = values[:o.Index]
+			if !o.Discard {
 				values = append(values, string(o.Value))
 			}
 		}

@@ -40,7 +40,8 @@ func TestJoinAndLeave(t *testing.T) {
 		bobsPhone.Leave()
 		ada.Leave()
 		a.wantJournal("room", "+ada: ada", "+bob: ada bob", "-bob: ada", "-ada: ")
-		if a.Advance(2 * time.Hour); a.Owner("room") != "" {
+		a.Advance(2 * time.Hour)
+		if a.Owner("room") != "" {
 			t.Error("the empty room does not expire")
 		}
 	})
@@ -81,7 +82,8 @@ func TestCloseDeliversTheLastReplyAndPush(t *testing.T) {
 		ada := a.open("room")
 		bob := a.Join("bob", ada)
 		a.do(ada, func(tx *server.Tx) error { return errors.Join(tx.Push([]byte("bye")), tx.Close()) })
-		if wantCode(t, bob.Err(), baton.CodeSessionClosed); len(bob.Pushes()) != 1 || a.Owner("room") != "" {
+		wantCode(t, bob.Err(), baton.CodeSessionClosed)
+		if len(bob.Pushes()) != 1 || a.Owner("room") != "" {
 			t.Errorf("pushes %v, owner %q", bob.Pushes(), a.Owner("room"))
 		}
 	})
@@ -105,7 +107,8 @@ func TestExpiryHook(t *testing.T) {
 		a.Advance(150 * time.Second)
 		a.wantJournal("s", "state", "once more")
 		a.Advance(time.Minute)
-		if a.wantJournal("archive", "state, once more from s"); a.Owner("s") != "" {
+		a.wantJournal("archive", "state, once more from s")
+		if a.Owner("s") != "" {
 			t.Error("the session has not expired")
 		}
 	})

@@ -81,7 +81,8 @@ func TestTaskContinuesThroughMoves(t *testing.T) {
 		}
 		a.AwaitTasks("s")
 		a.wantJournal("s", "counted 10 ok")
-		if wantNumbers(t, s, 10); len(c.keys) != 1 {
+		wantNumbers(t, s, 10)
+		if len(c.keys) != 1 {
 			t.Errorf("%d attempts", len(c.keys))
 		}
 	})
@@ -208,7 +209,8 @@ func TestTaskFailures(t *testing.T) {
 			run(t, app1.register(work, server.TaskAttempts(3), server.TaskTimeout(time.Minute)), func(t *testing.T, a *app) {
 				a.do(a.open("s"), app1.start(0))
 				a.Advance(2 * time.Hour)
-				if a.wantJournal("s", c.journal); len(app1.keys) != c.attempts {
+				a.wantJournal("s", c.journal)
+				if len(app1.keys) != c.attempts {
 					t.Errorf("%d attempts, want %d", len(app1.keys), c.attempts)
 				}
 			})

@@ -122,7 +122,8 @@ func (w *Writer) Add(ctx context.Context, bytes int) error {
 	}
 	set, deleted := indexKeysOf(n)
 	w.want.Index[set] = hash
-	if delete(w.want.Index, deleted); n%clearEvery == 0 {
+	delete(w.want.Index, deleted)
+	if n%clearEvery == 0 {
 		w.want.Recent = nil
 	}
 	w.want.Entries, w.want.Recent = append(w.want.Entries, hash), append(w.want.Recent, hash)

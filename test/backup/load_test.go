@@ -53,7 +53,8 @@ func (l *load) call(s *baton.Session) {
 		began := <-tick
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		n, _, err := s.Incr(ctx, "n", 1)
-		if cancel(); err != nil || n != want {
+		cancel()
+		if err != nil || n != want {
 			l.t.Errorf("call %d of session %s returned %d, %v", want, s.ID(), n, err)
 			return
 		}

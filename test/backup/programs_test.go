@@ -77,7 +77,8 @@ func startProcess(t *testing.T, program string, args ...string) process {
 	p := process{log.Name(), sync.OnceFunc(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })}
 	t.Cleanup(func() {
 		p.kill()
-		if out, _ := os.ReadFile(p.log); t.Failed() {
+		out, _ := os.ReadFile(p.log)
+		if t.Failed() {
 			t.Logf("%s:\n%s", program, out[max(len(out)-2000, 0):])
 		}
 	})

@@ -126,7 +126,8 @@ func registerWork(mux *server.Mux) (work server.TypedTask[int]) {
 	work = server.Task(mux, workTask, runJob, func(tx *server.Tx, reached step, err error) error {
 		return update(tx, func(a *account) error {
 			a.Coins, a.Held = a.Coins+1, a.Held-1
-			if a.Counts.Results++; err != nil {
+			a.Counts.Results++
+			if err != nil {
 				return nil
 			}
 			return a.checkOutput(tx, work, reached)
@@ -140,8 +141,10 @@ func (a *account) checkOutput(tx *server.Tx, work server.TypedTask[int], reached
 	outputs, _, err := work.Output(tx, 0)
 	steps := 0
 	for _, o := range outputs {
-		if steps = int(o.Index); !o.Discard {
-			if steps++; string(o.Value) != fmt.Sprintf(`{"Job":%d,"Step":%d}`, a.Job, o.Index) {
+		steps = int(o.Index)
+		if !o.Discard {
+			steps++
+			if string(o.Value) != fmt.Sprintf(`{"Job":%d,"Step":%d}`, a.Job, o.Index) {
 				a.fault("output %d of task %d is %s", o.Index, a.Job, o.Value)
 			}
 		}

@@ -151,7 +151,8 @@ func (b *Bank) Settle(ctx context.Context, c *baton.Client) (Counts, error) {
 	var last, sum total
 	// The accounts are not read at one instant, so two audits must agree.
 	for pause := 2 * time.Second; err == nil && (sum != last || !sum.isBalanced(b.Accounts)); pause += pause / 2 {
-		if last = sum; sum.isBalanced(b.Accounts) {
+		last = sum
+		if sum.isBalanced(b.Accounts) {
 			pause = 100 * time.Millisecond
 		}
 		select {

@@ -40,7 +40,8 @@ func (w *watch) add(name string, pid int) {
 
 func (w *watch) run(ctx context.Context) {
 	for i := 0; ctx.Err() == nil; i++ {
-		if w.sample(); i%40 == 0 {
+		w.sample()
+		if i%40 == 0 {
 			w.measureDisk()
 		}
 		time.Sleep(250 * time.Millisecond)
@@ -73,7 +74,8 @@ func (w *watch) measureDisk() {
 	total := localcluster.DiskUsage(w.dir)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.disk, w.diskPeak = total, max(w.diskPeak, total); total > diskBytesMax {
+	w.disk, w.diskPeak = total, max(w.diskPeak, total)
+	if total > diskBytesMax {
 		w.fail(fmt.Errorf("the files have %.1f GB", float64(total)/1e9))
 	}
 }

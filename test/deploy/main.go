@@ -23,7 +23,8 @@ func main() {
 	runNodeIfRequested()
 	answers := flag.String("answers", "", "file to which the planted faults are written (required)")
 	keep := flag.Bool("keep", false, "keep the cluster and its load running until Ctrl-C")
-	if flag.Parse(); *answers == "" || flag.NArg() > 0 {
+	flag.Parse()
+	if *answers == "" || flag.NArg() > 0 {
 		flag.Usage()
 		os.Exit(2)
 	}

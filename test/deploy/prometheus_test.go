@@ -82,7 +82,8 @@ func (s *scenario) testPrometheus(t *testing.T) {
 	loaded := 0
 	for _, g := range data.Groups {
 		for _, r := range g.Rules {
-			if loaded++; r.Health != "ok" {
+			loaded++
+			if r.Health != "ok" {
 				t.Errorf("%+v", r)
 			}
 		}

@@ -81,7 +81,8 @@ func (c *cluster) startApp(ctx context.Context, token string) error {
 }
 
 func (c *cluster) close(keepFiles bool) {
-	if c.stopApp(); keepFiles {
+	c.stopApp()
+	if keepFiles {
 		c.KeepDir()
 	}
 	c.Close()

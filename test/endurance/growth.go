@@ -101,7 +101,8 @@ func checkGrowth(samples []sample) (err error) {
 	for _, s := range samples {
 		factor = max(factor, float64(slices.Max(s.diskMiB[:]))/float64(s.storedMiB))
 	}
-	if logf("a node's files had at most %.1f times the stored bytes", factor); factor > diskFactor {
+	logf("a node's files had at most %.1f times the stored bytes", factor)
+	if factor > diskFactor {
 		err = errors.Join(err, fmt.Errorf("a node's files had more than %d times the stored bytes", diskFactor))
 	}
 	return err

@@ -91,7 +91,8 @@ func (h httpCaller) post(ctx context.Context, path string, input []byte) (reply 
 		}
 		defer resp.Body.Close()
 		body, err := io.ReadAll(resp.Body)
-		if reply.Payload = bytes.TrimSpace(body); resp.StatusCode >= 500 || resp.StatusCode == http.StatusTooManyRequests {
+		reply.Payload = bytes.TrimSpace(body)
+		if resp.StatusCode >= 500 || resp.StatusCode == http.StatusTooManyRequests {
 			return fmt.Errorf("%s: %s", resp.Status, body)
 		}
 		return err // the caller finds other errors in the payload

@@ -243,7 +243,8 @@ func (x *stepper) cluster() {
 			x.add(0, stReport, i, 0, 0, func(t *state) { w.reported(t, i) })
 		}
 	}
-	if r := w.b.rows.at(uint32(f.row)); f.row != 0 {
+	r := w.b.rows.at(uint32(f.row))
+	if f.row != 0 {
 		if !f.valid(r.owner, r.inc) {
 			for i := range w.nodes {
 				if f.ok[i] {

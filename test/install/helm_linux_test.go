@@ -131,7 +131,8 @@ func awaitBalanced(t *testing.T, pods int, version string) (summary string) {
 			counts = append(counts, fmt.Sprintf("%s=%d", n.Name, n.Sessions))
 		}
 		slices.Sort(counts)
-		if summary = strings.Join(counts, " "); !ok {
+		summary = strings.Join(counts, " ")
+		if !ok {
 			return fmt.Errorf("want %d nodes of version %s, have %s: %s", pods, version, summary, st.WhyUnhealthy(0))
 		}
 		if voters := slices.Sorted(slices.Values(voterNames(st))); !slices.Equal(voters, []string{"baton-0", "baton-1", "baton-2"}) {

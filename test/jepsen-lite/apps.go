@@ -85,7 +85,8 @@ func startApps(ctx context.Context, c *cluster, sdk string) (*apps, error) {
 		err = a.Start(i)
 	}
 	for i := 0; i < appCount && err == nil; i++ {
-		if err = a.procs[i].awaitReady(ctx); a.procs[i].Ended() {
+		err = a.procs[i].awaitReady(ctx)
+		if a.procs[i].Ended() {
 			err = fmt.Errorf("the app has exited: %s", proc.Tail(a.procs[i].log, 2000))
 		}
 	}
@@ -144,7 +145,8 @@ func (a *apps) Deploy(ctx context.Context, i int) error {
 	a.checkRunning(old)
 	leave, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveAppLimit)
 	defer cancel()
-	if err = errors.Join(err, old.Stop(leave)); !old.Ended() {
+	err = errors.Join(err, old.Stop(leave))
+	if !old.Ended() {
 		a.cluster.complain("app", fmt.Sprintf("an app still runs %v after SIGTERM; see %s", leaveAppLimit, old.log))
 	}
 	return err

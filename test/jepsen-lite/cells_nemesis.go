@@ -59,7 +59,8 @@ func newCellNemesis(t *torture) *cellNemesis {
 func (n *cellNemesis) aim() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if half := len(n.order) / 2; n.enabled {
+	half := len(n.order) / 2
+	if n.enabled {
 		n.pending = slices.Clone(n.order[n.aims*half:][:half])
 		n.aims, n.spent = n.aims+1, true // the first handoff has no fault
 	}

@@ -75,7 +75,8 @@ func (h *httpClient) retry(ctx context.Context, req httpRequest, first int, rng 
 			resp.attempts = attempts
 			return resp, nil
 		}
-		if pause(ctx, time.Duration(rng.IntN(10*attempts))*time.Millisecond); ctx.Err() != nil {
+		pause(ctx, time.Duration(rng.IntN(10*attempts))*time.Millisecond)
+		if ctx.Err() != nil {
 			return httpResponse{attempts: attempts}, err
 		}
 	}
@@ -125,7 +126,8 @@ func (r *eventReader) follow(ctx context.Context, last uint64, rng *rand.Rand) e
 	for ; r.last.Seq < last && ctx.Err() == nil; pause(ctx, 50*time.Millisecond) {
 		stream, cancel := context.WithTimeout(ctx, time.Duration(500+rng.IntN(3000))*time.Millisecond)
 		err := r.readStream(stream, rng.IntN(len(r.client.nodes)), last)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return err
 		}
 	}
@@ -145,7 +147,8 @@ func (r *eventReader) readStream(ctx context.Context, node int, last uint64) err
 	}
 	fields := map[string]string{}
 	for lines := bufio.NewScanner(resp.Body); r.last.Seq < last && lines.Scan(); {
-		if name, value, _ := strings.Cut(lines.Text(), ": "); lines.Text() != "" {
+		name, value, _ := strings.Cut(lines.Text(), ": ")
+		if lines.Text() != "" {
 			fields[name] = value
 			continue
 		}

@@ -137,7 +137,8 @@ func (l *load) ids() []string {
 func (l *load) setLive(id string, live bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.live[id] = live; !live {
+	l.live[id] = live
+	if !live {
 		delete(l.live, id)
 	}
 }
@@ -156,7 +157,8 @@ func (l *load) slot(ctx context.Context, k, g int, rng *rand.Rand) {
 	if l.cluster.cells > 1 {
 		n.kind = cellSlotKinds[k%len(cellSlotKinds)]
 	}
-	if n.id = fmt.Sprintf("jl-%d-%s-%d-%d", l.seed%1000000, n.kind, k, g); l.cluster.cells > 1 {
+	n.id = fmt.Sprintf("jl-%d-%s-%d-%d", l.seed%1000000, n.kind, k, g)
+	if l.cluster.cells > 1 {
 		n.id = movingID(n.id)
 	}
 	if !n.open(ctx) {

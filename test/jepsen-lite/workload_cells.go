@@ -129,7 +129,8 @@ func (p *cellProbes) checkExists(ctx context.Context, id string, node int) {
 	for _, req := range []httpRequest{{method: http.MethodGet, path: id + "/keys/none"}, {method: http.MethodPut, path: id}} {
 		p.jobs.Go(func() {
 			resp, _ := p.http.send(ctx, req, node, 1000) // the node may be down
-			if p.checkFinal(id, node, resp); resp.status == http.StatusCreated {
+			p.checkFinal(id, node, resp)
+			if resp.status == http.StatusCreated {
 				p.complain("opened twice", id, fmt.Sprintf("n%d has opened it, although it exists", node+1))
 			}
 		})
@@ -151,7 +152,8 @@ func (p *cellProbes) checkExported(ctx context.Context, leader int, id string) {
 func (p *cellProbes) incr(ctx context.Context, id string, node int) {
 	op := history.Op{Client: p.number(), Session: id, Key: "n", Kind: history.Incr, Arg: "1", Call: p.rec.Now(), Outcome: history.Unknown}
 	resp, _ := p.http.send(ctx, httpRequest{method: http.MethodPost, path: id + "/keys/n/incr"}, node, probeTimeoutMS)
-	if op.Return = p.rec.Now(); resp.status == http.StatusOK {
+	op.Return = p.rec.Now()
+	if resp.status == http.StatusOK {
 		op.Outcome, op.Ret = history.OK, strings.TrimSpace(resp.body)
 	}
 	p.rec.Add(op)
@@ -196,7 +198,8 @@ func (p *cellProbes) callFromAllNodes(ctx context.Context) {
 			wg.Go(func() {
 				for i := 0; ctx.Err() == nil; i++ {
 					resp, _ := p.http.send(ctx, httpRequest{method: http.MethodPost, path: fmt.Sprintf("%s/keys/%d-%d/incr", id, node, i)}, node, probeTimeoutMS)
-					if p.checkFinal(id, node, resp); resp.status == http.StatusOK && strings.TrimSpace(resp.body) != "1" {
+					p.checkFinal(id, node, resp)
+					if resp.status == http.StatusOK && strings.TrimSpace(resp.body) != "1" {
 						p.complain("duplicated", id, fmt.Sprintf("call %d of n%d has taken effect %s times", i, node+1, strings.TrimSpace(resp.body)))
 					}
 					pause(ctx, nodeCallPause/2+rand.N(nodeCallPause))
@@ -276,7 +279,8 @@ func (p *cellProbes) checkStoppedCell(ctx context.Context, stopped int, homes ma
 // finish checks the probes' sessions in the remaining cell, unless ctx has ended.
 func (p *cellProbes) finish(ctx context.Context) {
 	defer p.http.http.CloseIdleConnections()
-	if p.jobs.Wait(); ctx.Err() != nil {
+	p.jobs.Wait()
+	if ctx.Err() != nil {
 		return
 	}
 	p.replayTokens(ctx)

@@ -257,7 +257,8 @@ func (j *journal) add(client int, method, wantCode string, rng *rand.Rand) {
 func (j *journal) read(client int, rng *rand.Rand) {
 	op := history.Op{Client: client, Session: j.id, Key: "length", Kind: history.Get, Call: j.load.rec.Now(), Outcome: history.Unknown}
 	resp, err := j.send(context.Background(), httpRequest{method: http.MethodGet, path: j.id + "/queries/summary"}, rng.IntN(j.load.cluster.n), rng)
-	switch op.Return = j.load.rec.Now(); {
+	op.Return = j.load.rec.Now()
+	switch {
 	case err != nil:
 		op.Error = err.Error()
 	case resp.status == http.StatusOK:
@@ -362,7 +363,8 @@ func (j *journal) judge(ctx context.Context, ops []history.Op, rng *rand.Rand) [
 		c.Add(counts)
 		c.Settled += len(state.Settled)
 		for _, e := range j.reader.events {
-			if c.Events++; e.Gap {
+			c.Events++
+			if e.Gap {
 				c.Gaps++
 			}
 		}

@@ -229,7 +229,8 @@ func (k *keyLoad) write(ctx context.Context, c *resp.Conn, op history.Op, curren
 		if key.writer != "" && key.writer != op.Node {
 			continue
 		}
-		if op.Session, op.Kind, op.Arg = key.id, key.kind, "1"; key.kind == history.Put {
+		op.Session, op.Kind, op.Arg = key.id, key.kind, "1"
+		if key.kind == history.Put {
 			op.Arg = strconv.FormatUint(rng.Uint64(), 36)
 		}
 		op.Call = k.rec.Now()

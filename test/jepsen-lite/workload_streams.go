@@ -79,7 +79,8 @@ func exchange(ctx context.Context, s *baton.Session, method string, sent []byte)
 	if err != nil {
 		st.Close() // or the writer might wait for room
 	}
-	if werr := <-wrote; err == nil {
+	werr := <-wrote
+	if err == nil {
 		err = werr
 	}
 	return got, err

@@ -26,6 +26,6 @@ var causes = []Mutant{
 	},
 	{
 		Name: "key-of-forwarded-message", Fault: "a message has another key in each queue", Package: "store", Tests: "TestMessageKeepsItsCause",
-		Edits: []Edit{{"store/message.go", "m.Id = tx.AllocateEpoch(); m.Cause == 0", "m.Id = tx.AllocateEpoch(); true"}},
+		Edits: []Edit{{"store/message.go", "m.Id = tx.AllocateEpoch()\n\tif m.Cause == 0", "m.Id = tx.AllocateEpoch()\n\tif true"}},
 	},
 }

@@ -8,7 +8,7 @@ const oneUserCannotStopCells = "TestOneUserCannotStopCells"
 var cellIsolationRules = []Mutant{
 	{
 		Name: "handoff-never-final", Fault: "ever new sessions prolong a handoff", Package: "test/sim", Tests: oneUserCannotStopCells,
-		Edits: []Edit{{"internal/leader/cells/pass.go", "f := p.failureOf(session); p.final {", "f := p.failureOf(session); false {"}},
+		Edits: []Edit{{"internal/leader/cells/pass.go", "p.failureOf(session)\n\tif p.final {", "p.failureOf(session)\n\tif false {"}},
 	},
 	{
 		Name: "handoff-collects-parcels", Fault: "a handoff that cannot end exports new sessions", Package: "test/sim", Tests: oneUserCannotStopCells,

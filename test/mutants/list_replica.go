@@ -10,7 +10,7 @@ var replica = []Mutant{
 	},
 	{
 		Name: "own-changes-forgotten", Fault: "an owner drops its changes before its replica has them", Package: "internal/worker", Tests: "TestReplicaIsBehind",
-		Edits: []Edit{{"internal/worker/keys.go", "k.dropUpTo(change);", "k.dropUpTo(1 << 63);"}},
+		Edits: []Edit{{"internal/worker/keys.go", "k.dropUpTo(change)\n\tif k.latest", "k.dropUpTo(1 << 63)\n\tif k.latest"}},
 	},
 	{
 		Name: "activation-before-replica", Fault: "a new owner serves a large session from a replica that lacks its last writes", Package: "internal/worker", Tests: "TestReplicaIsBehind",

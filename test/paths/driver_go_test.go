@@ -45,7 +45,8 @@ func (s *goSession) request(ctx context.Context, in input, send func(*baton.Sess
 		s.member, err = s.client.Resume(ctx, s.id, s.secret)
 	}
 	member := s.member
-	if s.mu.Unlock(); err != nil {
+	s.mu.Unlock()
+	if err != nil {
 		return out, err
 	}
 	payload, _ := json.Marshal(in)
@@ -91,7 +92,8 @@ func (s *goSession) listen(ctx context.Context, deliver func(event)) error {
 func (s *goSession) attachListener(ctx context.Context) (*baton.Session, error) {
 	s.mu.Lock()
 	member := s.member
-	if s.mu.Unlock(); member != nil {
+	s.mu.Unlock()
+	if member != nil {
 		return member, nil // another handle would be another tab
 	}
 	if s.secret == nil {
@@ -104,7 +106,8 @@ func (s *goSession) leave(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	member := s.member
-	if s.member = nil; member == nil {
+	s.member = nil
+	if member == nil {
 		return nil
 	}
 	return member.Detach(ctx)

@@ -66,7 +66,8 @@ func (c *httpClient) attempt(ctx context.Context, req *http.Request, consume fun
 		silence.Stop()
 	}
 	resp, err := c.http.Do(req.WithContext(ctx))
-	if silence.Stop(); err != nil {
+	silence.Stop()
+	if err != nil {
 		return false, err
 	}
 	defer resp.Body.Close()
@@ -133,14 +134,16 @@ func (s httpSession) listen(ctx context.Context, deliver func(event)) error {
 			if name == "" && value == "quota_exceeded" { // an EventSource would go on trying
 				return refusal{code: value}
 			}
-			if fields[name] = value; lines.Text() != "" {
+			fields[name] = value
+			if lines.Text() != "" {
 				continue
 			}
 			if id := fields["id"]; id != "" {
 				header.Set("Last-Event-ID", id)
 			}
 			var push struct{ Value int }
-			switch data := []byte(fields["data"]); fields["event"] {
+			data := []byte(fields["data"])
+			switch fields["event"] {
 			case "end":
 				return parseRefusal(data)
 			case "gap":

@@ -198,7 +198,8 @@ func (f *feed) next() (event, error) {
 	case e := <-f.events:
 		return e, nil
 	case err := <-f.ended:
-		if f.ended <- err; len(f.events) > 0 {
+		f.ended <- err
+		if len(f.events) > 0 {
 			return <-f.events, nil
 		}
 		return event{}, err
@@ -261,7 +262,8 @@ type outcome struct {
 
 func (m *meeting) meet(fn func() error) error {
 	m.mu.Lock()
-	if m.waiting++; m.next == nil {
+	m.waiting++
+	if m.next == nil {
 		m.fn, m.next = fn, &outcome{done: make(chan struct{})}
 	}
 	o := m.next

@@ -107,7 +107,8 @@ Each entry has three marks: through the owner, another node, and another cell. â
 				}
 				mark = strconv.Itoa(1 + slices.Index(notes, limit))
 			}
-			if b.WriteString(" " + mark); i%len(places) == len(places)-1 {
+			b.WriteString(" " + mark)
+			if i%len(places) == len(places)-1 {
 				b.WriteString(" |")
 			}
 		}

@@ -288,7 +288,8 @@ func manyRequests(p *path) {
 	// An attached client keeps the calls beyond its window to itself. Plain HTTP cannot, so the node refuses them.
 	err := <-results
 	for answered := 1; p.driver.name == "HTTP" && codeOf(err) != "too_many"; answered++ {
-		if must(p, err); answered == 44 {
+		must(p, err)
+		if answered == 44 {
 			p.Fatal("the node holds more than 256 requests of one user")
 		}
 		err = <-results

@@ -113,7 +113,8 @@ func (s *goSession) watch(ctx context.Context) (_ *goSignals, err error) {
 	if s.member, err = s.client.Resume(ctx, s.id, s.secret); codeOf(err) == "permission_denied" {
 		s.member, err = s.client.Listen(ctx, s.id, s.secret)
 	}
-	if g.session = s.member; err != nil {
+	g.session = s.member
+	if err != nil {
 		return nil, err
 	}
 	g.session.OnSignal(func(v baton.Signal) {

@@ -162,7 +162,8 @@ func (g *generator) expand(text string) (command []string) {
 		switch name, zeros := strings.CutSuffix(word, "000"); {
 		case name == "$ttl" || name == "$deadline":
 			n := int64(g.ttls[0]+1) * ttlStep
-			if g.ttls = g.ttls[1:]; name == "$deadline" {
+			g.ttls = g.ttls[1:]
+			if name == "$deadline" {
 				n += g.now
 			}
 			command = append(command, fmt.Sprint(n, map[bool]string{true: "000"}[zeros]))
@@ -246,7 +247,8 @@ func TestSameAsRedis(t *testing.T) {
 			got, want := s.texts(ours[s.conn]), s.texts(theirs[s.conn])
 			for i, command := range s.commands {
 				fmt.Fprintln(&sent, s.conn, command, got[i])
-				if compared++; got[i] != want[i] {
+				compared++
+				if got[i] != want[i] {
 					t.Fatalf("-seed %d, %s:\n%sRedis has %s", n, hello[0], &sent, want[i])
 				}
 			}

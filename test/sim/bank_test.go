@@ -67,7 +67,8 @@ func TestBankThroughFaults(t *testing.T) {
 		}
 		s.healthy()
 		n := s.settleBank(b)
-		if t.Logf("%+v, %d moves", n, s.faults["moved"]); min(n.Received, n.Returned, n.Results, n.Cancelled, n.Retried, s.faults["moved"]) == 0 {
+		t.Logf("%+v, %d moves", n, s.faults["moved"])
+		if min(n.Received, n.Returned, n.Results, n.Cancelled, n.Retried, s.faults["moved"]) == 0 {
 			t.Error("the run has left out a kind of work")
 		}
 	})

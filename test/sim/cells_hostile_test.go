@@ -68,7 +68,8 @@ func TestOneUserCannotStopCells(t *testing.T) {
 		s.await(healthyWithin, "balance", func() error { return s.admin.BalanceCells(s.c.within(callTime)) })
 		time.Sleep(70 * time.Second)
 		bystander := s.openInSlot("bystander", last)
-		if time.Sleep(15 * time.Second); hasMoved(bystander) {
+		time.Sleep(15 * time.Second)
+		if hasMoved(bystander) {
 			t.Error("a handoff that cannot end exports new sessions")
 		}
 

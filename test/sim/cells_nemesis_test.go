@@ -56,7 +56,8 @@ var aimedFaults = []struct {
 	{"cut-cell", func(n *handoffNemesis, m *machine) []*machine { n.cutCell(m.cell, true); return nil }},
 	{"crash-others", func(n *handoffNemesis, m *machine) (victims []*machine) { // a source or target, or their leaders
 		for _, cell := range []string{"", "b", "c"} {
-			if list := n.w.machinesOf(cell); cell != m.cell {
+			list := n.w.machinesOf(cell)
+			if cell != m.cell {
 				victims = append(victims, list[n.rng.IntN(len(list))])
 			}
 		}

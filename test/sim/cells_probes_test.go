@@ -79,7 +79,8 @@ func (p *cellProbes) start(s *stage) {
 	for i := range 12 {
 		session, err := s.c.c.Open(s.c.within(patience), baton.OpenOptions{ID: fmt.Sprint(watchedPrefix, i), TTL: time.Hour})
 		must(t, err)
-		if p.watched = append(p.watched, session.ID()); i%2 == 1 {
+		p.watched = append(p.watched, session.ID())
+		if i%2 == 1 {
 			must(t, session.Detach(s.c.within(patience)))
 		}
 	}

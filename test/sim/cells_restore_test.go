@@ -274,7 +274,8 @@ func (m *mail) check(coins map[*receiver][]string) {
 			return nil
 		})
 	}
-	if m.t.Logf("%d of %d receivers were restored", restored, len(m.receivers)); restored == 0 {
+	m.t.Logf("%d of %d receivers were restored", restored, len(m.receivers))
+	if restored == 0 {
 		m.t.Error("all receivers had left the lost cell")
 	}
 }
@@ -319,7 +320,8 @@ func TestRetriedNodeCallSkipsLaterSession(t *testing.T) {
 	ran := make(chan struct{}, 2)
 	install := func(w *world, mux *server.Mux) {
 		mux.Handle("lose", func(*server.Tx, []byte) ([]byte, error) {
-			if ran <- struct{}{}; len(ran) == 1 {
+			ran <- struct{}{}
+			if len(ran) == 1 {
 				w.net.shape(owner.ip, caller.ip, func(l *link) { l.cut = true })
 			}
 			return nil, nil

@@ -68,7 +68,8 @@ func (w *world) startAll(machines []*machine) {
 	}
 	w.await(healthyWithin, "start", func() error {
 		for _, m := range machines {
-			if _, why := m.fallen(); m.running() == nil {
+			_, why := m.fallen()
+			if m.running() == nil {
 				return fmt.Errorf("%s does not serve: %v", m.name, why)
 			}
 		}
@@ -109,7 +110,8 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		probes.start(s)
 		trouble := &handoffNemesis{w: s.world, rng: rand.New(rand.NewPCG(seed, 7)), fired: map[string]int{}, last: map[string]time.Time{}, troubled: map[*machine]bool{}}
 		s.onCommit(func(m *machine, command, session string) {
-			if probes.notice(session); faulty {
+			probes.notice(session)
+			if faulty {
 				trouble.afterCommit(m, command)
 			}
 		})
@@ -149,7 +151,10 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		t.Logf("%v; bank %+v; %v", r, counts, probes)
 		if faulty {
 			trouble.checkCoverage()
-		} else if delete(r.Failed, baton.CodeCancelled.String()); len(r.Failed) > 0 {
+			return
+		}
+		delete(r.Failed, baton.CodeCancelled.String())
+		if len(r.Failed) > 0 {
 			t.Errorf("calls have failed without any fault: %v\nwhat happened:\n%s", r.Failed, s.story())
 		}
 	})
@@ -241,7 +246,8 @@ func (s *stage) stopCell(victim string) {
 	_, openErr := newcomer.c.Open(c.within(callTime), baton.OpenOptions{ID: lost.ID()})
 	_, nodeErr := door.running().Call(c.within(callTime), lost.ID(), "bump", nil)
 	for _, err := range []error{callErr, resumeErr, openErr, nodeErr} {
-		if t.Log(err); !baton.CodeOf(err).Retryable() {
+		t.Log(err)
+		if !baton.CodeOf(err).Retryable() {
 			t.Errorf("a request for a session of the stopped cell: %v", err)
 		}
 	}
@@ -297,7 +303,8 @@ func TestCellsAtScale(t *testing.T) {
 			fmt.Printf("| %d | %.1f | %.2f | %.1f | %.0f | %.0f | %.0f | %.0f | %.0f | %.0f | %.0f |\n", size,
 				idle.bytesWithin/perNode/1000, idle.syncs/perNode, idle.requests/perCell, idle.bytesBetween/perCell,
 				restart.requests, restart.bytesBetween/1000, restart.syncs, arrival.requests, arrival.bytesBetween/1000, arrival.syncs)
-			if total := (idle.bytesWithin + idle.bytesBetween) / perNode; first.seconds == 0 {
+			total := (idle.bytesWithin + idle.bytesBetween) / perNode
+			if first.seconds == 0 {
 				first = traffic{seconds: 1, bytesWithin: total}
 			} else if total > 1.2*first.bytesWithin {
 				t.Errorf("an idle node of %d cells sends %.0f bytes a second, and %.0f at first", size, total, first.bytesWithin)

@@ -232,7 +232,8 @@ func testRecoverDamaged(t *testing.T, images crashImages) {
 				must(s.t, os.RemoveAll(filepath.Join(offline.Data, name)))
 				before := raftFiles(s.t, offline.Data)
 				found, err := server.Recover(offline, true)
-				if must(s.t, err); name != "cluster.json" && (found.Damage == "" || !maps.Equal(before, raftFiles(s.t, offline.Data))) {
+				must(s.t, err)
+				if name != "cluster.json" && (found.Damage == "" || !maps.Equal(before, raftFiles(s.t, offline.Data))) {
 					s.violation("the dry run reports the damage %q, or has changed files", found.Damage)
 				}
 				_, err = server.Recover(offline, false)

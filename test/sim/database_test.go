@@ -73,7 +73,8 @@ func (d *platter) TuneDatabase(cfg *database.Config) {
 		}
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		if d.told("write-back"); d.part == partAll {
+		d.told("write-back")
+		if d.part == partAll {
 			return d.fail
 		}
 		return nil

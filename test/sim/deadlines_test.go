@@ -148,7 +148,8 @@ func TestHandoffsEndNoAlarmEarly(t *testing.T) {
 		must(t, s.admin.BalanceCells(s.c.within(patience)))
 		for range 12 {
 			cell := [][]*machine{first, second}[rng.IntN(2)]
-			if one := rng.IntN(len(cell)); rng.IntN(3) > 0 {
+			one := rng.IntN(len(cell))
+			if rng.IntN(3) > 0 {
 				cell = cell[one : one+1]
 			}
 			time.Sleep(time.Duration(rng.IntN(300)) * time.Millisecond)

@@ -116,7 +116,8 @@ func TestRottenNodeJoinsAnew(t *testing.T) {
 			m.disk.rot()
 		}
 		m.boot()
-		if s.healthy(); m.running().ID() == former {
+		s.healthy()
+		if m.running().ID() == former {
 			s.violation("%s has started on rot", m.name)
 		}
 	})

@@ -54,7 +54,8 @@ func (s *stream) divert(b []byte, delay time.Duration) {
 	s.mu.Lock()
 	dead := s.closed || s.broken || s.severed
 	s.mu.Unlock()
-	if s.reset(); dead {
+	s.reset()
+	if dead {
 		return
 	}
 	p := s.peer
@@ -99,7 +100,8 @@ func (w *world) restoreBudget() {
 	for limit := time.Now().Add(healthyWithin); time.Now().Before(limit); time.Sleep(time.Second) {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		_, err := a.SetLimits(ctx, admin.LimitsChange{ByteBudget: wire.ByteBudgetDefault})
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return
 		}
 	}

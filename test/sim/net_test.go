@@ -44,7 +44,8 @@ type sentCount struct{ writes, bytes int }
 func (n *network) countSent(from, to string, bytes int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if hosts := [2]string{from, to}; n.sent != nil {
+	hosts := [2]string{from, to}
+	if n.sent != nil {
 		n.sent[hosts] = sentCount{n.sent[hosts].writes + 1, n.sent[hosts].bytes + bytes}
 	}
 }

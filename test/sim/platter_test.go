@@ -135,7 +135,8 @@ func (d *platter) Open(dir string) (raft.LogStore, raft.StableStore, raft.Snapsh
 	}
 	if d.node != nil && !bytes.Equal(d.node, node) { // the node has set its files aside
 		d.files, d.meta, d.stable, d.snaps, d.flipped, d.lostFile = map[string]*file{}, types.PersistentState{}, map[string][]byte{}, nil, nil, false
-		if d.database = newDatabaseFiles(); !d.rotten {
+		d.database = newDatabaseFiles()
+		if !d.rotten {
 			d.wrong = needless
 		}
 		d.told("set-aside")
@@ -573,7 +574,8 @@ func (o *openFile) Sync() error {
 	}
 	n = min(n, len(o.f.dirty))
 	done := o.f.dirty[:n]
-	if o.f.dirty = o.f.dirty[n:]; err != nil {
+	o.f.dirty = o.f.dirty[n:]
+	if err != nil {
 		o.f.lost = append(o.f.lost, done...)
 		return err
 	}

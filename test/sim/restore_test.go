@@ -60,7 +60,8 @@ func (w *world) loadRestores(a *admin.Client) string {
 				if node := m.running(); node != nil {
 					ctx, cancel := context.WithTimeout(c.ctx, time.Second)
 					count, err := node.Query(ctx, id, "count with items", nil)
-					if cancel(); err == nil && restored && string(count) != want || baton.CodeOf(err) == baton.CodeUnknownSession {
+					cancel()
+					if err == nil && restored && string(count) != want || baton.CodeOf(err) == baton.CodeUnknownSession {
 						w.violation("%s: after the restore of the count %s, %s reads %q, %v", id, want, m.name, count, err)
 					}
 				}
@@ -82,7 +83,8 @@ func TestOperatorWaitsForTheLease(t *testing.T) {
 			must(s.t, err)
 			defer a.Close()
 			s.isolate(owner)
-			if ctx := s.c.within(patience); act == "close" {
+			ctx := s.c.within(patience)
+			if act == "close" {
 				must(s.t, a.CloseSession(ctx, admin.SessionAct{ID: act}))
 			} else {
 				must(s.t, restoreAs(ctx, a, x, act, restore.Options{Overwrite: true}))
@@ -161,7 +163,8 @@ func TestRestoreFollowsItsSlot(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		s.changeCells("balance", s.admin.BalanceCells)
-		if restores.Wait(); s.cellOf(ids[0]) == s.cellOf(ids[1]) {
+		restores.Wait()
+		if s.cellOf(ids[0]) == s.cellOf(ids[1]) {
 			t.Error("no slot has moved")
 		}
 		revocations, err := s.admin.Revocations(ctx, admin.RevocationKey{})

@@ -68,7 +68,8 @@ func (d *platter) loseSegment() string {
 	if f := d.files[name]; f == nil || f.last == 0 {
 		return ""
 	}
-	if d.lostFile = true; d.rng.IntN(2) == 0 {
+	d.lostFile = true
+	if d.rng.IntN(2) == 0 {
 		delete(d.files, name)
 		return name + " is missing"
 	}
@@ -100,7 +101,8 @@ func entryAt(data []byte, base uint64, at int) uint64 {
 	index := base
 	for from := fileHeader; from+frameHeader <= len(data); {
 		n := int(binary.LittleEndian.Uint32(data[from+4:]))
-		switch body := from + frameHeader; data[from] {
+		body := from + frameHeader
+		switch data[from] {
 		case byte(wal.FrameEntry):
 			if body <= at && at < body+n {
 				return index

@@ -168,7 +168,8 @@ func TestSleepingSessionsAreLeftAlone(t *testing.T) {
 		inCell := map[string]int{}
 		for _, id := range ids {
 			e, err := s.admin.Explain(s.c.within(callTime), id)
-			if inCell[s.session(id).Cell]++; err != nil || len(e.Changes) != 1 {
+			inCell[s.session(id).Cell]++
+			if err != nil || len(e.Changes) != 1 {
 				t.Fatalf("%+v, %v", e, err)
 			}
 			_, err = s.machines[0].running().Call(s.c.within(callTime), id, "bump", nil)

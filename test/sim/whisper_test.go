@@ -53,7 +53,8 @@ func (w *world) newEar(name string, s *baton.Session) *ear {
 		defer e.mu.Unlock()
 		var to string
 		var n int64
-		if _, _ = fmt.Sscan(string(p.Payload), &to, &n); to != name || n <= e.last || n != e.last+1 && !e.told {
+		_, _ = fmt.Sscan(string(p.Payload), &to, &n)
+		if to != name || n <= e.last || n != e.last+1 && !e.told {
 			w.violation("%s: %s was pushed %q after %d, gap reported: %v", s.ID(), name, p.Payload, e.last, e.told)
 		}
 		e.last, e.told = n, false

@@ -57,15 +57,17 @@ func findBrokenLinks(t *testing.T, tree fs.FS) []string {
 	return broken
 }
 
-// readPages returns the Markdown files by path, without their code blocks. It skips the
-// directories that builds and tests fill.
+// filledDirs are the names of the directories that builds and tests fill.
+var filledDirs = []string{"bin", "dist", "run", "node_modules", "vendor", "venv"}
+
+// readPages returns the Markdown files by path, without their code blocks.
 func readPages(t *testing.T, tree fs.FS) map[string]string {
 	pages := map[string]string{}
 	must(t, fs.WalkDir(tree, ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || name == "." {
 			return err
 		}
-		if d.IsDir() && (d.Name()[0] == '.' || slices.Contains([]string{"bin", "dist", "run", "node_modules", "vendor", "venv"}, d.Name())) {
+		if d.IsDir() && (d.Name()[0] == '.' || slices.Contains(filledDirs, d.Name())) {
 			return fs.SkipDir
 		}
 		if path.Ext(name) != ".md" {

@@ -100,7 +100,8 @@ func TestCollectorReceivesWholeTrace(t *testing.T) {
 			got = append(got, name)
 		}
 	}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		t.Errorf("the collector received %q, want %q", got, want)
 	}
 }

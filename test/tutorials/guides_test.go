@@ -47,7 +47,8 @@ func writePrograms(t *testing.T, language string) (dir string) {
 	programs := placeholder.ReplaceAllStringFunc(string(text), func(line string) (code string) {
 		m := placeholder.FindStringSubmatch(line)
 		indent, name := m[1], m[2]
-		if used[name] = true; fragments[name] == "" {
+		used[name] = true
+		if fragments[name] == "" {
 			t.Errorf("the guides have no %s block %q", language, name)
 		}
 		for line := range strings.Lines(fragments[name]) {
@@ -72,7 +73,8 @@ func TestGuides(t *testing.T) {
 	for language := range fences {
 		t.Run(language, func(t *testing.T) {
 			cmd := command(t, "sh", "-e", "check.sh", clone)
-			if cmd.Dir = writePrograms(t, language); os.Getenv("BATON_TUTORIALS") != "" {
+			cmd.Dir = writePrograms(t, language)
+			if os.Getenv("BATON_TUTORIALS") != "" {
 				run(t, cmd)
 			}
 		})

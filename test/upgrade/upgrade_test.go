@@ -146,7 +146,8 @@ func (c *cluster) balance(prefixes ...string) {
 		for _, prefix := range prefixes {
 			for i, cell := 0, ""; cell != "b"; i++ {
 				s, err := a.Session(ctx, fmt.Sprint(prefix, i))
-				if cell = s.Cell; err != nil {
+				cell = s.Cell
+				if err != nil {
 					return fmt.Errorf("no session %s* is in the new cell: %w", prefix, err)
 				}
 			}

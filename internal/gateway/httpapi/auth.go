@@ -50,7 +50,8 @@ func (c *access) bindTab(secret []byte) {
 	if c.grant == nil || c.listens {
 		return
 	}
-	if c.tab.Identity = c.grant.GetIdentity(); secret != nil {
+	c.tab.Identity = c.grant.GetIdentity()
+	if secret != nil {
 		c.tab.ID = wire.TabID(c.tab.Identity, secret)
 	}
 }
@@ -105,7 +106,8 @@ func (a authenticator) authenticate(ctx context.Context, q *request, r *http.Req
 	default:
 		err = errNoBearer
 	}
-	switch c.lockOut = lockOut; {
+	c.lockOut = lockOut
+	switch {
 	case err != nil:
 		return c, err
 	case c.permission < q.route.needs:

@@ -49,7 +49,8 @@ func (x *exchange) serveList() (err error) {
 		Next     string       `json:"next,omitempty"`
 	}{Sessions: make([]openedBody, len(ids))}
 	for i, id := range ids {
-		if page.Sessions[i].ID = id; more {
+		page.Sessions[i].ID = id
+		if more {
 			page.Next = id
 		}
 	}

@@ -50,7 +50,8 @@ func (x *exchange) serve() (err error) {
 		}
 		return err
 	}
-	if x.api.cfg.Views.local.View(func(st *store.Reader) { err = st.Cells().CheckServing() }); err != nil {
+	x.api.cfg.Views.local.View(func(st *store.Reader) { err = st.Cells().CheckServing() })
+	if err != nil {
 		x.paceStranger()
 		x.w.Header().Set("Retry-After", "1")
 		return err
@@ -87,7 +88,8 @@ func (x *exchange) serveWithCredentials() (err error) {
 	if x.who.grant.GetLogin() != nil && !x.who.listens {
 		x.w.Header().Set(headerLife, wire.PushCursor{Life: x.known}.String())
 	}
-	if x.admit(); x.route.label == labelPushes {
+	x.admit()
+	if x.route.label == labelPushes {
 		err = x.caller.Await(x.ctx, admission.WorkListen)
 	} else if err = x.receive(); err == nil {
 		err = x.api.auth.checkTokenAgain(x.ctx, x.who.token)
@@ -196,7 +198,8 @@ func (x *exchange) reserve(u admission.Usage) error {
 
 // addUsage is reserve without limits.
 func (x *exchange) addUsage(u admission.Usage) {
-	if x.caller.Add(&x.api.pending, u); x.cell != nil {
+	x.caller.Add(&x.api.pending, u)
+	if x.cell != nil {
 		x.caller.Add(&x.cell.pending, u)
 	}
 }
@@ -290,7 +293,8 @@ var (
 // write sends the response.
 func (x *exchange) write(status int, contentType []string, body []byte) {
 	x.extendWriteDeadline()
-	if h := x.w.Header(); contentType != nil {
+	h := x.w.Header()
+	if contentType != nil {
 		h["Content-Type"], h["Content-Length"] = contentType, []string{strconv.Itoa(len(body))}
 	}
 	x.w.WriteHeader(status)

@@ -198,7 +198,8 @@ func (cl client) send(line string, body io.Reader) *http.Response {
 	req, err := http.NewRequestWithContext(testContext(cl.t), method, "http://"+cl.c.nodes[cl.node].UserAddr()+path, body)
 	must(cl.t, err)
 	for i := 0; i < len(cl.headers); i += 2 {
-		if req.Header.Set(cl.headers[i], cl.headers[i+1]); cl.headers[i+1] == "" {
+		req.Header.Set(cl.headers[i], cl.headers[i+1])
+		if cl.headers[i+1] == "" {
 			req.Header.Del(cl.headers[i])
 		}
 	}

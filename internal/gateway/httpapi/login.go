@@ -29,12 +29,14 @@ func (a authenticator) checkLogin(ctx context.Context, q *request, r *http.Reque
 		return c, err
 	}
 	g := page.Grant
-	if g.Requested, g.FirstEpoch = requested, q.known.FirstEpoch; q.route.label == labelList {
+	g.Requested, g.FirstEpoch = requested, q.known.FirstEpoch
+	if q.route.label == labelList {
 		return access{grant: g, permission: mayListen}, a.checkLister(ctx, g)
 	}
 	req := login.Request{Session: q.session, Grant: g, Needs: min(q.route.needs, mayClose)}
 	if q.open {
-		if req.Opener = []byte(q.key); q.key == "" {
+		req.Opener = []byte(q.key)
+		if q.key == "" {
 			req.Opener = []byte(rand.Text())
 		}
 	}

@@ -203,7 +203,8 @@ func (q *request) parseHeaders(h http.Header) error {
 	}
 	if text := h.Get(headerLife); text != "" {
 		known, ok := wire.ParsePushCursor(text)
-		if q.known = known.Life; !ok {
+		q.known = known.Life
+		if !ok {
 			return wire.Errorf(wire.Code_BAD_REQUEST, "Baton-Life holds the same header of an earlier response")
 		}
 	}

@@ -55,7 +55,8 @@ func (ss *streams) add(s *stream) {
 func (ss *streams) remove(s *stream) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
-	if delete(ss.bySession[s.session], s); len(ss.bySession[s.session]) == 0 {
+	delete(ss.bySession[s.session], s)
+	if len(ss.bySession[s.session]) == 0 {
 		delete(ss.bySession, s.session)
 	}
 	identity := s.who.grant.GetIdentity()
@@ -130,10 +131,12 @@ func (ss *streams) watchLeader(ctx context.Context, hasLeader func() bool) {
 			return
 		case <-tick.C:
 		}
-		if misses++; hasLeader() {
+		misses++
+		if hasLeader() {
 			misses = 0
 		}
-		if ss.cutOff.Store(misses >= leaderMissesMax); misses == leaderMissesMax {
+		ss.cutOff.Store(misses >= leaderMissesMax)
+		if misses == leaderMissesMax {
 			ss.wakeAll()
 		}
 	}

@@ -48,7 +48,8 @@ func connect(t *testing.T, node, user string, throughAgent bool) *peer {
 		agent := NewAgent([]Remote{{Addr: node, User: user, Password: "pw"}}, slog.New(slog.DiscardHandler))
 		_, addr := start(t, Config{Backend: agent, Password: "pw"})
 		t.Cleanup(agent.Close)
-		if node = addr; user != "" {
+		node = addr
+		if user != "" {
 			user = "default"
 		}
 	}

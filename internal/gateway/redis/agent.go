@@ -203,7 +203,8 @@ func (l *lane) connectToAnyNode(timeout time.Duration) (first *link, err error) 
 		case <-lead:
 			lead = nil
 		case r := <-results:
-			switch ended++; {
+			ended++
+			switch {
 			case r.err != nil:
 				if err = r.err; isWrongPassword(err) {
 					refusals++

@@ -87,7 +87,8 @@ func (c *conn) parseCommand(cmd *command, args [][]byte) (*task, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t.size += commandBytes(args); len(t.ops) == 0 || t.err != nil {
+	t.size += commandBytes(args)
+	if len(t.ops) == 0 || t.err != nil {
 		return t, nil
 	}
 	if !c.user.mayRunOps(t.ops) {

@@ -166,7 +166,8 @@ func (c *conn) handleCommand(args [][]byte) bool {
 	t := c.commandTask(args)
 	t.resp3, t.user = c.resp3, c.user
 	c.in.trusted = c.user != nil
-	if c.pending = append(c.pending, t); !c.chargeTaskMemory(t, t.size) {
+	c.pending = append(c.pending, t)
+	if !c.chargeTaskMemory(t, t.size) {
 		return false
 	}
 	return t.after == nil && t.run == nil && len(c.pending) < pendingMax || c.runPendingCommands()

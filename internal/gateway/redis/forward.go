@@ -113,7 +113,8 @@ func (c *conn) runAgentTasks(tasks []*task) {
 			continue
 		}
 		finish, err := t.user.waitForPermit(t.ops, f.allowance, deadline)
-		if t.err = err; err != nil {
+		t.err = err
+		if err != nil {
 			continue
 		}
 		pending.Add(1)

@@ -126,7 +126,8 @@ func (f *Forwarder) Run(s *Server, log *slog.Logger) {
 		if err == nil {
 			s.feed.appendCopies(resp)
 			f.position.Store(resp.GetPosition())
-			if failures = 0; f.outage.Swap(false) {
+			failures = 0
+			if f.outage.Swap(false) {
 				log.Info("the first cell responds again: Redis commands are served")
 			}
 			continue

@@ -42,7 +42,8 @@ func (c *conn) login(user, password []byte) error {
 	if !c.s.assignConnToUser(c, prefix) {
 		return errClients
 	}
-	if c.credential.Store(given); prefix != "" {
+	c.credential.Store(given)
+	if prefix != "" {
 		c.selectDatabase(0) // see handleSelect
 	}
 	_ = c.SetReadDeadline(noDeadline)

@@ -96,7 +96,8 @@ func TestABusyNodeIsNotOverdue(t *testing.T) {
 	if l.isOverdue(30 * time.Second) {
 		t.Error("the node has just answered")
 	}
-	if l.lastResponse = long; !l.isOverdue(30 * time.Second) {
+	l.lastResponse = long
+	if !l.isOverdue(30 * time.Second) {
 		t.Error("the node is silent")
 	}
 }

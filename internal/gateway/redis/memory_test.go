@@ -62,7 +62,8 @@ func TestHeldMemory(t *testing.T) {
 			var all []*peer
 			for range clients {
 				p := pipe(t, s)
-				if all = append(all, p); c.reads {
+				all = append(all, p)
+				if c.reads {
 					go io.Copy(io.Discard, p)
 				}
 				_, _ = io.WriteString(p, c.input) // it may be disconnected

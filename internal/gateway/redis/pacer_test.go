@@ -75,7 +75,8 @@ func TestPatternsAreBounded(t *testing.T) {
 	for i := 0; !strings.HasPrefix(got, "-ERR the user has too many patterns"); i++ {
 		c := dial(t, addr)
 		c.talk("AUTH blog x => +OK")
-		if got = c.do("PSUBSCRIBE", fmt.Sprint(long, i)); i > patternWeightMax/1000 {
+		got = c.do("PSUBSCRIBE", fmt.Sprint(long, i))
+		if i > patternWeightMax/1000 {
 			t.Fatalf("pattern %d: %.40s", i, got)
 		}
 	}

@@ -121,7 +121,8 @@ func (c *conn) executeBatch(batch []*task) bool {
 		if err == nil && t.script == nil {
 			t.replies, replies = replies[:len(t.ops)], replies[len(t.ops):]
 		}
-		if t.err = err; err == nil && !c.chargeTaskMemory(t, repliesBytes(t.replies)+t.script.replyBytes()) {
+		t.err = err
+		if err == nil && !c.chargeTaskMemory(t, repliesBytes(t.replies)+t.script.replyBytes()) {
 			t.replies, t.err = nil, errEvicted
 		}
 	}

@@ -90,7 +90,8 @@ func (m *memory) known(q *wire.KeyQuery) *wire.KeyQuery {
 	ops := q.GetOps()
 	list := make([]*wire.KeyOp, len(ops))
 	for i, op := range ops {
-		if list[i] = op; m.unknown != 0 && op.GetKind() == m.unknown {
+		list[i] = op
+		if m.unknown != 0 && op.GetKind() == m.unknown {
 			list[i] = &wire.KeyOp{}
 		}
 	}

@@ -103,7 +103,8 @@ func (r *relay) keepConnected() {
 		node, began := nodes[i%len(nodes)], time.Now()
 		err := r.serveNode(node)
 		c.s.cfg.Log.Debug("the agent subscribes at another node", "from", node.Addr, "err", err)
-		if refusals++; !isWrongPassword(err) {
+		refusals++
+		if !isWrongPassword(err) {
 			refusals = 0
 		}
 		if r.gaps == len(nodes) || refusals == len(nodes) {

@@ -40,7 +40,8 @@ func parseScan(a [][]byte) (*wire.KeyOp, error) {
 	for i := 1; i < len(a); i += 2 {
 		switch strings.ToLower(string(a[i])) {
 		case "match":
-			if op.Args[0] = a[i+1]; len(a[i+1]) > keyspace.PatternBytesMax {
+			op.Args[0] = a[i+1]
+			if len(a[i+1]) > keyspace.PatternBytesMax {
 				return nil, errPatternSize
 			}
 		case "count":

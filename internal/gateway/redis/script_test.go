@@ -210,9 +210,10 @@ func TestScriptsAreAtomic(t *testing.T) {
 			last := 0
 			for range times {
 				var n int
-				if got := c.do("EVAL", script, "1", "n"); got[0] != ':' {
+				got := c.do("EVAL", script, "1", "n")
+				if _, err := fmt.Sscanf(got, ":%d", &n); err != nil {
 					t.Errorf("the script answers %s", got)
-				} else if _, _ = fmt.Sscanf(got, ":%d", &n); n <= last {
+				} else if n <= last {
 					t.Errorf("%d comes after %d", n, last)
 				}
 				last = n

@@ -122,7 +122,8 @@ func New(cfg Config) *Server {
 	s.started, s.warnedHTTP.Interval = time.Now(), time.Minute
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.writer.backend = cfg.Backend
-	if s.agent, _ = cfg.Backend.(*Agent); cfg.Subscribers == nil {
+	s.agent, _ = cfg.Backend.(*Agent)
+	if cfg.Subscribers == nil {
 		s.cfg.Subscribers, s.cfg.Channels = s.CountSubscribers, s.SubscribedChannels
 	}
 	if cfg.Login != nil {

@@ -155,7 +155,8 @@ func handleBatonFollow(c *conn, a [][]byte) (*task, error) {
 	}
 	return &task{after: func(*conn) {}, reply: func(w *writer, _ []*wire.KeyReply) {
 		s := c.getOrCreateSubscriber()
-		if s.agent, s.after = true, at; at != 0 {
+		s.agent, s.after = true, at
+		if at != 0 {
 			var ok bool
 			if s.next, ok = c.s.feed.firstNumberAfter(at); !ok {
 				w.writeError(errMissed)

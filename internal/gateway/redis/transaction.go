@@ -107,12 +107,14 @@ func handleExec(c *conn, _ [][]byte) (*task, error) {
 	if !tx.open {
 		return nil, refusal("ERR EXEC without MULTI")
 	}
-	if c.tx = (transaction{}); tx.spoilt {
+	c.tx = (transaction{})
+	if tx.spoilt {
 		return nil, refusal("EXECABORT Transaction discarded because of previous errors.")
 	}
 	t, before, ran := &task{transaction: true, size: tx.queuedBytes + tx.watchedBytes}, c.settings, false
 	queued := c.parseQueued(tx.queued, t)
-	if t.ops = keyspace.GuardedOps(tx.watched, t.ops); t.err == nil {
+	t.ops = keyspace.GuardedOps(tx.watched, t.ops)
+	if t.err == nil {
 		t.err = checkSize(t.ops)
 	}
 	if c.settings != before {

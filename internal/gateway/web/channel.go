@@ -74,7 +74,8 @@ func (c *channel) Read(b []byte) (int, error) {
 		return 0, os.ErrDeadlineExceeded
 	case len(c.unread) == 0:
 		c.readToEnd = true
-		if c.freeIfOver(); c.aborted {
+		c.freeIfOver()
+		if c.aborted {
 			return 0, net.ErrClosed
 		}
 		return 0, io.EOF

@@ -147,7 +147,8 @@ func (cs *channels) findOrOpen(id uint32, opens bool) (c *channel, refused bool)
 	if !opens || id <= cs.last {
 		return cs.open[id], false
 	}
-	if cs.last = id; len(cs.open) >= channelsMax {
+	cs.last = id
+	if len(cs.open) >= channelsMax {
 		return nil, true
 	}
 	c = newChannel(cs, id)

@@ -64,7 +64,8 @@ func (p *page) receiveUntil(done func() bool) error {
 			p.pongs += int(b[recordHeaderBytes])
 			continue
 		}
-		switch c, payload := p.channels[binary.BigEndian.Uint32(b[1:])-1], b[recordHeaderBytes:]; b[0] {
+		c, payload := p.channels[binary.BigEndian.Uint32(b[1:])-1], b[recordHeaderBytes:]
+		switch b[0] {
 		case recordData:
 			c.unread = append(c.unread, payload...)
 		case recordEnd:

@@ -32,7 +32,8 @@ func TestPagesBehindAProxyAreCountedApart(t *testing.T) {
 			t.Errorf("two connections of one page, and one of another, were served: %s", got)
 		}
 		closeAll()
-		if synctest.Wait(); !connect("10.0.0.1") {
+		synctest.Wait()
+		if !connect("10.0.0.1") {
 			t.Error("a closed connection still counts")
 		}
 	})

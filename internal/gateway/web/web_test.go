@@ -309,7 +309,8 @@ func TestLargeFramesComeInParts(t *testing.T) {
 	for got := 0; got < wire.FrameBytesMax/2; {
 		_, part, err := c.Read(testContext(t))
 		must(t, err)
-		if got += len(part); len(part) > 16<<10 {
+		got += len(part)
+		if len(part) > 16<<10 {
 			t.Fatalf("a message of %d bytes", len(part))
 		}
 	}

@@ -273,7 +273,8 @@ func (s *wsStream) awaitMessageData() error {
 func (s *wsStream) setReadState(next readState) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.state = notReading; s.deadlineSet {
+	s.state = notReading
+	if s.deadlineSet {
 		s.deadlineSet = false
 		_ = s.tcp.SetReadDeadline(time.Time{})
 	}

@@ -80,7 +80,8 @@ func (a *AppRunner) Run(ctx context.Context) error {
 				fmt.Fprintf(a.Output, "%s has changed: restarting the app\n", file)
 				exits = 0
 			case <-p.Done:
-				if exits++; time.Since(began) > appStableAfter {
+				exits++
+				if time.Since(began) > appStableAfter {
 					exits = 1
 				}
 			case o := <-a.orderQueue():

@@ -129,7 +129,8 @@ func (p *Page) killNode(n *Node, stay bool) {
 		return
 	}
 	ctx, end := context.WithCancel(context.Background())
-	if p.pauses[n] = (pause{ctx, end}); !stay {
+	p.pauses[n] = (pause{ctx, end})
+	if !stay {
 		time.AfterFunc(killedFor, end)
 	}
 	p.cluster.SetUnreachable(n.Name, true)

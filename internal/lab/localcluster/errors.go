@@ -69,7 +69,8 @@ func (l *ErrorLog) FollowNode(ctx context.Context, n *Node) error {
 	}
 	for lines, line := bufio.NewReader(f), ""; ; {
 		part, err := lines.ReadString('\n')
-		if line += part; err != nil {
+		line += part
+		if err != nil {
 			select {
 			case <-time.After(logPollEvery):
 				continue

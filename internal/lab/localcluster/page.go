@@ -185,7 +185,8 @@ const shownMax = 300
 func (p *Page) showCluster(w http.ResponseWriter, r *http.Request) {
 	out := pageCluster{Sessions: map[string]string{}, Controls: p.controls != nil}
 	if c := p.controls; c != nil {
-		if out.AppURL = c.AppURL; c.App != nil {
+		out.AppURL = c.AppURL
+		if c.App != nil {
 			out.App = strings.Join(c.App.Command, " ")
 		}
 	}

@@ -78,7 +78,8 @@ func (l *Log) ProposeVia(route Route, cmds []*wire.Command, done func([]*wire.Re
 
 func (p *Proposal) run(faults []Fault) {
 	for _, fault := range faults {
-		if fault(p); !p.isPending() {
+		fault(p)
+		if !p.isPending() {
 			return
 		}
 	}

@@ -22,7 +22,8 @@ func TestSurvivorsCompare(t *testing.T) {
 		if v.Lost.Load() != tc.lost || v.Duplicated.Load() != tc.twice {
 			t.Errorf("%s: %d lost, %d twice; want %d, %d", tc.name, v.Lost.Load(), v.Duplicated.Load(), tc.lost, tc.twice)
 		}
-		if v.checkSum(sv, tc.sum); v.Lost.Load() != tc.lost || v.Duplicated.Load() != tc.twice {
+		v.checkSum(sv, tc.sum)
+		if v.Lost.Load() != tc.lost || v.Duplicated.Load() != tc.twice {
 			t.Errorf("%s: counted again", tc.name)
 		}
 	}

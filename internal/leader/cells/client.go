@@ -189,7 +189,8 @@ func (c *Client) Follow(session string, try func(cell uint32) (next uint32, else
 
 // checkServing returns RETRY while this cell is recovering. Its nodes then use no other cell for their users.
 func (c *Client) checkServing() (err error) {
-	if c.read(func(cells store.Cells) { err = cells.CheckServing() }); err != nil {
+	c.read(func(cells store.Cells) { err = cells.CheckServing() })
+	if err != nil {
 		return wire.Errorf(wire.Code_RETRY, "%s", wire.AsError(err).Message)
 	}
 	return nil

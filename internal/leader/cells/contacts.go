@@ -45,7 +45,8 @@ func (h *Health) addrsOf(to destination) (addrs []string) {
 	addrs = slices.Concat(addrs[first:], addrs[:first], fenced)
 	var last contact
 	var found []string
-	if h.update(to.cell, func(row *cellHealth) { last, found = row.contacts[to.servedBy], row.found }); recovering {
+	h.update(to.cell, func(row *cellHealth) { last, found = row.contacts[to.servedBy], row.found })
+	if recovering {
 		addrs = slices.Concat(found, slices.DeleteFunc(addrs, func(a string) bool { return slices.Contains(found, a) }))
 	}
 	switch i := slices.Index(addrs, last.addr); {

@@ -50,7 +50,8 @@ func (c *copier) ensure(ctx context.Context, session string) (complete bool) {
 			err := c.copyItems(ctx, session)
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			if delete(c.running, session); err != nil && c.isHere(session) {
+			delete(c.running, session)
+			if err != nil && c.isHere(session) {
 				c.err = wire.Errorf(wire.CodeOf(err), "the items of session %q are not copied: %w", session, err)
 			}
 			c.completed.notify()

@@ -136,7 +136,8 @@ func (e *exchange) visit(ctx context.Context, cell uint32, state *exchangeState,
 		e.wake.notify() // the record may have changed meanwhile
 	}
 	e.mu.Unlock()
-	switch log := e.client.cfg.Logger; {
+	log := e.client.cfg.Logger
+	switch {
 	case ctx.Err() != nil:
 	case err != nil && before+1 == failuresToWarn:
 		log.Warn("a cell does not respond", "cell", e.client.Name(cell), "err", err)

@@ -112,7 +112,8 @@ func (h *handoff) checkTarget(ctx context.Context) error {
 // finish gives ceded slots to the target, and forgets them.
 func (h *handoff) finish(ctx context.Context, ceded *wire.OwnSlots) error {
 	var recovered bool
-	if h.client.read(func(cells store.Cells) { recovered = cells.RecoveredUS(h.id.GetTarget()) != 0 }); recovered { // the target may have lost its ExpectSlots; otherwise it refuses this one
+	h.client.read(func(cells store.Cells) { recovered = cells.RecoveredUS(h.id.GetTarget()) != 0 })
+	if recovered { // the target may have lost its ExpectSlots; otherwise it refuses this one
 		_, _ = h.client.commit(ctx, h.id.GetTarget(), &wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: h.id}}})
 	}
 	err := h.importAll(ctx)
@@ -121,7 +122,8 @@ func (h *handoff) finish(ctx context.Context, ceded *wire.OwnSlots) error {
 	}
 	if err == nil {
 		var own *wire.OwnSlots
-		if h.client.read(func(cells store.Cells) { own = cells.OwnSlots() }); !proto.Equal(own.GetHandoff(), h.id) {
+		h.client.read(func(cells store.Cells) { own = cells.OwnSlots() })
+		if !proto.Equal(own.GetHandoff(), h.id) {
 			return nil // an earlier leader's ForgetSlots has ended the handoff
 		}
 		_, err = h.client.commit(ctx, h.id.GetTarget(), &wire.Command{Kind: &wire.Command_OwnSlots{OwnSlots: own}})
@@ -144,7 +146,8 @@ func (h *handoff) finish(ctx context.Context, ceded *wire.OwnSlots) error {
 func (h *handoff) importAll(ctx context.Context) error {
 	resp, err := Call(ctx, h.client, h.id.GetTarget(), methodMissing, &wire.MissingImports{Handoff: h.id})
 	var exported int
-	if h.client.read(func(cells store.Cells) { exported = cells.Exported() }); err != nil || resp.GetImported() == uint64(exported) {
+	h.client.read(func(cells store.Cells) { exported = cells.Exported() })
+	if err != nil || resp.GetImported() == uint64(exported) {
 		return err
 	}
 	for after := ""; ; {
@@ -204,7 +207,8 @@ func (h *handoff) exportSessions(ctx context.Context, left int) error {
 		}
 	}
 	h.copying = false
-	switch p.run(); {
+	p.run()
+	switch {
 	case ctx.Err() != nil || p.lacksTarget || p.copiesOld: // the sessions are not at fault
 		h.finalAt, h.overdue = 0, false
 	case p.final:

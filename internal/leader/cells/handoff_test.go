@@ -40,7 +40,8 @@ func TestHandoff(t *testing.T) {
 				stop := first.lead()
 				first.must(&wire.Command{Kind: &wire.Command_SetCellState{SetCellState: &wire.SetCellState{Cell: second.id, State: wire.CellState_CELL_STATE_ACTIVE}}})
 				for second.record().SlotCount() < wire.Slots/2 || first.record().GetOutgoing() != nil {
-					if time.Sleep(300 * time.Millisecond); time.Since(first.began) > 10*time.Minute {
+					time.Sleep(300 * time.Millisecond)
+					if time.Since(first.began) > 10*time.Minute {
 						t.Fatalf("the cells are not balanced: %v and %v", first.record(), second.record())
 					}
 					if tc.newLeader {
@@ -96,7 +97,8 @@ func TestHandoffOfALargeSession(t *testing.T) {
 		first.lead()
 		first.must(&wire.Command{Kind: &wire.Command_SetCellState{SetCellState: &wire.SetCellState{Cell: second.id, State: wire.CellState_CELL_STATE_ACTIVE}}})
 		for !second.has(id) {
-			if time.Sleep(time.Second); time.Since(first.began) > 10*time.Minute {
+			time.Sleep(time.Second)
+			if time.Since(first.began) > 10*time.Minute {
 				t.Fatal("the session has not arrived")
 			}
 		}

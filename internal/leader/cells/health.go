@@ -135,7 +135,8 @@ func (h *Health) Watch(ctx context.Context, cell uint32) context.Context {
 		}
 		h.cfg.Clock.AfterFunc(pingEvery, check)
 		var due bool
-		if h.update(cell, func(row *cellHealth) { due = h.cfg.Clock.Now() >= row.clearedAt+pingEvery }); due {
+		h.update(cell, func(row *cellHealth) { due = h.cfg.Clock.Now() >= row.clearedAt+pingEvery })
+		if due {
 			h.suspect(cell)
 		}
 	}
@@ -163,7 +164,8 @@ func (h *Health) suspect(cell uint32) (s *suspicion) {
 func (h *Health) suspectLocked(cell uint32, row *cellHealth) *suspicion {
 	if row.suspicion == nil {
 		s := &suspicion{since: h.cfg.Clock.Now(), cleared: make(chan struct{}), silent: make(chan struct{})}
-		if row.suspicion = s; h.ctx.Err() == nil {
+		row.suspicion = s
+		if h.ctx.Err() == nil {
 			h.jobs.Go(func() { h.pingUntilCleared(cell, s) })
 		} else {
 			close(s.silent)
@@ -191,7 +193,8 @@ func (h *Health) pingUntilCleared(cell uint32, s *suspicion) {
 }
 
 func (h *Health) servesOrIsGone(ctx context.Context, cell uint32) (yes bool) {
-	if h.cfg.read(func(cells store.Cells) { yes = cells.Record(cell) == nil }); yes {
+	h.cfg.read(func(cells store.Cells) { yes = cells.Record(cell) == nil })
+	if yes {
 		return true
 	}
 	_, yes = h.pingAll(ctx, cell, attemptTimeout, func(p pong) bool { return p.Serves })

@@ -71,13 +71,15 @@ func TestWaitingRequestEndsWhenItsCellIsDown(t *testing.T) {
 		first, second := newCells(t, 3)
 		h := first.nodes[0].health
 		waiting := h.Watch(t.Context(), second.id)
-		if time.Sleep(time.Minute); waiting.Err() != nil {
+		time.Sleep(time.Minute)
+		if waiting.Err() != nil {
 			t.Fatal("a request to a healthy cell has ended")
 		}
 		for _, other := range second.nodes {
 			other.serves.Store(false)
 		}
-		if time.Sleep(DownAfter + 2*pingEvery); waiting.Err() == nil {
+		time.Sleep(DownAfter + 2*pingEvery)
+		if waiting.Err() == nil {
 			t.Fatal("the request still waits")
 		}
 		if addr, leads, err := h.FindNode(t.Context(), second.id); addr != second.nodes[0].addr || !leads {

@@ -29,7 +29,8 @@ func NewLeader(c *Client, director Director, tasks Tasks) *Leader {
 
 // Run runs until ctx ends. Call it while this node leads.
 func (l *Leader) Run(ctx context.Context) {
-	if l.reconciler.run(ctx); ctx.Err() != nil {
+	l.reconciler.run(ctx)
+	if ctx.Err() != nil {
 		return
 	}
 	var wg sync.WaitGroup

@@ -63,7 +63,8 @@ func (m *mover) run(ctx context.Context) {
 		}
 		if err == nil || err == errIdle {
 			m.obstacle.Store(new(string))
-			if pause = retryMin; err == errIdle {
+			pause = retryMin
+			if err == errIdle {
 				current = nil
 				m.wake.wait(ctx, m.client.cfg.Clock, 0)
 			}
@@ -96,7 +97,8 @@ func (m *mover) beginNext(ctx context.Context) error {
 		}
 		expected, plans = expectedHandoff(cells), planHandoffs(cells)
 		if cells.List().Member(cells.ID()).GetState() == wire.CellState_CELL_STATE_LEAVING && !cells.Own().GetRetired() {
-			if waits = len(cells.Own().GetSlots()) == 0 && cells.OutgoingMessages() > 0; cells.IsEmpty() {
+			waits = len(cells.Own().GetSlots()) == 0 && cells.OutgoingMessages() > 0
+			if cells.IsEmpty() {
 				cmd = &wire.Command{Kind: &wire.Command_RetireCell{RetireCell: &wire.RetireCell{}}}
 			}
 		}
@@ -141,11 +143,13 @@ func (m *mover) expect(ctx context.Context, h *wire.Handoff) error {
 	if err := m.exchange.sync(ctx, h.GetTarget()); err != nil {
 		return err
 	}
-	if version(&after); after != before {
+	version(&after)
+	if after != before {
 		return nil // plan again with the new record
 	}
 	var prefix string
-	if m.client.read(func(cells store.Cells) { prefix = cells.AppMissingIn(h.GetTarget()) }); prefix != "" {
+	m.client.read(func(cells store.Cells) { prefix = cells.AppMissingIn(h.GetTarget()) })
+	if prefix != "" {
 		return errNoApp(m.client.Name(h.GetTarget()), prefix+"*") // nobody could serve the sessions that are opened in the slots
 	}
 	cmd := &wire.ExpectSlots{Handoff: h}

@@ -100,7 +100,8 @@ func TestLeavingCellWaitsForTasks(t *testing.T) {
 				if second.record().GetRetired() {
 					t.Fatal("the cell has retired while a task runs")
 				}
-				if hasFinished.Store(finishes); !finishes {
+				hasFinished.Store(finishes)
+				if !finishes {
 					time.Sleep(grace / 2)
 				}
 				first.await("the cell has retired", func() bool { return second.record().GetRetired() })

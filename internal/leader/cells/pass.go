@@ -187,7 +187,8 @@ func (p *pass) startMove(session string, to *wire.Owner) {
 		return
 	}
 	req := migrate.Request{Session: session, Target: to.GetWorker(), Reason: wire.Reason_REASON_LOAD_BALANCING, Deadline: moveTimeout, By: p.requester()}
-	if f := p.failureOf(session); p.final {
+	f := p.failureOf(session)
+	if p.final {
 		req.Reason, req.Disconnect = wire.Reason_REASON_EMERGENCY, true
 	} else if f.count >= stuckFailures && p.client.cfg.Clock.Now()-f.since >= forceAfter && isResistance(f.err) {
 		req.Reason, req.Disconnect = wire.Reason_REASON_EMERGENCY, wire.CodeOf(f.err) == wire.Code_CLIENT_CANNOT_REACH

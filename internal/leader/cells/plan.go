@@ -24,7 +24,8 @@ func Shares(cells store.Cells) map[uint32]int {
 	}
 	shares := map[uint32]int{}
 	for i, id := range active {
-		if shares[id] = wire.Slots / len(active); i < wire.Slots%len(active) {
+		shares[id] = wire.Slots / len(active)
+		if i < wire.Slots%len(active) {
 			shares[id]++
 		}
 	}

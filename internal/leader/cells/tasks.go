@@ -30,7 +30,8 @@ func (w *taskWait) check(ctx context.Context, isEmpty bool) error {
 	if !w.isWaiting {
 		w.until = w.clock.Now() + w.Grace
 	}
-	if w.isWaiting = isEmpty; !isEmpty || w.clock.Now() >= w.until {
+	w.isWaiting = isEmpty
+	if !isEmpty || w.clock.Now() >= w.until {
 		return nil
 	}
 	if n := w.Running(ctx); n > 0 {

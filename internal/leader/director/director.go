@@ -282,7 +282,8 @@ func (d *Director) assign(ctx context.Context, session, avoid string) (*wire.Loc
 			if to := p.chooseNextOwner(&sum); to != nil {
 				cmd = p.assignCommand(s, &sum, to, d.cfg.Self)
 			}
-			if err = p.checkAnyEligible(); sum.StateVersion > s.NewestReadableVersion() {
+			err = p.checkAnyEligible()
+			if sum.StateVersion > s.NewestReadableVersion() {
 				err = errStateTooNew(&sum)
 			}
 		})

@@ -62,7 +62,8 @@ func (e *evacuator) updateLacks(now time.Duration) (due []lack) {
 			if !known {
 				since = now
 			}
-			if e.since[l] = since; now-since >= AppGrace {
+			e.since[l] = since
+			if now-since >= AppGrace {
 				due = append(due, l)
 			}
 		}
@@ -74,7 +75,8 @@ func (e *evacuator) updateLacks(now time.Duration) (due []lack) {
 func (e *evacuator) evacuate(ctx context.Context, l lack) (isEmpty bool) {
 	for page := (store.Page{Prefix: l.prefix, Limit: e.d.cfg.AssignBatch}); ctx.Err() == nil; {
 		sessions, targets, last := e.placePage(l, page)
-		if page.After = last; last == "" {
+		page.After = last
+		if last == "" {
 			break
 		}
 		if len(sessions) > 0 {

@@ -125,7 +125,8 @@ func TestMoveEndsBeforeItsTransfer(t *testing.T) {
 		time.Sleep(30 * time.Millisecond) // one is inside, three wait
 		var ended *wire.Migration
 		for _, m := range w.active() {
-			if ended = m; w.waitsForTransfer(d, m.GetId()) {
+			ended = m
+			if w.waitsForTransfer(d, m.GetId()) {
 				break
 			}
 		}

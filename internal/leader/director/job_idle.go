@@ -52,7 +52,8 @@ func (d *idleDrain) startBatch(r *run, j *jobRun, now time.Duration, s *store.Re
 	examined := 0
 	for ; examined < len(page) && len(b.cmd.Moves) < room; examined++ {
 		sum := &page[examined]
-		if d.cursor = sum.ID; !d.mayBeIdle(sum) || !r.mayDrainNow(sum, now) {
+		d.cursor = sum.ID
+		if !d.mayBeIdle(sum) || !r.mayDrainNow(sum, now) {
 			continue
 		}
 		if to := p.placeElsewhere(sum, source.GetId()); to != nil {

@@ -52,7 +52,8 @@ func TestIdleBatchesAreConfirmed(t *testing.T) {
 			if worker != "n1" {
 				return Accept()
 			}
-			if offers[o.GetSession()]++; o.GetSession() == "s0001" && offers["s0001"] == 1 {
+			offers[o.GetSession()]++
+			if o.GetSession() == "s0001" && offers["s0001"] == 1 {
 				return Defer("busy", 10*time.Second)
 			}
 			return Accept()

@@ -140,7 +140,8 @@ func (r *run) queueExpiries(now time.Duration, s *store.Reader) {
 			if err != nil || res.GetCode() != wire.Code_OK {
 				return
 			}
-			if removed++; res.GetTimeUs() == 0 { // otherwise its TTL has begun again
+			removed++
+			if res.GetTimeUs() == 0 { // otherwise its TTL has begun again
 				r.cfg.Log.Info("a session has expired: no client was attached for its whole TTL",
 					"session", past[i].ID, "identity", past[i].Identity, "ttl", time.Duration(past[i].TTLUS)*time.Microsecond)
 			}

@@ -48,7 +48,8 @@ func newPlacer(s *store.Reader, alive func(string) (bool, bool), avoid func(id s
 	p := &placer{workers: migrate.Candidates(s.Workers()), index: map[string]int{}, ownerless: counts.Ownerless, sessions: counts.Sessions - counts.Asleep}
 	for i := range p.workers {
 		w := &p.workers[i]
-		if p.index[w.ID], w.Load = i, counts.Owned[w.ID]; !w.Eligible {
+		p.index[w.ID], w.Load = i, counts.Owned[w.ID]
+		if !w.Eligible {
 			continue
 		}
 		p.active++

@@ -65,7 +65,8 @@ func newBalancer(view func(func(*store.Reader)), p *placer, opt RebalanceOptions
 	}
 	total := 0
 	for i := range p.workers {
-		if b.loads[i] = p.workers[i].Load; p.workers[i].Eligible {
+		b.loads[i] = p.workers[i].Load
+		if p.workers[i].Eligible {
 			total += b.loads[i]
 		}
 	}

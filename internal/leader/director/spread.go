@@ -168,7 +168,8 @@ func (t *spreadTerm) judgeEndedJob(s *store.Reader) {
 	if j.GetState() == wire.JobState_JOB_STATE_RUNNING || j.GetState() == wire.JobState_JOB_STATE_PAUSED || j == nil {
 		return
 	}
-	if t.job = 0; 2*j.GetMoved() >= j.GetPlanned() {
+	t.job = 0
+	if 2*j.GetMoved() >= j.GetPlanned() {
 		t.wait = spreadQuiet
 	} else {
 		t.backOff()

@@ -79,7 +79,8 @@ func (c *sessionSearch) run(view func(func(*store.Reader))) []store.Summary {
 			for i := range page {
 				c.consider(s, &page[i])
 			}
-			if left -= len(page); len(page) > 0 {
+			left -= len(page)
+			if len(page) > 0 {
 				after = page[len(page)-1].ID
 			} else {
 				after, more = "", after != ""

@@ -113,7 +113,10 @@ func (t *timeline) recordAssignment(was store.Summary, requested bool, res *wire
 		if was.Attached > 0 || was.DueUS != 0 || requested {
 			f.Assigned = now
 			f.Sessions++
-		} else if f.Others++; f.Assigned.IsZero() {
+			return
+		}
+		f.Others++
+		if f.Assigned.IsZero() {
 			f.Assigned = now
 		}
 	})

@@ -98,7 +98,8 @@ func (w *world) hear(id string, alive bool) {
 func (w *world) renews(id string, does bool) {
 	w.gossipMu.Lock()
 	defer w.gossipMu.Unlock()
-	if _, silent := w.silent[id]; does {
+	_, silent := w.silent[id]
+	if does {
 		delete(w.silent, id)
 	} else if !silent {
 		w.silent[id] = w.Now()
@@ -580,7 +581,8 @@ func (w *world) proposed(is func(*wire.Command) bool) (n int, batches []int) {
 				k++
 			}
 		}
-		if n += k; k > 0 {
+		n += k
+		if k > 0 {
 			batches = append(batches, k)
 		}
 	}

@@ -20,7 +20,8 @@ func TestBusiestHostLosesItsOldest(t *testing.T) {
 	var flood []*conn
 	for i := range 10 {
 		flood = append(flood, &conn{host: 2})
-		if s.Add(flood[i]); i >= 2 && (!flood[i-2].closed || flood[i-1].closed) {
+		s.Add(flood[i])
+		if i >= 2 && (!flood[i-2].closed || flood[i-1].closed) {
 			t.Fatalf("connection %d did not replace the oldest of its host", i)
 		}
 	}

@@ -13,7 +13,8 @@ func TestGuard(t *testing.T) {
 		"other.example:7402": 403, "localhost.example": 403, "127.0.0.1.example": 403, "node-1.example": 403, ":7402": 403,
 	} {
 		w := httptest.NewRecorder()
-		if guard.ServeHTTP(w, &http.Request{Host: host}); w.Code != want {
+		guard.ServeHTTP(w, &http.Request{Host: host})
+		if w.Code != want {
 			t.Errorf("host %q: status %d, want %d", host, w.Code, want)
 		}
 	}

@@ -123,7 +123,8 @@ func (c *HTTPClient) pingUntilDone(ctx context.Context, addr string, fail contex
 		if env.Sleep(ctx, c.clock, keepaliveInterval) != nil {
 			return
 		}
-		if missed++; c.CheckReachable(ctx, addr) == nil {
+		missed++
+		if c.CheckReachable(ctx, addr) == nil {
 			missed = 0
 		}
 	}
@@ -151,7 +152,8 @@ func (c *HTTPClient) roundTrip(ctx context.Context, addr, path string, body []by
 	}
 	resp, err := c.transport.RoundTrip(req)
 	if err != nil {
-		if err = c.transportFailure(ctx, err, addr, path); !sent.Load() {
+		err = c.transportFailure(ctx, err, addr, path)
+		if !sent.Load() {
 			return unsentError{err}
 		}
 		if ctx.Err() == nil {

@@ -66,7 +66,8 @@ func (g *Gate) List(session, identity string) (list []Listed, issuedUS int64) {
 	g.forEachAccount(identity, func(a *account) {
 		before, lasts := len(list), map[string]bool{}
 		for c := range a.lasting {
-			if lasts[c.Session] = true; session == "" || c.Session == session {
+			lasts[c.Session] = true
+			if session == "" || c.Session == session {
 				list = append(list, Listed{Credentials: c.Credentials})
 			}
 		}

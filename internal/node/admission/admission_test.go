@@ -139,7 +139,8 @@ func TestQueriesAtOnce(t *testing.T) {
 			}()
 		}
 		for range 2 {
-			if synctest.Wait(); len(running) != 8 {
+			synctest.Wait()
+			if len(running) != 8 {
 				t.Errorf("%d queries run at 1 MiB a second", len(running))
 			}
 			(<-running).Leave()

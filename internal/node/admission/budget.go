@@ -80,7 +80,8 @@ func (b *Budget) addLocked(who wire.CallerKey, u Usage) {
 	} else {
 		b.of[who] = sum
 	}
-	if b.all = b.all.plus(u); who.Kind != wire.CallerToken {
+	b.all = b.all.plus(u)
+	if who.Kind != wire.CallerToken {
 		b.pages = b.pages.plus(u)
 	}
 }

@@ -18,7 +18,8 @@ import (
 // many in the current second.
 func (g *Gate) CountOpen(key wire.CallerKey) error {
 	var quota, ofAddress *wire.Quota
-	if g.cfg.View(func(st *store.Reader) { quota, ofAddress = st.Quotas() }); key.Kind == wire.CallerAddress {
+	g.cfg.View(func(st *store.Reader) { quota, ofAddress = st.Quotas() })
+	if key.Kind == wire.CallerAddress {
 		quota = ofAddress
 	}
 	if g.opens.exceeds(g.cfg.Clock.Now(), key, quota.GetOpens()) {
@@ -115,7 +116,8 @@ func (c *counts[K]) add(key K, n int) int {
 		*c = counts[K]{}
 	}
 	sum := (*c)[key] + n
-	if (*c)[key] = sum; sum == 0 {
+	(*c)[key] = sum
+	if sum == 0 {
 		delete(*c, key)
 	}
 	return sum

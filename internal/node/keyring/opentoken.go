@@ -37,7 +37,8 @@ func (k *Keyring) CreateOpenTokenFor(ctx context.Context, issuer string, req adm
 	if req.Session == "" {
 		var id [wire.IDBytes]byte
 		rand.Read(id[:])
-		if req.Session = hex.EncodeToString(id[:]); k.cfg.ChooseID != nil {
+		req.Session = hex.EncodeToString(id[:])
+		if k.cfg.ChooseID != nil {
 			req.Session = k.cfg.ChooseID(ctx, req.Session)
 		}
 	}

@@ -26,7 +26,8 @@ func (r *Registry) LockOut(ctx context.Context, req admin.LockOutRequest, nodes 
 		if err := p.resolve(req, r.cfg.Clock.Wall()); err != nil {
 			return err
 		}
-		if out.Replacements = p.replacements; len(p.targets) == 0 {
+		out.Replacements = p.replacements
+		if len(p.targets) == 0 {
 			return errNoChange
 		}
 		o := p.apply()

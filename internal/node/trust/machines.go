@@ -113,7 +113,8 @@ func (r *Registry) putMachine(t *wire.Trust, m machine) {
 	if added {
 		node.PublicKey, node.JoinToken = m.Node.PublicKey, m.JoinToken
 	}
-	if node.Authority = m.Node.Authority; m.Worker != "" {
+	node.Authority = m.Node.Authority
+	if m.Worker != "" {
 		node.Worker = m.Worker
 	}
 	for _, h := range m.Held {

@@ -20,7 +20,8 @@ func TestQuantiles(t *testing.T) {
 	}
 	for took, bucket := range map[time.Duration]int{-1: 0, 0: 0, d.Bound(0): 0, d.Bound(0) + 1: 1, d.Bound(5): 5, time.Hour: Buckets} {
 		var d Durations
-		if d.Record(took); d.Counts[bucket] != 1 || d.Quantile(1) != max(took, 0) {
+		d.Record(took)
+		if d.Counts[bucket] != 1 || d.Quantile(1) != max(took, 0) {
 			t.Errorf("%v: %+v, want bucket %d", took, d, bucket)
 		}
 	}

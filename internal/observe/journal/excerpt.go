@@ -38,7 +38,8 @@ func (j *Journal) readExcerpt(_ context.Context, req excerptRequest) (excerpt, e
 	e, since := excerpt{Node: j.cfg.Name, Failovers: map[uint64]failover{}}, now.Add(-req.Since)
 	load, disruptions := j.cfg.Meter.Interval()
 	e.Timeline = make(timeline, req.Steps)
-	if e.Load = load; !j.began.IsZero() {
+	e.Load = load
+	if !j.began.IsZero() {
 		e.Covered = now.Sub(j.began)
 		e.Timeline.addInterval(req.Since, e.Covered, 0, load)
 	}

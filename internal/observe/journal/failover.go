@@ -33,7 +33,8 @@ func (t *failoverTracker) update(list []admin.Failover) (changed []failover) {
 	t.sessions = map[uint64]int{}
 	for _, f := range list {
 		f.Sessions += f.OtherSessions
-		if t.sessions[f.Incarnation] = f.Sessions; f.Sessions == before[f.Incarnation] {
+		t.sessions[f.Incarnation] = f.Sessions
+		if f.Sessions == before[f.Incarnation] {
 			continue
 		}
 		took := max(f.AssignedAt.Sub(f.LostAt), 0)

@@ -173,7 +173,8 @@ func (j *Journal) writeFailovers() {
 // j.mu is held.
 func (j *Journal) checkError(err error) {
 	if err != nil {
-		if j.failures.Add(1); !j.failing {
+		j.failures.Add(1)
+		if !j.failing {
 			j.cfg.Log.Warn("cannot use the journal: `baton top` and `baton report` will lack records of this node", "err", err)
 		}
 	}

@@ -162,7 +162,8 @@ func mergeReport(excerpts []excerpt) admin.Report {
 	for _, n := range all.CutOffCounts {
 		report.CutOffTotal += int(n)
 	}
-	if report.Paused, report.PauseUS = all.ClientPauses.Count(), quantilesOf(all.ClientPauses); len(report.Pauses) > 0 {
+	report.Paused, report.PauseUS = all.ClientPauses.Count(), quantilesOf(all.ClientPauses)
+	if len(report.Pauses) > 0 {
 		report.WorstPause = &report.Pauses[0]
 	}
 	methods := listMethods(load)

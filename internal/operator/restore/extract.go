@@ -189,22 +189,26 @@ func (c *collector) Timer(t *wire.Timer) {
 		change.DueUs = 0
 	}
 	c.reserve(proto.Size(change))
-	if c.page.Timers = append(c.page.Timers, change); t.GetId().IsWork() {
+	c.page.Timers = append(c.page.Timers, change)
+	if t.GetId().IsWork() {
 		c.current.Timers++
 	}
 }
 
 func (c *collector) Item(collection, key string, value []byte) {
-	if c.skipTo(collection); len(c.collections) == 0 {
+	c.skipTo(collection)
+	if len(c.collections) == 0 {
 		c.failIncomplete(collection)
 		return
 	}
 	l := c.collections[0]
-	if c.reserve(state.EntryBytes(key, value)); c.page.Collection == nil {
+	c.reserve(state.EntryBytes(key, value))
+	if c.page.Collection == nil {
 		c.page.Collection = &wire.CollectionChange{Name: l.Name, List: l.List}
 	}
 	change := c.page.Collection
-	if change.Items = append(change.Items, &wire.ItemChange{Key: key, Value: value}); l.List {
+	change.Items = append(change.Items, &wire.ItemChange{Key: key, Value: value})
+	if l.List {
 		change.Last = wire.ListNumber(key)
 	}
 	l.Count--
@@ -241,7 +245,8 @@ func (c *collector) reserve(charge int) {
 	if c.charge+charge > pageBytes {
 		c.flush()
 	}
-	if c.charge += charge; c.page == nil {
+	c.charge += charge
+	if c.page == nil {
 		c.page = &wire.RestorePage{}
 	}
 }
@@ -249,7 +254,8 @@ func (c *collector) reserve(charge int) {
 func (c *collector) flush() {
 	if c.page != nil && c.err == nil {
 		n, err := protodelim.MarshalTo(c.out, c.page)
-		if c.written += int64(n); err != nil {
+		c.written += int64(n)
+		if err != nil {
 			c.err = errTemporaryFile(err)
 		}
 	}

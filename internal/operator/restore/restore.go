@@ -79,7 +79,8 @@ func (r *Restorer) Restore(ctx context.Context, s *Session, id string) (Outcome,
 			ref, err = r.to.BeginRestore(ctx, req)
 			return err
 		})
-		if out.Replaced = ref.Replaces; err != nil || req.DryRun {
+		out.Replaced = ref.Replaces
+		if err != nil || req.DryRun {
 			return out, err
 		}
 		if err = r.complete(ctx, s, ref); err == nil {
@@ -195,7 +196,8 @@ func (r *Restorer) send(ctx context.Context, size int, request func(context.Cont
 		attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
 		err := request(attempt)
 		again := err != nil && (attempt.Err() != nil || isTransient(wire.CodeOf(err)))
-		if cancel(); !again || env.Sleep(ctx, env.OSClock{}, retryPause) != nil {
+		cancel()
+		if !again || env.Sleep(ctx, env.OSClock{}, retryPause) != nil {
 			return err
 		}
 	}

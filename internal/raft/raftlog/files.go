@@ -14,7 +14,8 @@ func SyncDir(dir string) error {
 		return err
 	}
 	err = d.Sync()
-	if cerr := d.Close(); err == nil {
+	cerr := d.Close()
+	if err == nil {
 		err = cerr
 	}
 	return err

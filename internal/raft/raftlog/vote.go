@@ -79,7 +79,8 @@ func (v *vote) update(change func(*voteState)) error {
 		return os.ErrClosed
 	}
 	next := *v.state.Load()
-	if next.Mark = v.synced.Load(); change != nil {
+	next.Mark = v.synced.Load()
+	if change != nil {
 		change(&next)
 	}
 	body, err := json.Marshal(next)

@@ -259,7 +259,8 @@ func nextFrame(data []byte, at int) (next int, ok bool) {
 		return 0, false
 	}
 	next = at + walFrameHeaderBytes
-	switch n := binary.LittleEndian.Uint32(head[4:]); head[0] {
+	n := binary.LittleEndian.Uint32(head[4:])
+	switch head[0] {
 	case walFrameCommit:
 		return next, true
 	case walFrameEntry, walFrameIndex:

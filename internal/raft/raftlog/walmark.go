@@ -33,7 +33,8 @@ func (l *walLog) StoreLogs(logs []*raft.Log) error {
 // recordSynced records that the log is synced up to index, and writes the mark if it is due.
 func (l *walLog) recordSynced(index uint64) error {
 	l.vote.synced.Store(index)
-	if l.appended.Store(true); !l.files.markDue.Swap(false) {
+	l.appended.Store(true)
+	if !l.files.markDue.Swap(false) {
 		return nil
 	}
 	return l.vote.update(nil)
@@ -139,7 +140,8 @@ func (s *markedSink) Cancel() error {
 
 func (s *markedSink) Close() error {
 	err, ended := s.SnapshotSink.Close(), s.ended
-	if s.ended = true; err != nil || ended {
+	s.ended = true
+	if err != nil || ended {
 		return err
 	}
 	return s.vote.update(func(v *voteState) {

@@ -45,7 +45,8 @@ func TestAppendStream(t *testing.T) {
 		}
 		for _, want := range []*raft.AppendEntriesResponse{{Term: 7, LastLog: 300, Success: true}, {Term: 8, LastLog: 5}} {
 			rpc := send()
-			if synctest.Wait(); len(p.Consumer()) > 0 {
+			synctest.Wait()
+			if len(p.Consumer()) > 0 {
 				t.Fatal("a response arrived before raft responded")
 			}
 			rpc.Respond(want, nil)

@@ -98,7 +98,8 @@ func (s *raftServer) commit(t *testing.T, n int) (delayed int, longest time.Dura
 		start := time.Now()
 		must(t, s.Apply([]byte("entry"), 0).Error())
 		took := time.Since(start)
-		if longest = max(longest, took); took > diskTime {
+		longest = max(longest, took)
+		if took > diskTime {
 			delayed++
 		}
 	}

@@ -76,7 +76,8 @@ func (c changes) applyPushes(list []byte) error {
 			return errBadName("topic", p.Topic)
 		}
 		var err error
-		if payload := topic.Encode(p.Topic, orNull(p.Value)); p.To == nil {
+		payload := topic.Encode(p.Topic, orNull(p.Value))
+		if p.To == nil {
 			err = c.tx.Push(payload)
 		} else {
 			err = c.tx.PushTo(*p.To, payload)

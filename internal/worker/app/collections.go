@@ -126,7 +126,8 @@ func (s *selection) read() (r *wire.Read, err error) {
 	}
 	var after uint64
 	err = cmp.Or(s.check(), decodeBounded(s.After, 1, &after))
-	if r.After = wire.ListKey(after); s.Before != nil {
+	r.After = wire.ListKey(after)
+	if s.Before != nil {
 		r.Before = wire.ListKey(*s.Before)
 	}
 	return r, err

@@ -97,7 +97,8 @@ func (c *conn) begin(ctx context.Context, r *request) (*exchange, error) {
 	}
 	c.lastID++
 	x := &exchange{conn: c, id: c.lastID, in: make(chan *message, 2), nextHello: c.process.nextHello()}
-	if c.pending[x.id] = x; r.Type == kindRoom {
+	c.pending[x.id] = x
+	if r.Type == kindRoom {
 		x.room, x.in, c.rooms[r.Session] = r.Session, make(chan *message, 2*(roomSignalsMax+roomCallsMax)), x
 	}
 	c.mu.Unlock()
@@ -173,7 +174,8 @@ func (c *conn) remove(id uint64) *exchange {
 
 // forget removes a pending exchange. c.mu is held.
 func (c *conn) forget(x *exchange) {
-	if delete(c.pending, x.id); c.rooms[x.room] == x {
+	delete(c.pending, x.id)
+	if c.rooms[x.room] == x {
 		delete(c.rooms, x.room)
 	}
 	c.reportIfDrained()

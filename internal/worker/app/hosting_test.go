@@ -192,7 +192,8 @@ func TestMoveWaitsForTheSave(t *testing.T) {
 	runGame(t, func(g *game, a *scriptedApp) {
 		suspended := make(chan func(), 1)
 		go func() { suspended <- g.Suspend("game:1") }()
-		if a.want("stop"); len(suspended) > 0 {
+		a.want("stop")
+		if len(suspended) > 0 {
 			t.Fatal("the move has not waited")
 		}
 		a.send(`{"type":"result","id":%d}`, a.room)

@@ -55,7 +55,8 @@ func (p *Pool) Report(ctx context.Context, self func() *wire.Owner, propose func
 		p.cfg.View(func(st *store.Reader) {
 			isCurrent = !st.IsValidOwner(report.Owner) || store.ReportsNothingNew(report, st.Worker(report.Owner.GetWorker()))
 		})
-		if changed = p.changed; !isCurrent {
+		changed = p.changed
+		if !isCurrent {
 			call, cancel := context.WithTimeout(ctx, reportTimeout)
 			_, _ = propose(call, &wire.Command{Kind: &wire.Command_ReportApps{ReportApps: report}}) // or in the next round
 			cancel()

@@ -100,7 +100,8 @@ func (p *Pool) endHostingIfDone(h *hosting) bool {
 		return false
 	}
 	h.host.Close()
-	if delete(hs.of, h.room); hs.bySession[h.room.Session] == h {
+	delete(hs.of, h.room)
+	if hs.bySession[h.room.Session] == h {
 		delete(hs.bySession, h.room.Session)
 	}
 	return true

@@ -107,8 +107,10 @@ func (r *request) meterName() string {
 // gone, or has used up the request's time.
 func (r *run) send(c *conn) (*message, error) {
 	var l limits
-	if r.req.Next = 0; r.tx != nil {
-		if l.interrupted = r.tx.Interrupted(); r.req.Kind != kindQuery {
+	r.req.Next = 0
+	if r.tx != nil {
+		l.interrupted = r.tx.Interrupted()
+		if r.req.Kind != kindQuery {
 			r.tx.DiscardItems() // an app that was lost may have sent edits
 			r.req.Next, r.req.Lists = r.tx.NextLabel(), lastNumbers(r.view)
 		}
@@ -151,7 +153,8 @@ func (r *run) judgeFailure(x *exchange, silences uint32, err error) error {
 	case !x.conn.pulse.isSilent():
 		return err
 	}
-	if r.pool.lost.Add(1); mayHaveBegun {
+	r.pool.lost.Add(1)
+	if mayHaveBegun {
 		r.pool.suspects.addLoss(r.req.Request, x.pardon())
 	}
 	return err

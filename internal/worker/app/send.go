@@ -46,7 +46,8 @@ func (n *newSession) options(token *wire.APIToken) *wire.MessageOpen {
 		return nil
 	}
 	var ttl time.Duration
-	switch seconds, _ := n.TTL.(float64); {
+	seconds, _ := n.TTL.(float64)
+	switch {
 	case n.TTL == nil:
 		ttl = wire.TTLDefault
 	case n.TTL == "never":

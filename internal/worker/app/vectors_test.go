@@ -57,7 +57,8 @@ func checkAppVector(data []byte) error {
 func checkNodeVector(data []byte) error {
 	var want, got map[string]any
 	var v any = new(notice)
-	if _ = json.Unmarshal(data, &want); want["type"] == "run" || want["type"] == "task" {
+	_ = json.Unmarshal(data, &want)
+	if want["type"] == "run" || want["type"] == "task" {
 		v = new(request)
 	} else if want["type"] == "page" {
 		v = new(page)
@@ -66,7 +67,8 @@ func checkNodeVector(data []byte) error {
 		return err
 	}
 	encoded, err := encode(v)
-	if _ = json.Unmarshal(encoded, &got); err == nil && !reflect.DeepEqual(got, want) {
+	_ = json.Unmarshal(encoded, &got)
+	if err == nil && !reflect.DeepEqual(got, want) {
 		return fmt.Errorf("the node sends %s", encoded)
 	}
 	return err

@@ -186,7 +186,8 @@ func (c *Caller) CloseLife(ctx context.Context, session string, life wire.Life) 
 		case err != nil:
 			return err
 		}
-		if life = loc.Life(); !loc.GetValid() {
+		life = loc.Life()
+		if !loc.GetValid() {
 			return c.cfg.Router.CloseUnowned(ctx, session, loc.GetEpoch())
 		}
 		_, err = c.send(ctx, loc, &wire.CallReq{Session: session, Close: true, FirstEpoch: life.FirstEpoch, Recovery: life.Recovery})

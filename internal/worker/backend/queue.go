@@ -89,7 +89,8 @@ func (q *callQueue) number(seq *atomic.Uint64) {
 	}
 	for len(q.lanes) > 0 && len(q.numbered) < q.size && bytes < requestBytesMax {
 		l := q.lanes[0]
-		if q.lanes = q.lanes[1:]; len(l.calls) > 0 {
+		q.lanes = q.lanes[1:]
+		if len(l.calls) > 0 {
 			cl := l.calls[0]
 			l.calls[0], l.calls = nil, l.calls[1:]
 			cl.seq, bytes = seq.Add(1), bytes+len(cl.payload)
@@ -133,7 +134,8 @@ func (qs *callQueues) nextCallsOrRelease(session string, q *callQueue, seq *atom
 func (qs *callQueues) finishCalls(q *callQueue, calls []*call, replies []*wire.Reply, err error) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
-	switch q.lastErr = err; {
+	q.lastErr = err
+	switch {
 	case err != nil:
 		for _, cl := range calls[len(replies):] {
 			cl.delayed = true

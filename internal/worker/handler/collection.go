@@ -83,7 +83,8 @@ func (tx *Tx) changeItem(id CollectionID, c *wire.ItemChange) {
 	if id.IsList {
 		dr.after.Last = max(dr.after.Last, wire.ListNumber(c.GetKey()))
 	}
-	if dr.change(c); !state.Exists(dr.after) {
+	dr.change(c)
+	if !state.Exists(dr.after) {
 		tx.over.drafts.remove(tx.over.base, id.Name)
 	}
 }

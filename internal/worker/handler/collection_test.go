@@ -57,7 +57,8 @@ func (m *collections) change(t *rapid.T, tx *handler.Tx) {
 		delete(m.items[theMap], key)
 	case op < 10:
 		_, has := m.items[theList][wire.ListKey(n)]
-		if refused := tx.SetItem(theList, wire.ListKey(n), []byte(value)); has {
+		refused := tx.SetItem(theList, wire.ListKey(n), []byte(value))
+		if has {
 			err, m.items[theList][wire.ListKey(n)] = refused, value
 		} else if wire.CodeOf(refused) != wire.Code_BAD_KEY {
 			t.Fatalf("setting the missing item %d: %v", n, refused)

@@ -41,7 +41,8 @@ func (l Layered[C]) Keys(from string) iter.Seq2[string, []byte] {
 		for key, value := range l.Older.Keys(from) {
 			changed := false
 			for more && changes.Key() <= key {
-				if changed = changes.Key() == key; !yieldChange() {
+				changed = changes.Key() == key
+				if !yieldChange() {
 					return
 				}
 			}

@@ -49,7 +49,8 @@ func (t *turns) await(ctx context.Context, k key) (end func(), err error) {
 		case <-earlier:
 		case <-ctx.Done():
 		}
-		if t.mu.Lock(); ctx.Err() != nil {
+		t.mu.Lock()
+		if ctx.Err() != nil {
 			t.count(k.user, -1)
 			return nil, errBusy
 		}
@@ -112,7 +113,8 @@ func (c *answers) put(began time.Duration, k key, a Answer) {
 func (c *answers) charge(now time.Duration, user string, bytes uint64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.advance(now); c.runs[user] >= runsMax {
+	c.advance(now)
+	if c.runs[user] >= runsMax {
 		return errBusy
 	}
 	c.runs[user] += 1 + bytes/runBytes

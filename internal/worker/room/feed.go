@@ -108,7 +108,8 @@ func (f *feed) resendPresence() {
 }
 
 func (f *feed) close() {
-	if f.queue = (queue{}); f.completion != nil {
+	f.queue = (queue{})
+	if f.completion != nil {
 		f.completion.Stop()
 	}
 }
@@ -156,7 +157,8 @@ func (r *Room) flush() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	again := f.isDue
-	if f.isDue, f.isFlushing = false, false; len(deliveries) > 0 {
+	f.isDue, f.isFlushing = false, false
+	if len(deliveries) > 0 {
 		f.nextAt, f.isSlowed = began+max(pause, flushEvery), pause > flushEvery
 	}
 	if again {
@@ -216,7 +218,8 @@ func (r *Room) frameFor(p *Peer, knowsAllPresence bool) *wire.Signals {
 			}
 		}
 	}
-	if to.seen, to.isBehind = r.feed.seq, false; len(signals) == 0 && !allPresence {
+	to.seen, to.isBehind = r.feed.seq, false
+	if len(signals) == 0 && !allPresence {
 		return nil
 	}
 	return &wire.Signals{Signals: signals, AllPresence: allPresence, Mark: to.Charge(signals)}

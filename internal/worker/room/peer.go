@@ -70,7 +70,8 @@ func (p *Peer) setPresence(s *wire.Signal) {
 	if len(s.Payload) == 0 && p.presence == nil {
 		return
 	}
-	if p.presence = s; len(s.Payload) == 0 {
+	p.presence = s
+	if len(s.Payload) == 0 {
 		p.presence = nil
 	}
 	p.room.publish(Addressed{Signal: s})
@@ -180,7 +181,8 @@ func (p *Peer) Want(mark uint64) {
 	if p.receiver == nil {
 		r.feed.add(p)
 	}
-	if p.receiver.Acknowledge(mark); p.receiver.isBehind && p.receiver.IsOpen() {
+	p.receiver.Acknowledge(mark)
+	if p.receiver.isBehind && p.receiver.IsOpen() {
 		r.scheduleFlush()
 	}
 }

@@ -184,7 +184,8 @@ func (r *Room) dispatch(from *Peer, s *wire.Signal) {
 		r.forApp.add(s, &r.cfg.Counts)
 		r.notifyHost()
 	case ToNode:
-		if r.forNode.add(s, &r.cfg.Counts); !r.handling {
+		r.forNode.add(s, &r.cfg.Counts)
+		if !r.handling {
 			r.handling = true
 			r.cfg.Spawn(r.runHandlers)
 		}

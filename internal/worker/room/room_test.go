@@ -69,7 +69,8 @@ func (c *client) Send(frame *wire.ServerFrame) error {
 		clear(c.presence)
 	}
 	for _, s := range f.Signals {
-		switch c.bytes += len(s.Payload); {
+		c.bytes += len(s.Payload)
+		switch {
 		case s.Code != wire.Code_OK:
 			c.got = append(c.got, s.Code.Label())
 		case s.Name != "":
@@ -80,7 +81,8 @@ func (c *client) Send(frame *wire.ServerFrame) error {
 			c.presence[s.Identity] = string(s.Payload)
 		}
 	}
-	if c.mark = max(c.mark, f.Mark); f.Mark != 0 && !c.isSlow {
+	c.mark = max(c.mark, f.Mark)
+	if f.Mark != 0 && !c.isSlow {
 		go c.Want(f.Mark)
 	}
 	return nil
@@ -169,7 +171,8 @@ func TestFloodIsBoundedAndEndsWithTheNewest(t *testing.T) {
 		eve, ada, bob := r.join("eve", true), r.join("ada", true), r.join("bob", true)
 		for i := range 10_000 {
 			eve.say("cursor", i)
-			if time.Sleep(100 * time.Microsecond); i%1000 == 0 {
+			time.Sleep(100 * time.Microsecond)
+			if i%1000 == 0 {
 				ada.say("wave", i)
 			}
 		}
@@ -196,7 +199,8 @@ func TestSlowReceiverGetsTheNewest(t *testing.T) {
 		if got := bob.take(); len(got) != 1000 {
 			t.Errorf("another receiver has got %d of 1000 signals", len(got))
 		}
-		if slow.take(); slow.bytes > windowBytes || len(r.feed.queue.entries) > 3 {
+		slow.take()
+		if slow.bytes > windowBytes || len(r.feed.queue.entries) > 3 {
 			t.Errorf("%d bytes are on their way, and %d signals wait", slow.bytes, len(r.feed.queue.entries))
 		}
 		slow.Want(slow.mark)
@@ -218,7 +222,8 @@ func TestSlowHandlerGetsTheNewest(t *testing.T) {
 			time.Sleep(50 * time.Millisecond)
 		}
 		r.want(bob)
-		if time.Sleep(time.Minute); len(handled) != 2 || <-handled+","+<-handled != "0,99" {
+		time.Sleep(time.Minute)
+		if len(handled) != 2 || <-handled+","+<-handled != "0,99" {
 			t.Error("the handler has not got only the first and the last signal")
 		}
 	})

@@ -129,7 +129,8 @@ func (t *Table) DeliverCommit(session, client string, payload []byte, code wire.
 	if c == nil || c.number != m.GetNumber() || c.done {
 		return
 	}
-	if c.done = true; code != wire.Code_OK {
+	c.done = true
+	if code != wire.Code_OK {
 		c.err = wire.Errorf(code, "%s", message)
 	}
 	st.notify()

@@ -173,7 +173,8 @@ func (t *Table) InstallMovedStreams(res *wire.Result, states []*wire.StreamState
 		}
 		st.mu.Unlock()
 	}
-	if t.removeIfEmpty(row.GetId(), e); inc != t.cfg.Incarnation() || t.ctx.Err() != nil {
+	t.removeIfEmpty(row.GetId(), e)
+	if inc != t.cfg.Incarnation() || t.ctx.Err() != nil {
 		t.endSessionStreams(row.GetId(), e, errStreamLost)
 	}
 }

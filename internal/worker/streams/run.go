@@ -69,7 +69,8 @@ func (r *Run) Read(p []byte) (n int, err error) {
 		if !st.in.Readable() && len(p) > 0 {
 			return false, nil
 		}
-		if n, err = st.in.Read(p); !st.resumable {
+		n, err = st.in.Read(p)
+		if !st.resumable {
 			_ = st.in.Ack(st.in.ReadOffset())
 			st.sendAck()
 		}

@@ -207,7 +207,8 @@ func (t *Table) removeStream(st *Stream, why error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e := t.of[st.session]; e != nil && e.byKey[st.key] == st {
-		if delete(e.byKey, st.key); wire.CodeOf(why) == wire.Code_STREAM_LOST {
+		delete(e.byKey, st.key)
+		if wire.CodeOf(why) == wire.Code_STREAM_LOST {
 			e.markLost(st.key)
 		}
 		t.removeIfEmpty(st.session, e)
@@ -285,7 +286,8 @@ func (t *Table) EndClientStreams(session, client string, why error) {
 	}
 	for key, st := range e.byKey {
 		if key.client == client {
-			if delete(e.byKey, key); wire.CodeOf(why) == wire.Code_DISPLACED {
+			delete(e.byKey, key)
+			if wire.CodeOf(why) == wire.Code_DISPLACED {
 				e.markLost(key)
 			}
 			st.terminate(why)

@@ -99,7 +99,8 @@ func TestPanicEndsTheStream(t *testing.T) {
 	inTable(t, func(t *testing.T, table *Table, _ app) {
 		l := &link{}
 		_, err := table.open(l, "panic", 2)
-		if synctest.Wait(); err != nil || wire.Code(l.last.Load()) != wire.Code_HANDLER_PANIC || table.Running() != 0 {
+		synctest.Wait()
+		if err != nil || wire.Code(l.last.Load()) != wire.Code_HANDLER_PANIC || table.Running() != 0 {
 			t.Errorf("%v; the client got %v", err, wire.Code(l.last.Load()))
 		}
 	})

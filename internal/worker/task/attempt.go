@@ -86,7 +86,8 @@ func (a *Attempt) Read(r *wire.Read) (*wire.Page, error) {
 		return nil, handler.ErrBadKey // a string is not UTF-8
 	}
 	payload, err = a.reporter.cfg.Query(a, a.Session, wire.ReadMethod, payload)
-	switch page := new(wire.Page); {
+	page := new(wire.Page)
+	switch {
 	case a.Err() != nil:
 		return nil, context.Cause(a)
 	case err != nil:

@@ -289,8 +289,10 @@ func (r *Runner) watchAttempt(ctx context.Context, cancel context.CancelCauseFun
 				cancel(errSuperseded)
 			}
 		})
-		if every = watchEvery; !here {
-			if every = watchForeignEvery; r.cfg.HasEnded(ctx, info.Session, info.Epoch, info.Ref) {
+		every = watchEvery
+		if !here {
+			every = watchForeignEvery
+			if r.cfg.HasEnded(ctx, info.Session, info.Epoch, info.Ref) {
 				cancel(errSuperseded)
 			}
 		}

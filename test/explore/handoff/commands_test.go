@@ -180,7 +180,8 @@ func (p *proposer) proposeHandoff(own *wire.CellRecord) {
 		new(tables.ParcelReader).Read(cells, parcel, byLeader, math.MaxInt)
 		byTarget := proto.CloneOf(byLeader)
 		byTarget.Live, byTarget.Warm = true, [][]byte{client}
-		if p.send(importByLeader, p.other, generation, byLeader); !parcel.GetIdle() {
+		p.send(importByLeader, p.other, generation, byLeader)
+		if !parcel.GetIdle() {
 			p.send(importByTarget, p.other, generation, byTarget)
 		}
 	}
@@ -283,7 +284,8 @@ func (p *proposer) proposeFaults() {
 		p.proposals[len(p.proposals)-1].elapsedUS = tickUS
 	}
 	for i, state := range []wire.WorkerState{wire.WorkerState_WORKER_STATE_ACTIVE, wire.WorkerState_WORKER_STATE_FENCED} {
-		if workers := []*wire.WorkerRow{{Id: caller.Worker, Incarnation: caller.Incarnation, State: state}}; p.scope.call {
+		workers := []*wire.WorkerRow{{Id: caller.Worker, Incarnation: caller.Incarnation, State: state}}
+		if p.scope.call {
 			p.local(learnOfCaller, uint8(i+1), &wire.CopyRoster{Records: []*wire.CellRecord{{Id: 2, Version: uint64(i + 1), Workers: workers}}})
 		}
 	}

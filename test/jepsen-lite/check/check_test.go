@@ -123,7 +123,8 @@ func TestReduceKeepsVerdictOfCounters(t *testing.T) {
 					sum++
 				}
 			}
-			if o.Ret = fmt.Sprint(sum); rng.IntN(20) == 0 {
+			o.Ret = fmt.Sprint(sum)
+			if rng.IntN(20) == 0 {
 				o.Ret = fmt.Sprint(max(0, sum-1))
 			}
 			ops = append(ops, o)

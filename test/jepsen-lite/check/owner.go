@@ -135,7 +135,8 @@ func apart(session string, intervals []OwnershipInterval) []Violation {
 	latest := map[int]*OwnershipInterval{} // by cell
 	for _, b := range list {
 		a := latest[b.Cell]
-		if latest[b.Cell] = b; a == nil {
+		latest[b.Cell] = b
+		if a == nil {
 			continue
 		}
 		// Each interval against the next alone would miss a long one.

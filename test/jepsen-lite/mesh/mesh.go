@@ -280,7 +280,8 @@ func (m *Mesh) drop(from, to string, blocked bool) {
 	if m.blocked[k] == blocked {
 		return
 	}
-	if m.blocked[k] = blocked; !blocked {
+	m.blocked[k] = blocked
+	if !blocked {
 		delete(m.blocked, k)
 	}
 	hosts := Hosts(m.net, m.cfg.Nodes, m.cfg.Clients)

@@ -70,7 +70,8 @@ func (r *run) luaError(a []Value) []Value {
 
 // addLocation prefixes a message with the line of the current call.
 func (r *run) addLocation(message string) string {
-	if r.chargeMemory(len(message)); r.line == 0 {
+	r.chargeMemory(len(message))
+	if r.line == 0 {
 		return message
 	}
 	return "user_script:" + strconv.Itoa(r.line) + ": " + message

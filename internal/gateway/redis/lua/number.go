@@ -73,7 +73,8 @@ func (r *run) pow(x, y float64) float64 {
 	}
 	result, square := big.NewFloat(1).SetPrec(bits), big.NewFloat(x).SetPrec(bits)
 	for n := int(math.Abs(y)); n > 0; n >>= 1 {
-		if r.chargeSteps(4); n&1 != 0 {
+		r.chargeSteps(4)
+		if n&1 != 0 {
 			result.Mul(result, square)
 		}
 		square.Mul(square, square)

@@ -70,7 +70,8 @@ func (t *Table) setListElement(i int, v Value) {
 	if t.list[i] == nil {
 		t.gaps--
 	}
-	if t.list[i] = v; v == nil {
+	t.list[i] = v
+	if v == nil {
 		t.gaps++
 	}
 	for n := len(t.list); n > 0 && t.list[n-1] == nil; n-- {
@@ -113,7 +114,8 @@ func (r *run) luaNext(args []Value) []Value {
 		Abort("invalid key to 'next'")
 	}
 	for i := int(min(from, float64(len(t.list)))); (inList || after == nil) && i < len(t.list); i++ {
-		if r.chargeSteps(1); t.list[i] != nil {
+		r.chargeSteps(1)
+		if t.list[i] != nil {
 			return []Value{float64(i + 1), t.list[i]}
 		}
 	}

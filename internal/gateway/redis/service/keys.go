@@ -190,7 +190,8 @@ func (s *Service) AnswerQueriesAsLeader(ctx context.Context, queries []*wire.Key
 		// Lock the state for one query at a time, so that a batch of scans does not
 		// block the log.
 		ask := func(st *store.Reader) { a = st.QueryKeys(q, clock+st.JumpedUS()) }
-		if s.cfg.View(ask); a == nil && s.group.Barrier(ctx) == nil { // a key has expired: a new entry deletes it
+		s.cfg.View(ask)
+		if a == nil && s.group.Barrier(ctx) == nil { // a key has expired: a new entry deletes it
 			s.cfg.View(ask)
 		}
 		if a == nil {

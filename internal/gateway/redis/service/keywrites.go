@@ -82,7 +82,8 @@ func (k *keyWrites) finishWrite(w *keyWrite, keys []uint64) {
 func (k *keyWrites) wakeReaders(w *keyWrite) {
 	k.mu.Lock()
 	waiting := w.waiting
-	if w.waiting = nil; waiting != nil {
+	w.waiting = nil
+	if waiting != nil {
 		w.late.Stop()
 	}
 	k.mu.Unlock()

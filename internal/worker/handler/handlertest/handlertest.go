@@ -42,7 +42,8 @@ func (v values) Keys(from string) iter.Seq2[string, []byte] {
 }
 
 func (v values) change(key string, c handler.Change) {
-	if v[key] = c.GetValue(); c.GetDelete() {
+	v[key] = c.GetValue()
+	if c.GetDelete() {
 		delete(v, key)
 	}
 }
