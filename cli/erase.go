@@ -39,7 +39,7 @@ func (e incompleteErasure) Error() string {
 	for _, n := range e {
 		names = append(names, n.Node)
 		if n.State != admin.ErasureInHandoff {
-			advice = "start the nodes that are down, and run `baton erase` again to confirm their erasure"
+			advice = "bring back the nodes that are down, and run `baton erase` again to confirm their erasure"
 		}
 	}
 	return "deleted data remains on " + strings.Join(names, ", ") + ": " + advice

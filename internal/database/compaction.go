@@ -12,8 +12,12 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// viewPoll is how often an erasure checks whether the older views have been closed.
-const viewPoll = 50 * time.Millisecond
+const (
+	// pollEvery is how often an erasure checks whether what it waits for has happened.
+	pollEvery = 50 * time.Millisecond
+	// rewritePatience is how long an erasure waits until pebble has rewritten one file of values.
+	rewritePatience = 30 * time.Second
+)
 
 // Compaction removes deleted and overwritten values from a database's files. It covers the changes that had been
 // written back when it began, so take a checkpoint first. A checkpoint keeps its files until it is released.
@@ -30,6 +34,11 @@ type Compaction struct {
 // Progress is called after each step of a compaction, with the bytes that the step has written and the fraction of the
 // work that is done, from 0 to 1. It may wait. An error ends the compaction.
 type Progress func(written uint64, done float64) error
+
+// part returns the Progress of the part of the work between two fractions.
+func (p Progress) part(from, to float64) Progress {
+	return func(written uint64, done float64) error { return p(written, from+done*(to-from)) }
+}
 
 // NewCompaction returns a compaction, which the caller closes. NewCompaction counts as a read, but the compaction runs
 // beside changes.
@@ -107,33 +116,87 @@ func (c *Compaction) endStep(progress Progress, done float64) error {
 // the erasure, and has mark as its Erased.
 func (c *Compaction) Erase(ctx context.Context, mark uint64, waiting func() error, progress Progress) error {
 	for older := c.on.views.newest(); c.on.views.anyUpTo(older); {
-		if err := errors.Join(ctx.Err(), c.db.pause(viewPoll), waiting()); err != nil {
+		if err := errors.Join(ctx.Err(), c.db.pause(pollEvery), waiting()); err != nil {
 			return err
 		}
 	}
 	// A compaction that copied values could put a deleted value into a file that rewriteTables takes for a new one.
 	c.db.copying.Store(copyNoValues)
 	defer c.db.copying.Store(copyScatteredValues)
-	err := c.Reclaim(ctx, func(written uint64, done float64) error { return progress(written, done/2) })
-	if err != nil {
+	if err := c.Reclaim(ctx, progress.part(0, 0.4)); err != nil {
 		return err
 	}
-	err = c.rewriteTables(ctx, func(written uint64, done float64) error { return progress(written, (1+done)/2) })
-	if err != nil {
+	if err := c.rewriteTables(ctx, newKeySuspects, copyNoValues, progress.part(0.4, 0.5)); err != nil {
+		return err
+	}
+	if err := c.removeUnusedValues(ctx, progress.part(0.5, 1)); err != nil {
 		return err
 	}
 	c.db.erasing.Store(mark)
 	return nil
 }
 
-// rewriteTables rewrites each table of the bottom level that may still hold deleted data after Reclaim.
-func (c *Compaction) rewriteTables(ctx context.Context, progress Progress) error {
+// removeUnusedValues removes the separated values that no table refers to.
+//
+// Pebble can rewrite one file of values at a time, which needs little room. But it chooses the file, so new garbage may
+// keep it from the old. Copying the values of all tables always ends, but may need room for a second database.
+func (c *Compaction) removeUnusedValues(ctx context.Context, progress Progress) error {
+	first := c.unusedValueBytes()
+	for unused := first; unused > 0; {
+		if err := c.rewriteValueFile(ctx); err != nil {
+			return err
+		}
+		before := unused
+		unused = c.unusedValueBytes()
+		if err := c.endStep(progress, 1-float64(min(unused, before))/float64(first)); err != nil {
+			return err
+		}
+		if unused >= before {
+			return c.rewriteTables(ctx, newValueSuspects, copyAllValues, progress)
+		}
+	}
+	return nil
+}
+
+// unusedValueBytes is exact unless a table is virtual, for which pebble estimates the values that it uses.
+func (c *Compaction) unusedValueBytes() uint64 {
+	blobs := c.on.Metrics().BlobFiles
+	return blobs.ValueSize - min(blobs.ReferencedValueSize, blobs.ValueSize)
+}
+
+// rewriteValueFile lets pebble rewrite the file with the largest part of unused values. It returns when pebble has tried
+// that, or has not got to it within rewritePatience.
+func (c *Compaction) rewriteValueFile(ctx context.Context) error {
+	ended := c.db.counters.valueRewrites.Load()
+	c.db.wantsRewrite.Store(true)
+	defer c.db.wantsRewrite.Store(false)
+	if err := c.flush(); err != nil { // pebble looks for work after each flush
+		return err
+	}
+	for range rewritePatience / pollEvery {
+		if c.db.counters.valueRewrites.Load() != ended || c.unusedValueBytes() == 0 {
+			break
+		}
+		if err := errors.Join(ctx.Err(), c.db.pause(pollEvery)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *Compaction) flush() error {
+	c.db.writing.Lock()
+	defer c.db.writing.Unlock()
+	return c.on.Flush()
+}
+
+// rewriteTables rewrites each table of the bottom level that find suspects. copying says what becomes of its separated values.
+func (c *Compaction) rewriteTables(ctx context.Context, find func([]pebble.SSTableInfo) suspects, copying int32, progress Progress) error {
 	tables, err := c.bottomTables()
 	if err != nil {
 		return err
 	}
-	blobs := c.on.Metrics().BlobFiles
-	suspects := newSuspects(tables, blobs.ValueSize != blobs.ReferencedValueSize)
+	suspects := find(tables)
 	for total := 0; ; {
 		if tables, err = c.bottomTables(); err != nil {
 			return err
@@ -142,8 +205,11 @@ func (c *Compaction) rewriteTables(ctx context.Context, progress Progress) error
 		if len(tables) == 0 {
 			return nil
 		}
+		if copying == copyAllValues && c.db.dir.cfg.Room.IsLow() {
+			return ErrNoRoom
+		}
 		total = max(total, len(tables))
-		if err := c.rewrite(ctx, tables[0]); err != nil {
+		if err := c.rewrite(ctx, tables[0], copying); err != nil {
 			return err
 		}
 		if err := c.endStep(progress, 1-float64(len(tables)-1)/float64(total)); err != nil {
@@ -160,10 +226,10 @@ func (c *Compaction) bottomTables() ([]pebble.SSTableInfo, error) {
 	return levels[len(levels)-1], nil
 }
 
-// rewrite writes a table of the bottom level anew, and copies its separated values to new files. Pebble rewrites such
-// a table only together with a change, so rewrite repeats the present state of the table's first key.
-func (c *Compaction) rewrite(ctx context.Context, t pebble.SSTableInfo) error {
-	c.db.copying.Store(copyAllValues)
+// rewrite writes a table of the bottom level anew. Pebble rewrites such a table only together with a change, so rewrite
+// repeats the present state of the table's first key.
+func (c *Compaction) rewrite(ctx context.Context, t pebble.SSTableInfo, copying int32) error {
+	c.db.copying.Store(copying)
 	defer c.db.copying.Store(copyNoValues)
 	key := t.Smallest.UserKey
 	if err := c.repeatKey(key); err != nil {
@@ -192,22 +258,28 @@ func (c *Compaction) repeatKey(key []byte) error {
 // suspects holds the numbers of the files that may have deleted data.
 type suspects struct{ tables, values map[uint64]bool }
 
-// newSuspects examines the tables of the bottom level. unusedValues is set if any file of separated values has a value
-// that no table refers to. Pebble does not tell which file that is.
-func newSuspects(tables []pebble.SSTableInfo, unusedValues bool) suspects {
-	s := suspects{tables: map[uint64]bool{}, values: map[uint64]bool{}}
-	// A virtual table is a part of a file whose other keys were deleted. Pebble only estimates which values it uses.
-	unusedValues = unusedValues || slices.ContainsFunc(tables, func(t pebble.SSTableInfo) bool { return t.Virtual })
+// newKeySuspects finds the tables of the bottom level that may have deleted keys, or deleted values that are not separated.
+func newKeySuspects(tables []pebble.SSTableInfo) suspects {
+	s := suspects{tables: map[uint64]bool{}}
 	for _, t := range tables {
 		// Pebble resets a key's sequence number when no deletion and no older value of the key is left.
-		s.tables[uint64(t.FileNum)] = t.LargestSeqNum != 0 || t.Virtual
+		s.tables[uint64(t.FileNum)] = t.LargestSeqNum != 0
+	}
+	return s
+}
+
+// newValueSuspects suspects all files of separated values, because pebble does not tell which have unused ones.
+func newValueSuspects(tables []pebble.SSTableInfo) suspects {
+	s := suspects{values: map[uint64]bool{}}
+	for _, t := range tables {
 		for _, id := range t.GetBlobReferenceFiles() {
-			s.values[uint64(id)] = unusedValues
+			s.values[uint64(id)] = true
 		}
 	}
 	return s
 }
 
+// isClean reports false also for a virtual table, which is a part of a file whose other keys were deleted.
 func (s suspects) isClean(t pebble.SSTableInfo) bool {
 	for _, id := range t.GetBlobReferenceFiles() {
 		if s.values[uint64(id)] {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -181,13 +182,7 @@ func TestEraseLeavesNoTrace(t *testing.T) {
 				if s.newest.Erased != round+1 || d.Erased() != round+1 {
 					t.Fatalf("the checkpoint has the mark %d, and the directory %d", s.newest.Erased, d.Erased())
 				}
-				for path, content := range contents(fs) {
-					for _, text := range deleted {
-						if bytes.Contains(content, text) {
-							t.Fatalf("seed %d, round %d: %s has deleted data", seed, round, path)
-						}
-					}
-				}
+				expectNoTrace(t, fs, deleted)
 				rows.compare(t, s.db, "a", "zz\xff")
 			}
 			rows.compare(t, open(t, d, s.newest), "a", "zz\xff")
@@ -212,6 +207,86 @@ func TestSecondErasureWritesNothing(t *testing.T) {
 		if written[0] == 0 || written[1] != written[0] {
 			t.Errorf("compactions had written %d bytes after the first erasure, and %d after the second", written[0], written[1])
 		}
+	})
+}
+
+// lowRoom is a low disk that takes all writes.
+type lowRoom struct{ ampleRoom }
+
+func (lowRoom) IsLow() bool { return true }
+
+// fillAndDeleteSome writes rows with separated values to many files, and deletes a row of every fifth file. It returns
+// the beginnings of the deleted values.
+func (s *snapshotter) fillAndDeleteSome(rng *rand.Rand, files int) (deleted [][]byte) {
+	const rowsPerFile = 50
+	for file := range files {
+		for row := range rowsPerFile {
+			s.db.Set(fmt.Appendf(nil, "k%03d/%03d", row, file), noise(rng, 4000))
+		}
+		s.take()
+	}
+	for file := 0; file < files; file += 5 {
+		value, _ := s.db.Take(fmt.Appendf(nil, "k%03d/%03d", 0, file), nil)
+		deleted = append(deleted, value[:24])
+	}
+	return deleted
+}
+
+func expectNoTrace(t *testing.T, fs vfs.FS, deleted [][]byte) {
+	t.Helper()
+	for path, content := range contents(fs) {
+		if slices.ContainsFunc(deleted, func(text []byte) bool { return bytes.Contains(content, text) }) {
+			t.Fatalf("%s has deleted data", path)
+		}
+	}
+}
+
+// TestEraseNeedsLittleRoom: on a low disk an erasure writes only the files that have deleted values, one in each step.
+func TestEraseNeedsLittleRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const files, fileBytes = 20, 50 * 4000
+		fs := vfs.NewMem()
+		s := snapshotter{db: open(t, openDir(t, Config{FS: fs, Room: lowRoom{}}), nil)}
+		deleted := s.fillAndDeleteSome(rand.New(rand.NewPCG(1, 1)), files)
+		var total, most uint64
+		err := s.run(func(c *Compaction) error {
+			return c.Erase(context.Background(), 1, patient, func(written uint64, _ float64) error {
+				total += written
+				most = max(most, written)
+				return nil
+			})
+		})
+		if err != nil || most > fileBytes*3/2 || total > uint64(len(deleted)+1)*fileBytes {
+			t.Errorf("the erasure has written %d bytes, and %d in one step: %v", total, most, err)
+		}
+		s.db.Commit()
+		expectNoTrace(t, fs, deleted)
+	})
+}
+
+// TestEraseBesideNewGarbage: an erasure ends, although other files always have more unused values than the old ones.
+func TestEraseBesideNewGarbage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs, rng := vfs.NewMem(), rand.New(rand.NewPCG(1, 1))
+		s := snapshotter{db: open(t, openDir(t, Config{FS: fs}), nil)}
+		deleted := s.fillAndDeleteSome(rng, 20)
+		rounds := 0
+		err := s.run(func(c *Compaction) error {
+			return c.Erase(context.Background(), 1, patient, func(uint64, float64) error {
+				for range 2 {
+					rounds++
+					s.db.Set(fmt.Appendf(nil, "z%03d", rounds), noise(rng, 4000))
+					s.db.Set([]byte("z"), noise(rng, 20_000))
+					s.take()
+				}
+				return c.compact(context.Background(), []byte("z"), []byte("zz"))
+			})
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.db.Commit()
+		expectNoTrace(t, fs, deleted)
 	})
 }
 

@@ -94,7 +94,9 @@ func (db *DB) pebbleOptions() *pebble.Options {
 					db.fail(err) // pebble would try again for ever
 				}
 			},
-			DataCorruption: func(pebble.DataCorruptionInfo) {}, // the error also reaches the reader, or BackgroundError
+			DataCorruption:       func(pebble.DataCorruptionInfo) {}, // the error also reaches the reader, or BackgroundError
+			BlobFileRewriteBegin: func(pebble.BlobFileRewriteInfo) { db.wantsRewrite.Store(false) },
+			BlobFileRewriteEnd:   func(pebble.BlobFileRewriteInfo) { db.counters.valueRewrites.Add(1) },
 			CompactionEnd: func(pebble.CompactionInfo) {
 				select {
 				case db.compacted <- struct{}{}:
@@ -132,6 +134,9 @@ func (db *DB) valueSeparationPolicy() pebble.ValueSeparationPolicy {
 	low := db.dir.cfg.Room.IsLow()
 	if low {
 		p.TargetGarbageRatio = 1. / 20
+	}
+	if db.wantsRewrite.Load() {
+		p.TargetGarbageRatio = 0
 	}
 	switch copying := db.copying.Load(); {
 	case copying == copyAllValues:

@@ -36,9 +36,11 @@ type DB struct {
 	writing   sync.Mutex // held while a batch is written to pebble
 	counters  counters
 
-	copying atomic.Int32   // which separated values compactions copy; see copyScatteredValues
-	erasing atomic.Uint64  // the mark of an erasure that the next checkpoint completes, or 0
-	retired sync.WaitGroup // the releases of former instances
+	// wantsRewrite makes pebble rewrite one file of values, however few of them are unused.
+	wantsRewrite atomic.Bool
+	copying      atomic.Int32   // which separated values compactions copy; see copyScatteredValues
+	erasing      atomic.Uint64  // the mark of an erasure that the next checkpoint completes, or 0
+	retired      sync.WaitGroup // the releases of former instances
 
 	closed atomic.Bool
 	trying bool // see Try

@@ -2,7 +2,7 @@ package database
 
 import "sync/atomic"
 
-type counters struct{ reads, writeBacks, stalls, compacted atomic.Uint64 }
+type counters struct{ reads, writeBacks, stalls, compacted, valueRewrites atomic.Uint64 }
 
 // Stats describes a database. The counts begin when it is opened.
 type Stats struct {

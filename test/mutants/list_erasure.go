@@ -10,7 +10,15 @@ var erasure = []Mutant{
 	},
 	{
 		Name: "erasure-keeps-values", Fault: "an erasure leaves deleted values in files that are mostly in use", Package: "internal/database", Tests: "TestEraseLeavesNoTrace",
-		Edits: []Edit{{"internal/database/compaction.go", `s.values[uint64(id)] = unusedValues`, `s.values[uint64(id)] = false`}},
+		Edits: []Edit{{"internal/database/compaction.go", `for unused := first; unused > 0; {`, `for unused := first; unused > first; {`}},
+	},
+	{
+		Name: "erasure-copies-all-values", Fault: "an erasure copies all values to remove a few", Package: "internal/database", Tests: "TestEraseNeedsLittleRoom",
+		Edits: []Edit{{"internal/database/config.go", `if db.wantsRewrite.Load() {`, `if false {`}},
+	},
+	{
+		Name: "erasure-gives-up-on-values", Fault: "an erasure ends when new garbage keeps pebble from the old", Package: "internal/database", Tests: "TestEraseBesideNewGarbage",
+		Edits: []Edit{{"internal/database/compaction.go", `s.values[uint64(id)] = true`, `s.values[uint64(id)] = false`}},
 	},
 	{
 		Name: "erasure-ignores-views", Fault: "an erasure does not wait for older views", Package: "internal/database", Tests: "TestEraseLeavesNoTrace",
