@@ -22,8 +22,11 @@ const (
 	// A backup may delay an erasure by the part erasureDelayDivisor of the limit erase-within, but at least by erasureDelayMin.
 	erasureDelayDivisor = 4
 	erasureDelayMin     = time.Minute
-	// erasureCheckEvery is how often a backup looks for an erasure.
-	erasureCheckEvery = 5 * time.Second
+	// lowDiskDelayMax is how long a backup may keep deleted data on a low disk, if that is the part deletedDivisor of its data.
+	lowDiskDelayMax = time.Minute
+	deletedDivisor  = 10
+	// yieldCheckEvery is how often a backup checks whether it delays anything.
+	yieldCheckEvery = 5 * time.Second
 )
 
 // serveBackup sends a backup with all writes that were acknowledged before the request.
@@ -73,7 +76,7 @@ func streamBackup(w http.ResponseWriter, content io.Reader) error {
 }
 
 // OpenBackup returns the present state of this node as a backup, which is encoded while it is read, and so needs no
-// file. The node keeps that version of the state until the caller closes content, or an erasure cannot wait any longer.
+// file. The node keeps that version of the state until the caller closes content, or an erasure or a low disk cannot wait any longer.
 // info has Cell and Sum.
 func (o *Operator) OpenBackup() (content io.ReadCloser, info backup.Info, err error) {
 	var recovering bool
@@ -86,7 +89,12 @@ func (o *Operator) OpenBackup() (content io.ReadCloser, info backup.Info, err er
 		defer state.Close()
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
-		go o.yieldToErasure(ctx, w)
+		go func() {
+			if err := o.awaitReasonToYield(ctx); err != nil {
+				o.cfg.Log.Warn("a backup was ended", "err", err)
+				w.CloseWithError(err)
+			}
+		}()
 		if err := o.cfg.BackupKeys.Encrypt(w, state.Write); err != nil {
 			return wire.Errorf(wire.Code_INTERNAL, "the backup cannot be written: %v", err)
 		}
@@ -95,22 +103,32 @@ func (o *Operator) OpenBackup() (content io.ReadCloser, info backup.Info, err er
 	return content, backup.Info{Cell: state.Part.Cell, Sum: state.Part.Sum}, nil
 }
 
-// yieldToErasure makes a backup fail once it has delayed an erasure for too long (P10), however slow its reader is. It
-// returns when ctx ends.
-func (o *Operator) yieldToErasure(ctx context.Context, backup *io.PipeWriter) {
-	var delay, limit time.Duration
-	for delay <= limit {
-		if env.Sleep(ctx, o.cfg.Clock, erasureCheckEvery) != nil {
-			return
+// awaitReasonToYield returns an error once the deleted data that a backup keeps has delayed an erasure (P10), or the recovery
+// of a low disk, for too long. It returns nil when ctx ends.
+func (o *Operator) awaitReasonToYield(ctx context.Context) error {
+	var erasureDelay, lowDiskDelay, erasureDelayMax time.Duration
+	var kept, left uint64
+	o.cfg.State.View(func(st *store.Reader) { kept, _ = st.DiskBudget() })
+	for env.Sleep(ctx, o.cfg.Clock, yieldCheckEvery) == nil {
+		o.cfg.State.View(func(st *store.Reader) {
+			erasureDelayMax = max(st.EraseWithin()/erasureDelayDivisor, erasureDelayMin)
+			left, _ = st.DiskBudget()
+		})
+		storage := o.cfg.Local.Status().Storage
+		if storage.Erasure.Erased < storage.Erasure.SweptIndex {
+			erasureDelay += yieldCheckEvery
 		}
-		if e := o.cfg.Local.Status().Storage.Erasure; e.Erased < e.SweptIndex {
-			delay += erasureCheckEvery
+		if storage.DiskLow && left < kept-kept/deletedDivisor {
+			lowDiskDelay += yieldCheckEvery
 		}
-		o.cfg.State.View(func(st *store.Reader) { limit = max(st.EraseWithin()/erasureDelayDivisor, erasureDelayMin) })
+		switch {
+		case erasureDelay > erasureDelayMax:
+			return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the backup has delayed the erasure of deleted data for %v: use a faster target, or raise the limit erase-within", erasureDelayMax)
+		case lowDiskDelay > lowDiskDelayMax:
+			return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the backup has kept deleted data on a low disk for %v: take it again", lowDiskDelayMax)
+		}
 	}
-	err := wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the backup has delayed the erasure of deleted data for %v: use a faster target, or raise the limit erase-within", limit)
-	o.cfg.Log.Warn("a backup was ended", "err", err)
-	backup.CloseWithError(err)
+	return nil
 }
 
 // readOutput runs write in a goroutine, and returns a reader of its output and its error.

@@ -104,3 +104,36 @@ func TestFilesOfCellsKeepTheReserve(t *testing.T) {
 	})
 	wantCode(t, err, wire.Code_UNAVAILABLE)
 }
+
+// TestBackupYieldsToLowDisk: a backup goes on beside a low disk until it keeps much deleted data.
+func TestBackupYieldsToLowDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		state := &stalledState{testLog: &testLog{store: store.New()}}
+		state.apply(
+			&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster")}}},
+			&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: "w1", Nonce: []byte("n")}}},
+			&wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
+				Session: "s", Nonce: []byte("n"), SecretHash: []byte("h"), TtlUs: 1 << 40, Owner: &wire.Owner{Worker: "w1", Incarnation: 1}, DeadlineUs: 1 << 20,
+			}}},
+		)
+		status := func() LocalStatus { return LocalStatus{Storage: admin.Storage{DiskLow: true}} }
+		o := &Operator{cfg: Config{State: state, Local: Local{Status: status}, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)}}
+		o.cells = cellDirectory{&o.cfg}
+		content, _, err := o.OpenBackup()
+		must(t, err)
+		defer content.Close()
+		time.Sleep(time.Hour)
+		if state.closed.Load() {
+			t.Fatal("the backup was ended, although nothing was deleted")
+		}
+		state.mu.Lock()
+		state.store = store.New()
+		state.mu.Unlock()
+		time.Sleep(2 * lowDiskDelayMax)
+		if !state.closed.Load() {
+			t.Fatal("the backup still holds its state")
+		}
+		_, err = io.ReadAll(content)
+		wantCode(t, err, wire.Code_DEADLINE_EXCEEDED)
+	})
+}

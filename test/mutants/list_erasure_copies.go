@@ -14,7 +14,7 @@ var erasureCopies = []Mutant{
 	},
 	{
 		Name: "backup-blocks-erasure", Fault: "a slow backup delays an erasure for ever", Package: "internal/operator", Tests: "TestBackupYieldsToErasure",
-		Edits: []Edit{{"internal/operator/backup.go", `	backup.CloseWithError(err)
+		Edits: []Edit{{"internal/operator/backup.go", `				w.CloseWithError(err)
 `, ``}},
 	},
 	{
