@@ -35,6 +35,7 @@ type DamagedConfig struct {
 	Join            []string
 	Timings         Timings
 	Disk            raftlog.Disk
+	Room            database.Room
 	Network         env.Network
 	Clock           env.Clock
 	Log             *slog.Logger
@@ -163,7 +164,7 @@ func (d *Damaged) replaceDatabase(ctx context.Context, peers *peer.Peers, hasLea
 		return false
 	}
 	d.hasTried = true
-	from, err := replaceSnapshot(ctx, d.cfg.Disk, d.cfg.Lock.dir, peers, addrs)
+	from, err := replaceSnapshot(ctx, d.cfg.Disk, d.cfg.Room, d.cfg.Lock.dir, peers, addrs)
 	switch {
 	case err == nil:
 		d.cfg.Log.Info("fetched the snapshot", "from", from)
@@ -172,12 +173,18 @@ func (d *Damaged) replaceDatabase(ctx context.Context, peers *peer.Peers, hasLea
 	case errors.Is(err, fsm.ErrOtherState):
 		d.cfg.Log.Error("the database could not be rebuilt: start the other nodes", "err", err, "again_after", rebuildPause)
 		_ = env.Sleep(ctx, d.cfg.Clock, rebuildPause) // the caller notices the end of ctx
+	case errors.Is(err, database.ErrNoRoom):
+		d.setWaiting("its disk has no room for a second database beside the damaged one: enlarge the disk, or delete other files there")
 	case hasLeader:
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.waiting = err.Error()
+		d.setWaiting(err.Error())
 	}
 	return err == nil
+}
+
+func (d *Damaged) setWaiting(reason string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.waiting = reason
 }
 
 // findLeader queries all known nodes once, and returns the response of the leader of this node's cell, or nil.

@@ -67,7 +67,7 @@ func (d diskWithDatabase) Open(dir string) (raft.LogStore, raft.StableStore, raf
 //
 // Log and vote stay, and so do the damaged files until the new ones are verified. The next start discards the log if it
 // does not fit the snapshot. The error wraps raftlog.ErrDamaged if log and vote cannot stay.
-func replaceSnapshot(ctx context.Context, disk raftlog.Disk, dir string, peers *peer.Peers, addrs []string) (from string, err error) {
+func replaceSnapshot(ctx context.Context, disk raftlog.Disk, room database.Room, dir string, peers *peer.Peers, addrs []string) (from string, err error) {
 	logs, stable, snaps, closer, err := disk.Open(dir)
 	if err != nil {
 		return "", err
@@ -78,7 +78,7 @@ func replaceSnapshot(ctx context.Context, disk raftlog.Disk, dir string, peers *
 	term, _ := stable.GetUint64([]byte(raftlog.TermKey))
 	listed, err := snaps.List()
 	if err == nil {
-		snaps, err = openDatabase(f, disk, dir, database.Config{}, snaps, func() {})
+		snaps, err = openDatabase(f, disk, dir, database.Config{Room: room}, snaps, func() {})
 	}
 	if err == nil && (term == 0 || len(listed) == 0) {
 		err = raftlog.DamagedFileError(dir, "its vote or its snapshot is missing")
@@ -99,6 +99,9 @@ func replaceSnapshot(ctx context.Context, disk raftlog.Disk, dir string, peers *
 			return addr, nil
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
+	}
+	if !room.FitsSnapshot(uint64(listed[0].Size)) {
+		return "", database.ErrNoRoom
 	}
 	r, err := newRebuilder(f, snaps, logs, peers)
 	if err != nil {

@@ -134,19 +134,10 @@ func (r *Reclaimer) report(err error) {
 	})
 }
 
-// dataBytes returns the size of all that the state keeps.
-func (r *Reclaimer) dataBytes() (n uint64) {
-	r.fsm.View(func(st *store.Reader) {
-		n, _ = st.DiskBudget()
-		n += st.PushHistoryBytes()
-	})
-	return n
-}
-
 func (r *Reclaimer) reclaimIfDue(ctx context.Context, low bool) error {
 	becameLow := low && !r.wasLow
 	r.wasLow = low
-	if !r.garbage.isDue(r.dataBytes(), r.fsm.DatabaseStats().DiskBytes, low) && !becameLow {
+	if !r.garbage.isDue(dataBytes(r.fsm), r.fsm.DatabaseStats().DiskBytes, low) && !becameLow {
 		return r.dropStaleFiles()
 	}
 	return r.compact(ctx, (*database.Compaction).Reclaim)
@@ -171,7 +162,7 @@ func (r *Reclaimer) dropStaleFiles() error {
 // compact runs a compaction between two snapshots. The first writes the deletions to the database's files, and trims the
 // log. The second deletes the files that the compaction has replaced.
 func (r *Reclaimer) compact(ctx context.Context, run func(*database.Compaction, context.Context, database.Progress) error) error {
-	data := r.dataBytes()
+	data := dataBytes(r.fsm)
 	if err := r.group.ShortenLog(); err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -66,6 +67,10 @@ func (n *testNode) damageDatabase() {
 
 // replaceSnapshotFrom repairs the directory of a node that is closed.
 func (n *testNode) replaceSnapshotFrom(others ...*testNode) error {
+	return n.replaceSnapshotWithin(new(testRoom), others...)
+}
+
+func (n *testNode) replaceSnapshotWithin(room *testRoom, others ...*testNode) error {
 	record, err := OpenRecord(n.dir)
 	must(n.t, err)
 	peers := peer.New(peer.Config{
@@ -77,8 +82,27 @@ func (n *testNode) replaceSnapshotFrom(others ...*testNode) error {
 	for _, o := range others {
 		addrs = append(addrs, o.addr)
 	}
-	_, err = replaceSnapshot(testCtx(n.t), raftlog.WALDisk{}, n.dir, peers, addrs)
+	_, err = replaceSnapshot(testCtx(n.t), raftlog.WALDisk{}, room, n.dir, peers, addrs)
 	return err
+}
+
+// TestRepairNeedsRoom: a repair fetches no snapshot that would fill the disk, and succeeds when there is room.
+func TestRepairNeedsRoom(t *testing.T) {
+	t.Parallel()
+	nodes := newCluster(t, 3, withoutOwnSnapshots)
+	damaged, source := nodes[0], nodes[1]
+	commitEntries(t, nodes, 3)
+	must(t, damaged.c.TakeSnapshot())
+	closeAll(nodes[:1])
+	damaged.damageDatabase()
+	commitEntries(t, nodes[1:], 3)
+	room := new(testRoom)
+	room.set(wire.DiskFull)
+	if err := damaged.replaceSnapshotWithin(room, source); !errors.Is(err, database.ErrNoRoom) {
+		t.Errorf("on a full disk the repair returns %v", err)
+	}
+	room.set(wire.DiskOK)
+	must(t, damaged.replaceSnapshotWithin(room, source))
 }
 
 // readOffline returns the index and the hash of the state that recover finds in dir.

@@ -30,6 +30,7 @@ func (r *testRoom) IsLow() bool                { return r.State() != wire.DiskOK
 func (r *testRoom) FitsWriteBack(uint64) bool  { return true }
 func (r *testRoom) FitsCompaction(uint64) bool { return true }
 func (r *testRoom) FitsSnapshot(n uint64) bool { return r.FitsEntries(n) }
+func (r *testRoom) FitsCatchUp(n uint64) bool  { return r.FitsEntries(n) }
 
 func (r *testRoom) FitsEntries(uint64) bool {
 	if r.State() != wire.DiskFull {

@@ -34,6 +34,7 @@ func (c *Cluster) registerPeerCalls(s *peer.Services) {
 	methodPeek.Register(s, c.servePeek)
 	methodVotes.Register(s, c.serveVotes)
 	methodJoin.Register(s, c.serveJoin)
+	methodDataBytes.Register(s, func(context.Context, struct{}) (uint64, error) { return dataBytes(c.fsm), nil })
 }
 
 // serveFind returns this node's identity and its view of the cluster.

@@ -13,7 +13,7 @@ import (
 
 // ErrCheckpointDamaged is in the chain of the errors which say that the checkpoint of the newest snapshot cannot be used.
 // Log and vote are not affected, so the snapshot of another node can replace it.
-var ErrCheckpointDamaged = errors.New("the database's files are damaged")
+var ErrCheckpointDamaged = errors.New("the database's files are unusable")
 
 func damagedCheckpointError(why error) error { return fmt.Errorf("%w: %w", ErrCheckpointDamaged, why) }
 

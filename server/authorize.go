@@ -133,6 +133,7 @@ type authorizer struct {
 	identity  *pki.Identity
 	keys      *keyring.Keyring
 	view      func(func(*store.Reader))
+	stale     *staleness
 	gate      *admission.Gate
 	wall      func() time.Time
 	log       *slog.Logger
@@ -253,6 +254,9 @@ func (a *authorizer) renewForMove(ctx context.Context, r AuthRequest, last *wire
 
 // checkCredentials verifies a client's credentials. All errors are *wire.Error.
 func (a *authorizer) checkCredentials(ctx context.Context, r AuthRequest) (who worker.Admission, err error) {
+	if err := a.stale.confirm(ctx); err != nil {
+		return who, wire.AsError(err)
+	}
 	lockOut := a.identity.Succession().Tag()
 	if pki.IsOpenToken(r.Credentials) {
 		who, err = a.keys.RedeemOpenToken(r.Credentials, r.Session, r.Resume)

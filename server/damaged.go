@@ -39,7 +39,7 @@ func repairDamagedNode(ctx context.Context, cfg Config, cause error) (keptLog bo
 	}
 	node, err := cluster.NewDamaged(cluster.DamagedConfig{
 		Lock: lock, Cause: cause, Name: cfg.Name, Advertise: advertisedAddr(cfg.AdvertiseMgmt, cfg.AdvertiseHost, mgmt.Addr()),
-		Cell: cfg.Cell, Join: cfg.Join, Timings: timings, Disk: cfg.Disk, Network: cfg.Network, Clock: cfg.Clock, Log: cfg.Log,
+		Cell: cfg.Cell, Join: cfg.Join, Timings: timings, Disk: cfg.Disk, Room: cfg.newVolume(), Network: cfg.Network, Clock: cfg.Clock, Log: cfg.Log,
 	})
 	if err != nil {
 		_ = mgmt.Close()

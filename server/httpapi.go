@@ -10,17 +10,12 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-func (n *Node) hasLeader() bool {
-	id, _ := n.cluster.Leader()
-	return id != ""
-}
-
 // openGateways connects the HTTP API to other cells.
 func (n *Node) openGateways(context.Context) error {
 	n.web.views = httpapi.NewViews(httpapi.Replica{
 		View: n.cluster.FSM().View, WatchSession: n.cluster.FSM().WatchSession, CatchUp: n.worker.Router().CatchUp,
 		CatchUpPassively: n.worker.Router().CatchUpPassively, Locate: n.worker.Router().Locate,
-		HasLeader: n.hasLeader,
+		HasLeader: n.stale.followsLeader, Confirm: n.stale.confirm,
 	}, n.cells, n.cluster.FSM().Subscribe)
 	n.web.views.RegisterPeerCalls(n.services)
 	return nil

@@ -15,6 +15,8 @@ import (
 type keySpace struct {
 	cluster *cluster.Cluster
 	clock   env.Clock
+	// checkDisk fails on a node whose disk is full. Its clients must go to another node, because it gets no messages.
+	checkDisk func() error
 }
 
 // Read answers q from memory if this node leads and no write to its keys is
@@ -40,6 +42,10 @@ func (k keySpace) Get(key []byte) (value string, ok bool) {
 
 // Query answers from the leader's state.
 func (k keySpace) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
+	if err := k.checkDisk(); err != nil {
+		go done(nil, err)
+		return
+	}
 	k.cluster.Keyspace().QueryKeys(q, done)
 }
 
@@ -49,6 +55,10 @@ func (k keySpace) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
 // may lag, it is first sent to the leader as a query, and the leader's state
 // decides.
 func (k keySpace) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
+	if err := k.checkDisk(); err != nil {
+		go done(nil, err)
+		return
+	}
 	until := k.clock.Now() + service.KeyPatience
 	q := &wire.KeyQuery{Ops: w.GetOps(), WorkMax: w.GetWorkMax()}
 	if w.GetAgain() || len(w.GetOps()) == 0 || !k.changesNothing(q) {

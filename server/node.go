@@ -62,6 +62,7 @@ type Node struct {
 
 	// The parts, in the order of the start.
 	volume     *resources.Volume
+	stale      *staleness
 	monitor    *monitor.Monitor
 	guard      *peer.Guard
 	mgmt       *peer.Mgmt
@@ -532,7 +533,7 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 	token, reset := ring.AddressToken(), n.identity.ResetKey(n.id)
 	n.keys.SetTicketKeys(user)
 	auth := &authorizer{
-		authorize: n.cfg.Authorize, identity: n.identity, keys: n.keys, view: n.cluster.FSM().View, gate: n.gate, wall: n.wall, log: n.cfg.Log,
+		authorize: n.cfg.Authorize, identity: n.identity, keys: n.keys, view: n.cluster.FSM().View, stale: n.stale, gate: n.gate, wall: n.wall, log: n.cfg.Log,
 	}
 	if err := n.openWeb(auth); err != nil {
 		return err

@@ -25,9 +25,10 @@ func (n *Node) openRedis(context.Context) error {
 	if n.cfg.RedisTLS != nil {
 		l = tls.NewListener(l, n.cfg.RedisTLS)
 	}
+	keys := keySpace{cluster: n.cluster, clock: n.cfg.Clock, checkDisk: n.stale.checkDisk}
 	config := redis.Config{
-		Backend: keySpace{n.cluster, n.cfg.Clock}, Password: n.cfg.RedisPassword, Now: n.wall, Log: n.cfg.Log,
-		Contended: keySpace{n.cluster, n.cfg.Clock}.contended, Applied: n.appliedIndex, Subscribers: n.redis.subscribers, Channels: n.redis.allChannels,
+		Backend: keys, Password: n.cfg.RedisPassword, Now: n.wall, Log: n.cfg.Log,
+		Contended: keys.contended, Applied: n.appliedIndex, Subscribers: n.redis.subscribers, Channels: n.redis.allChannels,
 	}
 	if n.cfg.RedisLogin != nil {
 		config.Login = n.redisLogin

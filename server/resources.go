@@ -16,12 +16,16 @@ func (c *Config) disk() resources.Disk     { return resources.Disk(raftlog.DiskB
 
 // openVolume measures the disk. It comes before the first write, because a start on a full disk needs the room of the ballast.
 func (n *Node) openVolume(context.Context) error {
-	n.volume = resources.NewVolume(resources.VolumeConfig{
-		Measure: n.cfg.measureDisk, Ballast: resources.BallastIn(n.cfg.Data), Clock: n.cfg.Clock, Log: n.cfg.Log,
-		// The nodes of the profile local share one machine's disk with its other work.
-		KeepsBallast: n.cfg.Disk == Disk(raftlog.WALDisk{}) && n.cfg.Profile != string(cluster.ProfileLocal),
-	})
+	n.volume = n.cfg.newVolume()
 	return nil
+}
+
+func (c *Config) newVolume() *resources.Volume {
+	return resources.NewVolume(resources.VolumeConfig{
+		Measure: c.measureDisk, Ballast: resources.BallastIn(c.Data), Clock: c.Clock, Log: c.Log,
+		// The nodes of the profile local share one machine's disk with its other work.
+		KeepsBallast: c.Disk == Disk(raftlog.WALDisk{}) && c.Profile != string(cluster.ProfileLocal),
+	})
 }
 
 // measuredDisk is a Config.Disk that also says how large and how full it is, as a simulated disk does.
@@ -42,7 +46,7 @@ func (c *Config) measureDisk() (resources.Disk, uint64, error) {
 func (n *Node) watchDisk(context.Context) error {
 	watch := &resources.DiskWatch{
 		ID: n.id, Volume: n.volume, Incarnation: n.worker.Incarnation, EndIncarnation: n.onIsolated, Departing: n.departure.UnderWay,
-		Alive: n.liveness.alive, View: n.cluster.FSM().View, Propose: n.cluster.ProposeWait, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		Alive: n.liveness.alive, FreedAtLeader: n.cluster.FreedAtLeader, View: n.cluster.FSM().View, Propose: n.cluster.ProposeWait, Clock: n.cfg.Clock, Log: n.cfg.Log,
 	}
 	n.volume.Check(true) // the ballast exists before the node serves
 	n.spawn(func() { watch.Run(n.ctx) })

@@ -9,10 +9,11 @@ import (
 
 // openTrust constructs the registry of the credentials of operators and machines.
 func (n *Node) openTrust(context.Context) error {
+	n.stale = n.newStaleness()
 	n.trust = trust.New(trust.Config{
 		Identity: n.identity, ClusterID: n.record.ClusterID, View: n.cluster.FSM().View, Propose: n.cluster.ProposeWait,
 		Roster: n.roster, Cells: n.cells, Clock: n.cfg.Clock, Log: n.cfg.Log,
-		HasCaughtUp: n.serves.Load, ScanUnapplied: n.cluster.ScanUnapplied, Addr: n.mgmtAddr, Join: n.cfg.Join,
+		HasCaughtUp: n.serves.Load, IsStale: n.stale.isStale, ScanUnapplied: n.cluster.ScanUnapplied, Addr: n.mgmtAddr, Join: n.cfg.Join,
 		Install: func(s *wire.Succession) { n.fail(n.keys.Install(s)) },
 		CatchUp: func(ctx context.Context) error {
 			if err := n.catchUpBriefly(ctx); err != nil {

@@ -101,7 +101,7 @@ func (n *Node) openWeb(auth *authorizer) (err error) {
 	n.web.gateway, err = web.New(web.Config{
 		CertFile: w.CertFile, KeyFile: w.KeyFile, Origins: w.Origins, Page: w.Page, Host: cmp.Or(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost),
 		Proxies:  proxies,
-		Handlers: map[string]http.Handler{httpapi.Prefix: n.web.api, app.Path: n.apps}, HasLeader: n.hasLeader, Now: n.wall, Log: n.cfg.Log,
+		Handlers: map[string]http.Handler{httpapi.Prefix: n.web.api, app.Path: n.apps}, HasLeader: n.stale.followsLeader, Now: n.wall, Log: n.cfg.Log,
 	})
 	if err != nil {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "%w", err)

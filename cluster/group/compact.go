@@ -119,14 +119,16 @@ func (g *Group) oldestKept(files raftlog.Segments, needed bool) uint64 {
 // oldestNeeded returns the oldest entry that another server needs, if this node leads. A server that installs a large
 // snapshot is behind by the entries written meanwhile. Without them it would need the next snapshot too, and in a busy
 // cluster would never catch up.
-func (g *Group) oldestNeeded(files raftlog.Segments) uint64 {
+// Servers that are away or have a full disk count only if absentToo is set.
+func (g *Group) oldestNeeded(files raftlog.Segments, absentToo bool) uint64 {
 	oldest := uint64(math.MaxUint64)
 	if g.LeaderTerm() == nil {
 		return oldest
 	}
 	for _, a := range g.requestStatuses(g.ctx) {
 		// A server that timed out is slow, not gone. One whose disk is full cannot take the entries, but perhaps a smaller snapshot.
-		if a.ID != g.cfg.ID && !errors.Is(a.err, transport.ErrAway) && a.disk != wire.DiskFull {
+		absent := errors.Is(a.err, transport.ErrAway) || a.disk == wire.DiskFull
+		if a.ID != g.cfg.ID && (absentToo || !absent) {
 			oldest = min(oldest, a.last)
 		}
 	}
@@ -143,14 +145,14 @@ func (g *Group) KeepLog() (release func()) {
 // nothing has been applied since the start.
 func (g *Group) TakeSnapshot() error {
 	return g.snapshotAndTrim(func(files raftlog.Segments) (oldest, needed uint64) {
-		return g.oldestKept(files, false), g.oldestNeeded(files)
+		return g.oldestKept(files, false), g.oldestNeeded(files, false)
 	})
 }
 
 // ShortenLog is TakeSnapshot, but keeps only the newest files of the log, and the entries that other servers need.
 func (g *Group) ShortenLog() error {
 	return g.snapshotAndTrim(func(files raftlog.Segments) (oldest, needed uint64) {
-		return max(g.oldestKept(files, false), files.OldestWithin(files.Bytes)), g.oldestNeeded(files)
+		return max(g.oldestKept(files, false), files.OldestWithin(files.Bytes)), g.oldestNeeded(files, false)
 	})
 }
 
@@ -216,7 +218,7 @@ func (g *Group) EraseLog(ctx context.Context, index uint64) error {
 			if g.cfg.Clock.Now()-began >= followerGrace {
 				return oldest, math.MaxUint64
 			}
-			return oldest, g.oldestNeeded(files)
+			return oldest, g.oldestNeeded(files, true)
 		})
 		if err != nil {
 			return err

@@ -17,9 +17,9 @@ type Room interface {
 
 type ampleRoom struct{}
 
-func (ampleRoom) FitsEntries(uint64) bool  { return true }
-func (ampleRoom) FitsSnapshot(uint64) bool { return true }
-func (ampleRoom) State() wire.DiskState    { return wire.DiskOK }
+func (ampleRoom) FitsEntries(uint64) bool { return true }
+func (ampleRoom) FitsCatchUp(uint64) bool { return true }
+func (ampleRoom) State() wire.DiskState   { return wire.DiskOK }
 
 // DiskState returns the state of this server's disk.
 func (g *Group) DiskState() wire.DiskState { return g.cfg.Room.State() }

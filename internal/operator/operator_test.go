@@ -112,7 +112,7 @@ func startOperators(t *testing.T, edit func(*testLog, *Config)) (*testLog, *admi
 			Roster: &roster.Roster{Self: id, View: log.View, Servers: group.Servers, Peers: peers},
 			Alive:  func(string) (alive, known bool) { return true, true }, Services: services, Clock: env.OSClock{}, Log: quiet,
 		}
-		cfg.Audit, cfg.Trust = quiet, trust.New(trust.Config{HasCaughtUp: func() bool { return true }, Identity: identity, View: log.View, CatchUp: cfg.CatchUp, Roster: cfg.Roster, Clock: cfg.Clock})
+		cfg.Audit, cfg.Trust = quiet, trust.New(trust.Config{HasCaughtUp: func() bool { return true }, IsStale: func() bool { return false }, Identity: identity, View: log.View, CatchUp: cfg.CatchUp, Roster: cfg.Roster, Clock: cfg.Clock})
 		if edit != nil {
 			edit(log, &cfg)
 		}
@@ -197,7 +197,7 @@ func TestStatusHasAllNodes(t *testing.T) {
 // node is starting.
 func TestEveryMethodIsServed(t *testing.T) {
 	t.Parallel()
-	registry := trust.New(trust.Config{HasCaughtUp: func() bool { return true }})
+	registry := trust.New(trust.Config{HasCaughtUp: func() bool { return true }, IsStale: func() bool { return false }})
 	o := New(Config{Trust: registry, Keys: struct{ Keys }{}, Access: struct{ Access }{}, Levels: struct{ Levels }{}, Services: peer.NewServices(), Local: Local{
 		Ready: func() error { return wire.Errorf(wire.Code_NOT_LEADER, "starting") },
 		Debug: func(context.Context, struct{}) (admin.Debug, error) { return admin.Debug{}, nil },

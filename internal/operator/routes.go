@@ -216,7 +216,11 @@ func readRequest(w http.ResponseWriter, r *http.Request, req any) error {
 		return err
 	}
 	if registry, ok := r.Context().Value(registryKey{}).(*trust.Registry); ok {
-		if _, err := registry.Authenticate(r.Context(), *r.TLS); err != nil {
+		who, err := registry.Authenticate(r.Context(), *r.TLS)
+		if err == nil {
+			err = registry.CheckIfStale(r.Context(), who)
+		}
+		if err != nil {
 			return err
 		}
 	}

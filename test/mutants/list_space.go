@@ -102,4 +102,28 @@ var space = []Mutant{
 		Name: "watch-ends-any-drain", Fault: "a disk with room ends the drain of an operator", Package: "internal/node/resources", Tests: "TestLowNodeStepsAside",
 		Edits: []Edit{{"internal/node/resources/disk.go", ` && row.Reason == DrainReason`, ``}},
 	},
+	{
+		Name: "stale-node-trusts-operator", Fault: "a node that applies nothing serves a revoked operator", Package: "test/sim", Tests: "TestStaleNodeKeepsRevocations",
+		Edits: []Edit{{"internal/node/trust/restart.go", `!r.cfg.HasCaughtUp() || !r.cfg.IsStale()`, `true`}},
+	},
+	{
+		Name: "stale-node-trusts-token", Fault: "a node that applies nothing serves a revoked token", Package: "internal/gateway/httpapi", Tests: "TestFullNodeServesNobody",
+		Edits: []Edit{{"server/stale.go", `	if !s.isStale() {`, `	if true {`}},
+	},
+	{
+		Name: "stale-node-keeps-listeners", Fault: "a node that applies nothing keeps its event streams", Package: "internal/gateway/httpapi", Tests: "TestFullNodeServesNobody",
+		Edits: []Edit{{"server/stale.go", `s.hasLeader() && !s.isStale()`, `s.hasLeader()`}},
+	},
+	{
+		Name: "full-node-misses-deletions", Fault: "a full node keeps the ballast with which it could store deletions", Package: "internal/node/resources", Tests: "TestFullNodeUsesBallastForDeletions",
+		Edits: []Edit{{"internal/node/resources/disk.go", ` || w.missesDeletions(ctx)`, ``}},
+	},
+	{
+		Name: "stranded-node-is-healthy", Fault: "a node without room for its snapshot counts as sound", Package: "internal/node/resources", Tests: "TestNodeWithoutRoomForItsSnapshotIsFull",
+		Edits: []Edit{{"internal/node/resources/volume.go", `case v.free < floor, v.stranded:`, `case v.free < floor:`}},
+	},
+	{
+		Name: "repair-without-room", Fault: "a repair at the start fills the disk", Package: "cluster", Tests: "TestRepairNeedsRoom",
+		Edits: []Edit{{"cluster/database.go", `if !room.FitsSnapshot(uint64(listed[0].Size)) {`, `if false {`}},
+	},
 }

@@ -67,3 +67,28 @@ func TestRestartedNodeKeepsRevocations(t *testing.T) {
 		s.expectDebug(voter, eve, wire.Code_OK)
 	})
 }
+
+// TestStaleNodeKeepsRevocations: a node that cannot apply the log still reaches the cluster. It serves operators, but none
+// that was revoked meanwhile.
+func TestStaleNodeKeepsRevocations(t *testing.T) {
+	scene(t, func(s *stage) {
+		m := s.followers()[0]
+		ann := s.adminAt(m, s.newOperator("ann"))
+		defer ann.Close()
+		bob := s.adminAt(m, s.newOperator("bob"))
+		defer bob.Close()
+		m.disk.leaveFree(0)
+		time.Sleep(10 * time.Second)
+		revoker := s.adminAt(s.leader(), s.pki())
+		defer revoker.Close()
+		_, err := revoker.RevokeOperator(s.c.within(patience), "bob")
+		must(t, err)
+
+		if _, err := ann.Status(s.c.within(patience)); err != nil {
+			t.Errorf("the status of a full node: %v", err)
+		}
+		if _, _, err := bob.CreateAPIToken(s.c.within(patience), admin.APITokenRequest{Name: "late"}); wire.CodeOf(err) != wire.Code_NOT_AUTHORISED {
+			t.Errorf("a revoked operator creates a token at a full node: %v", err)
+		}
+	})
+}

@@ -95,6 +95,9 @@ type authenticator struct{ cfg *Config }
 
 // authenticate returns the caller of a request, if it may use the request's route and session.
 func (a authenticator) authenticate(ctx context.Context, q *request, r *http.Request) (c access, err error) {
+	if err := a.cfg.Views.local.Confirm(ctx); err != nil {
+		return c, err
+	}
 	lockOut := a.cfg.Signer.Succession()
 	switch {
 	case q.bearer != "":
@@ -212,6 +215,9 @@ func (a authenticator) checkBearer(ctx context.Context, q *request, r *http.Requ
 func (a authenticator) checkTokenAgain(ctx context.Context, token *wire.APIToken) error {
 	if token == nil {
 		return nil
+	}
+	if err := a.cfg.Views.local.Confirm(ctx); err != nil {
+		return err
 	}
 	return a.runCheck(ctx, subject{}, mayLag, func(st state) error {
 		if st.APITokenByHash(token.GetHash()) == nil {

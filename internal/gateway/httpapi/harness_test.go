@@ -34,6 +34,7 @@ const allowedOrigin = "https://shop.example"
 // cluster is a real cluster. Its client checks every response against the OpenAPI file.
 type cluster struct {
 	nodes []*server.Node
+	disks []fillableDisk
 	admin *admin.Client
 	token string // of a back end, for all sessions
 	http  *http.Client
@@ -120,7 +121,7 @@ func startCluster(t *testing.T, size int) *cluster {
 	ctx, dir := testContext(t), t.TempDir()
 	c := &cluster{
 		nodes: make([]*server.Node, size), http: &http.Client{Transport: &http.Transport{}}, succeeded: map[string]bool{},
-		blocked: make(chan struct{}), release: make(chan struct{}),
+		blocked: make(chan struct{}), release: make(chan struct{}), disks: make([]fillableDisk, size),
 	}
 	certs := filepath.Join(dir, "pki")
 	must(t, pki.Init(certs))
@@ -137,6 +138,7 @@ func startCluster(t *testing.T, size int) *cluster {
 			c.nodes[i], errs[i] = server.Open(ctx, server.Config{
 				Name: name, Data: filepath.Join(dir, name), PKI: certs, UserAddr: "127.0.0.1:0", MgmtAddr: mgmt[i], Join: mgmt, Expect: size,
 				Profile: "local", Mux: c.newMux(), Authorize: authorize, UserRate: 1024, Web: &server.Web{Origins: []string{allowedOrigin}},
+				Disk: &c.disks[i],
 			})
 			if errs[i] == nil {
 				t.Cleanup(func() { _ = c.nodes[i].Close() })

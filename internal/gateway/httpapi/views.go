@@ -77,8 +77,10 @@ type Replica struct {
 	// CatchUpPassively and Locate are those of locate.Router.
 	CatchUpPassively func(context.Context) error
 	Locate           func(context.Context, *wire.LocateReq) (*wire.LocateResp, error)
-	// HasLeader reports whether the node is in contact with a leader.
+	// HasLeader reports whether the node is in contact with a leader, and applies its entries.
 	HasLeader func() bool
+	// Confirm fails if revocations may have passed this node by.
+	Confirm func(context.Context) error
 }
 
 func (r *Replica) catchUp(ctx context.Context, passive bool) error {

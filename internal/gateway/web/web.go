@@ -50,7 +50,7 @@ type Config struct {
 	// them the port serves plain HTTP: for development, or behind a proxy that
 	// terminates TLS.
 	CertFile, KeyFile string
-	// HasLeader reports whether the node is in contact with a leader. Pages leave a node that is not.
+	// HasLeader reports whether the node is in contact with a leader, and applies its entries. Pages leave any other node.
 	HasLeader func() bool
 	// Host is the name that the node advertises.
 	Host string

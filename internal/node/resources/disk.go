@@ -36,18 +36,20 @@ type DiskWatch struct {
 	// Departing reports whether the node is shutting down or leaving.
 	Departing func() bool
 	// Alive is gossip's view of a node.
-	Alive   func(id string) (alive, known bool)
-	View    func(func(*store.Reader))
-	Propose func(context.Context, ...*wire.Command) ([]*wire.Result, error)
-	Clock   env.Clock
-	Log     *slog.Logger
+	Alive func(id string) (alive, known bool)
+	// FreedAtLeader returns by how many bytes the leader's data is smaller than this node's, or 0 if that is unknown.
+	FreedAtLeader func(context.Context) uint64
+	View          func(func(*store.Reader))
+	Propose       func(context.Context, ...*wire.Command) ([]*wire.Result, error)
+	Clock         env.Clock
+	Log           *slog.Logger
 }
 
 // Run watches the disk until ctx ends. It may begin before the worker has registered.
 func (w *DiskWatch) Run(ctx context.Context) {
 	soundAt, notFullAt := w.Clock.Now(), w.Clock.Now()
 	for ; ctx.Err() == nil; _ = env.Sleep(ctx, w.Clock, diskCheckEvery) {
-		state, now := w.Volume.Check(w.isNeeded()), w.Clock.Now()
+		state, now := w.Volume.Check(w.isNeeded() || w.missesDeletions(ctx)), w.Clock.Now()
 		if state == wire.DiskOK {
 			soundAt = now
 		}
@@ -79,6 +81,16 @@ func (w *DiskWatch) isNeeded() (needed bool) {
 		needed = st.IsShortOfDisk() || others <= len(voters)/2
 	})
 	return needed
+}
+
+// missesDeletions reports whether the disk is too full for the entries that would free it.
+func (w *DiskWatch) missesDeletions(ctx context.Context) bool {
+	if w.Volume.State() != wire.DiskFull {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	return w.FreedAtLeader(ctx) >= w.Volume.Size().Floor()/4
 }
 
 func (w *DiskWatch) seemsAlive(id string) bool {

@@ -36,8 +36,8 @@ func (m Memory) Needed(byteBudget uint64) uint64 {
 // Disk is the size of the file system of a node's data directory in bytes, or 0 if that is unknown.
 type Disk uint64
 
-// Budget returns the disk budget of a new cluster. Rows that are overwritten take up to four times their size until they
-// are compacted.
+// Budget returns the disk budget of a new cluster. Rows take up to twice their size until they are compacted, and a
+// snapshot from another node as much as the rows. The rest is for the log, the ballast and the reserve.
 func (d Disk) Budget() uint64 {
 	if d == 0 {
 		return wire.DiskBudgetDefault

@@ -46,6 +46,7 @@ type Volume struct {
 	written   uint64        // since then
 	crampedAt time.Duration // when the free space was last too small to end the state low
 	needed    bool          // see Check
+	stranded  bool          // see FitsCatchUp
 }
 
 // NewVolume measures the file system. If the disk is full it releases the ballast, so that the node can start.
@@ -61,11 +62,18 @@ func NewVolume(cfg VolumeConfig) *Volume {
 // State returns the state at the last measurement.
 func (v *Volume) State() wire.DiskState { return wire.DiskState(v.state.Load()) }
 
+// Size returns the size of the file system.
+func (v *Volume) Size() Disk {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.size
+}
+
 // IsLow reports whether the disk is low or full.
 func (v *Volume) IsLow() bool { return v.State() != wire.DiskOK }
 
 // Check measures the free space, and creates or releases the ballast. needed says whether the cell depends on this node's
-// disk. Otherwise a node whose disk is full keeps its ballast, because the growth of the cell would use up that room too.
+// disk, or has deleted data. Otherwise a node whose disk is full keeps its ballast, because the growth of the cell would use up that room too.
 func (v *Volume) Check(needed bool) wire.DiskState {
 	v.mu.Lock()
 	v.needed = needed
@@ -99,7 +107,7 @@ func (v *Volume) measure() {
 		v.crampedAt = now
 	}
 	switch {
-	case v.free < floor:
+	case v.free < floor, v.stranded:
 		v.setState(wire.DiskFull)
 	case v.free < v.size.Reserve(), v.IsLow() && now-v.crampedAt < recoveryTime:
 		v.setState(wire.DiskLow)
@@ -158,6 +166,7 @@ func (v *Volume) take(bytes uint64, keep func(floor uint64) uint64) bool {
 
 // FitsEntries reports whether the log may take entries.
 func (v *Volume) FitsEntries(bytes uint64) bool {
+	v.setStranded(false) // a leader that sends entries has no need of a snapshot
 	return v.take(bytes, func(floor uint64) uint64 { return floor / 2 }) && v.State() != wire.DiskFull
 }
 
@@ -181,6 +190,27 @@ func (v *Volume) FitsSnapshot(bytes uint64) bool {
 		v.releaseBallast()
 	}
 	return v.free >= needs
+}
+
+// FitsCatchUp is FitsSnapshot for a node that cannot follow the log without the snapshot. Its disk counts as full until a
+// snapshot fits, however much of it is free.
+func (v *Volume) FitsCatchUp(snapshotBytes uint64) bool {
+	fits := v.FitsSnapshot(snapshotBytes)
+	if v.setStranded(!fits) && !fits {
+		v.cfg.Log.Error("this node needs a snapshot to catch up, and the disk has no room for it beside the database", "snapshot_bytes", snapshotBytes)
+	}
+	return fits
+}
+
+func (v *Volume) setStranded(is bool) (changed bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.stranded == is {
+		return false
+	}
+	v.stranded = is
+	v.measure()
+	return true
 }
 
 // takeOrReleaseBallast is take for a write that frees space afterwards, which is what the ballast is for.

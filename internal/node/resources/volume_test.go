@@ -132,6 +132,7 @@ func TestBallastFileTakesDisk(t *testing.T) {
 
 // testCell is a store with two voters, w1 and w2, each of which watches its disk.
 type testCell struct {
+	freed atomic.Uint64 // at the leader
 	mu    sync.Mutex
 	store *store.Store
 	disks map[string]*testDisk
@@ -151,17 +152,18 @@ func (c *testCell) view(fn func(*store.Reader)) {
 	fn(c.store.Reader)
 }
 
-func startTestCell(t *testing.T) *testCell {
+func startTestCell(t *testing.T, voters ...string) *testCell {
 	c := &testCell{store: store.New(), disks: map[string]*testDisk{}}
-	c.store.SetVoters(1, []string{"w1", "w2"})
+	c.store.SetVoters(1, voters)
 	_, _ = c.propose(t.Context(), &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster"), FeatureLevel: 2}}})
-	for _, id := range []string{"w1", "w2"} {
+	for _, id := range voters {
 		res, _ := c.propose(t.Context(), &wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: id, Nonce: []byte("n")}}})
 		c.disks[id] = newTestDisk(500*mib, 0)
 		w := &DiskWatch{
 			ID: id, Volume: c.disks[id].open(), Incarnation: res[0].GetEpoch, EndIncarnation: func() { c.ended.Add(1) },
 			Departing: func() bool { return false }, Alive: func(string) (bool, bool) { return true, true },
-			View: c.view, Propose: c.propose, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
+			FreedAtLeader: func(context.Context) uint64 { return c.freed.Load() },
+			View:          c.view, Propose: c.propose, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
 		}
 		go w.Run(t.Context())
 	}
@@ -183,7 +185,7 @@ func (c *testCell) expect(t *testing.T, worker string, free uint64, low bool, st
 func TestLowNodeStepsAside(t *testing.T) {
 	const active, draining = wire.WorkerState_WORKER_STATE_ACTIVE, wire.WorkerState_WORKER_STATE_DRAINING
 	synctest.Test(t, func(t *testing.T) {
-		c := startTestCell(t)
+		c := startTestCell(t, "w1", "w2")
 		c.expect(t, "w1", 500, false, active)
 		c.expect(t, "w1", 100, true, draining)
 		c.expect(t, "w2", 100, true, active) // no node is better
@@ -205,4 +207,39 @@ func TestLowNodeStepsAside(t *testing.T) {
 			t.Error("a node whose disk is full serves on")
 		}
 	})
+}
+
+// TestFullNodeUsesBallastForDeletions: the ballast of a node that the cell does not need stays until it can free the disk.
+func TestFullNodeUsesBallastForDeletions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startTestCell(t, "w1", "w2", "w3")
+		disk := c.disks["w1"]
+		time.Sleep(time.Minute)
+		disk.free.Store(20 * mib)
+		time.Sleep(time.Minute)
+		if disk.Bytes() == 0 {
+			t.Error("the ballast has gone, although nothing was deleted")
+		}
+		c.freed.Store(10 * mib)
+		time.Sleep(time.Minute)
+		if disk.Bytes() != 0 {
+			t.Error("the ballast stays, so the node cannot store the deletions")
+		}
+	})
+}
+
+func TestNodeWithoutRoomForItsSnapshotIsFull(t *testing.T) {
+	v := newTestDisk(300*mib, 0).open()
+	if v.FitsSnapshot(400*mib) || v.Check(false) != wire.DiskOK {
+		t.Errorf("a repair that does not fit leaves the state %v", v.State())
+	}
+	if v.FitsCatchUp(400*mib) || v.Check(false) != wire.DiskFull {
+		t.Errorf("a snapshot that does not fit leaves the state %v", v.State())
+	}
+	if !v.FitsCatchUp(100*mib) || v.State() == wire.DiskFull {
+		t.Errorf("a snapshot that fits leaves the state %v", v.State())
+	}
+	if v.FitsCatchUp(400*mib) || !v.FitsEntries(1) {
+		t.Error("the node refuses a leader that has the entries")
+	}
 }

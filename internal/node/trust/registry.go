@@ -31,6 +31,8 @@ type Config struct {
 	CatchUp func(context.Context) error
 	// HasCaughtUp reports whether this process has applied all entries that were committed before its start.
 	HasCaughtUp func() bool
+	// IsStale reports whether this node reaches the cluster, but may not apply its log, as with a full disk.
+	IsStale func() bool
 	// ScanUnapplied is that of cluster.Cluster.
 	ScanUnapplied func(visit func(*wire.Command)) error
 	// Addr is this node's management address, and Join has those of other nodes that it knows without its state.

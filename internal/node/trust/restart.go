@@ -74,6 +74,19 @@ func (r *Registry) CheckWithPeers(ctx context.Context, c Caller) error {
 	if r.cfg.HasCaughtUp() {
 		return nil
 	}
+	return r.askPeers(ctx, c)
+}
+
+// CheckIfStale is CheckWithPeers for a node that has served, and no longer applies the log. Operators need such a node to
+// learn what is wrong with it.
+func (r *Registry) CheckIfStale(ctx context.Context, c Caller) error {
+	if !r.cfg.HasCaughtUp() || !r.cfg.IsStale() {
+		return nil
+	}
+	return r.askPeers(ctx, c)
+}
+
+func (r *Registry) askPeers(ctx context.Context, c Caller) error {
 	var revoked atomic.Bool
 	r.forEachPeer(func(addr string) {
 		ctx, cancel := context.WithTimeout(ctx, roster.CallTimeout)

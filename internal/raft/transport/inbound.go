@@ -104,7 +104,7 @@ func (g *inboundGuard) handleSnapshot(rpc raft.RPC, req *raft.InstallSnapshotReq
 	}
 	applied := g.applied()
 	if !probed.Success && req.LastLogIndex > applied {
-		g.deliverIfRoom(rpc, g.room == nil || g.room.FitsSnapshot(uint64(req.Size)))
+		g.deliverIfRoom(rpc, g.room == nil || g.room.FitsCatchUp(uint64(req.Size)))
 		return
 	}
 	g.log.Info("skipping a snapshot whose entries this server has already", "index", req.LastLogIndex, "applied", applied)

@@ -40,7 +40,8 @@ const (
 // Room says whether this server's disk can take what a leader sends.
 type Room interface {
 	FitsEntries(bytes uint64) bool
-	FitsSnapshot(bytes uint64) bool
+	// FitsCatchUp is asked about a snapshot without which this server cannot follow the log.
+	FitsCatchUp(snapshotBytes uint64) bool
 }
 
 // ErrNoRoom is the response to entries or a snapshot that would fill this server's disk. The leader sends them again
