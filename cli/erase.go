@@ -19,6 +19,7 @@ const eraseReportEvery = 2 * time.Second
 // eraseRemains lists what no erasure removes. docs/operations/erasure.md explains each.
 var eraseRemains = []string{
 	"backups, until they are pruned",
+	"the data directories of nodes that have left the cluster, until you wipe them",
 	"the replies and pushes of open sessions, until a client has received them or for up to 10 minutes",
 	"the ids of sessions that ended in the last 10 minutes, until the next erasure",
 	"the names of sessions and users in revocations, in audit records and in the nodes' log output",
@@ -76,7 +77,7 @@ func runErase(ctx context.Context, con *console, a *admin.Client) error {
 		for _, n := range nodes {
 			parts = append(parts, n.Node+" "+describeErasure(n))
 		}
-		fmt.Fprintln(con.Stderr, strings.Join(parts, ", "))
+		con.logf("%s", strings.Join(parts, ", "))
 	})
 	if ctx.Err() != nil {
 		return localError{errors.New("the command was interrupted, and the nodes go on erasing")}

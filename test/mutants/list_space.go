@@ -116,7 +116,7 @@ var space = []Mutant{
 	},
 	{
 		Name: "full-node-misses-deletions", Fault: "a full node keeps the ballast with which it could store deletions", Package: "internal/node/resources", Tests: "TestFullNodeUsesBallastForDeletions",
-		Edits: []Edit{{"internal/node/resources/disk.go", ` || w.missesDeletions(ctx)`, ``}},
+		Edits: []Edit{{"internal/node/resources/disk.go", `ExpectDeletions(w.missesDeletions(ctx))`, `ExpectDeletions(false)`}},
 	},
 	{
 		Name: "stranded-node-is-healthy", Fault: "a node without room for its snapshot counts as sound", Package: "internal/node/resources", Tests: "TestNodeWithoutRoomForItsSnapshotIsFull",

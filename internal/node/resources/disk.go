@@ -49,7 +49,8 @@ type DiskWatch struct {
 func (w *DiskWatch) Run(ctx context.Context) {
 	soundAt, notFullAt := w.Clock.Now(), w.Clock.Now()
 	for ; ctx.Err() == nil; _ = env.Sleep(ctx, w.Clock, diskCheckEvery) {
-		state, now := w.Volume.Check(w.isNeeded() || w.missesDeletions(ctx)), w.Clock.Now()
+		w.Volume.ExpectDeletions(w.missesDeletions(ctx))
+		state, now := w.Volume.Check(w.isNeeded()), w.Clock.Now()
 		if state == wire.DiskOK {
 			soundAt = now
 		}

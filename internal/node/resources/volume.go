@@ -47,6 +47,7 @@ type Volume struct {
 	crampedAt time.Duration // when the free space was last too small to end the state low
 	needed    bool          // see Check
 	stranded  bool          // see FitsCatchUp
+	freeing   bool          // see ExpectDeletions
 }
 
 // NewVolume measures the file system. If the disk is full it releases the ballast, so that the node can start.
@@ -73,7 +74,7 @@ func (v *Volume) Size() Disk {
 func (v *Volume) IsLow() bool { return v.State() != wire.DiskOK }
 
 // Check measures the free space, and creates or releases the ballast. needed says whether the cell depends on this node's
-// disk, or has deleted data. Otherwise a node whose disk is full keeps its ballast, because the growth of the cell would use up that room too.
+// disk. Otherwise a node whose disk is full keeps its ballast, because the growth of the cell would use up that room too.
 func (v *Volume) Check(needed bool) wire.DiskState {
 	v.mu.Lock()
 	v.needed = needed
@@ -89,6 +90,20 @@ func (v *Volume) Check(needed bool) wire.DiskState {
 	return v.State()
 }
 
+// ExpectDeletions says whether the entries that this node lacks would free its disk. They may then use the ballast, and a
+// part of the floor.
+func (v *Volume) ExpectDeletions(expected bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.freeing = expected
+}
+
+func (v *Volume) expectsDeletions() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.freeing
+}
+
 // soundBytes returns the free space from which a low disk recovers.
 func (v *Volume) soundBytes() uint64 { return v.size.Reserve() + v.size.Reserve()/4 }
 
@@ -99,7 +114,7 @@ func (v *Volume) measure() {
 	if v.State() == wire.DiskFull {
 		floor += floor / 4
 	}
-	if v.free < v.size.Floor()/2 || v.needed && v.free < floor {
+	if v.free < v.size.Floor()/2 || (v.needed || v.freeing) && v.free < floor {
 		v.releaseBallast()
 	}
 	now := v.cfg.Clock.Now()
@@ -167,6 +182,9 @@ func (v *Volume) take(bytes uint64, keep func(floor uint64) uint64) bool {
 // FitsEntries reports whether the log may take entries.
 func (v *Volume) FitsEntries(bytes uint64) bool {
 	v.setStranded(false) // a leader that sends entries has no need of a snapshot
+	if v.expectsDeletions() {
+		return v.take(bytes, func(floor uint64) uint64 { return floor * 5 / 8 }) // the compaction that follows needs the rest
+	}
 	return v.take(bytes, func(floor uint64) uint64 { return floor / 2 }) && v.State() != wire.DiskFull
 }
 

@@ -243,3 +243,14 @@ func TestNodeWithoutRoomForItsSnapshotIsFull(t *testing.T) {
 		t.Error("the node refuses a leader that has the entries")
 	}
 }
+
+func TestDeletionsMayUseAPartOfTheFloor(t *testing.T) {
+	v := newTestDisk(26*mib, 0).open()
+	if v.FitsEntries(1) {
+		t.Error("a full disk takes any entry")
+	}
+	v.ExpectDeletions(true)
+	if !v.FitsEntries(4*mib) || v.FitsEntries(8*mib) || v.State() != wire.DiskFull {
+		t.Errorf("deletions must fit down to 20 MiB, on a disk that counts as full, and not as %v", v.State())
+	}
+}
