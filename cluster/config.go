@@ -26,6 +26,8 @@ const (
 type Room interface {
 	group.Room
 	database.Room
+	// AwaitRoomForRepair makes the disk count as full until a snapshot of the given size fits.
+	AwaitRoomForRepair(bytes uint64)
 }
 
 // Config configures Open.

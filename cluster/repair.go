@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
@@ -111,12 +112,28 @@ func (r *repairer) replaceDatabase(ctx context.Context, sources []Server) (from 
 	return from, r.group.TakeSnapshot() // the newest has the damaged files too
 }
 
+// noRoomError says that a snapshot of the given size does not fit the disk.
+type noRoomError struct {
+	error
+	bytes uint64
+}
+
+// stepAsideIfNoRoom keeps a node whose state is wrong from serving, if err says that its repair must wait for room.
+func (r *repairer) stepAsideIfNoRoom(err error) {
+	if noRoom, ok := errors.AsType[noRoomError](err); ok {
+		r.cfg.Room.AwaitRoomForRepair(noRoom.bytes)
+	}
+}
+
 func (r *repairer) replaceFrom(ctx context.Context, addr string) error {
 	in, err := borrowSnapshot(ctx, r.cfg.Peers, addr, max(r.group.SnapshotEnd().Index, 1))
 	if err != nil {
 		return err
 	}
 	next, err := r.fsm.ReceiveReplacement(in, in.meta.Index)
+	if errors.Is(err, database.ErrNoRoom) {
+		return noRoomError{err, uint64(in.meta.Size)}
+	}
 	if err != nil {
 		return err
 	}

@@ -225,11 +225,13 @@ func (s *Scrub) handle(ctx context.Context, problem error, inUse bool, sources [
 			return
 		}
 		from, err = s.repair.replaceDatabase(ctx, sources)
+		s.repair.stepAsideIfNoRoom(err)
 	case sources == nil:
 		s.fsm.RequireFullCheck()
 		from, err = s.repair.replaceDatabase(ctx, s.repair.otherServers())
 	default:
 		from, err = s.repair.replaceOutvoted(ctx, sources)
+		s.repair.stepAsideIfNoRoom(err)
 	}
 	if err == nil {
 		s.NoteRepair(from)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gateway/redis"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -47,10 +48,20 @@ func (n *Node) openRedis(context.Context) error {
 	} else {
 		n.cluster.FSM().SubscribeKeys(server.PublishEvents)
 		server.PublishEvents(n.appliedIndex(), []store.KeyEvent{{Kind: store.KeysMissed}})
+		n.spawn(func() { n.closeRedisClientsWhileFull(server) })
 	}
 	n.redis.open.Store(&openRedisPort{server, addr})
 	n.spawn(func() { _ = server.Serve(l) })
 	return nil
+}
+
+// closeRedisClientsWhileFull makes subscribers go to another node, because a node with a full disk gets no messages.
+func (n *Node) closeRedisClientsWhileFull(server *redis.Server) {
+	for env.Sleep(n.ctx, n.cfg.Clock, 2*time.Second) == nil {
+		if n.stale.checkDisk() != nil {
+			server.CloseClients()
+		}
+	}
 }
 
 // appliedIndex returns the index of the last log entry that this node has

@@ -41,7 +41,7 @@ func (v *Voters) runAutopilot(ctx context.Context) {
 	pause := v.g.cfg.Timings.Pilot
 	for v.sleepUntilAutopilotWakes(ctx, pause) == nil {
 		v.pilotRounds.Add(1)
-		a.observeVoters(v)
+		a.observeVoters(ctx, v)
 		v.g.transferLeadershipIfDiskLow(ctx)
 		a.transferLeadershipIfDiskSlow(ctx, v)
 		pending, err := a.changeVotersIfDue(ctx, v)
@@ -83,8 +83,10 @@ func (v *Voters) wantedVoters() int {
 	return max(v.g.cfg.TargetVoters, int(v.votersSeen.Load()))
 }
 
-// observeVoters counts the voters, and records since when each dead voter has been dead.
-func (a *autopilot) observeVoters(v *Voters) {
+// observeVoters counts the voters, and records since when each dead voter has been dead. A voter whose disk is full
+// counts as dead.
+func (a *autopilot) observeVoters(ctx context.Context, v *Voters) {
+	full := v.findFullServers(ctx)
 	now, voters := v.g.cfg.Clock.Now(), 0
 	gone := map[string]time.Duration{}
 	for _, s := range v.g.Servers() {
@@ -92,7 +94,7 @@ func (a *autopilot) observeVoters(v *Voters) {
 			continue
 		}
 		voters++
-		if s.ID == v.g.cfg.ID || v.g.SeemsAlive(s.ID) {
+		if s.ID == v.g.cfg.ID || v.g.SeemsAlive(s.ID) && !full[s.ID] {
 			continue
 		}
 		since, known := a.dead[s.ID]
@@ -103,6 +105,17 @@ func (a *autopilot) observeVoters(v *Voters) {
 	}
 	a.dead = gone
 	v.votersSeen.Store(max(v.votersSeen.Load(), int64(OddVoters(voters))))
+}
+
+// findFullServers returns the ids of the servers whose disks are full. Without a spare it asks none.
+func (v *Voters) findFullServers(ctx context.Context) map[string]bool {
+	full := map[string]bool{}
+	if len(v.g.Servers()) > v.Count() {
+		for _, s := range v.g.requestStatuses(ctx) {
+			full[s.ID] = s.disk == wire.DiskFull
+		}
+	}
+	return full
 }
 
 // OddVoters returns the odd number of voters that tolerates as many crashes as
@@ -136,7 +149,7 @@ func (a *autopilot) changeVotersIfDue(ctx context.Context, v *Voters) (pending b
 	// Do not rely on gossip alone: a voter that responds is alive.
 	if s, err := v.g.Server(lost); err != nil {
 		return false, err
-	} else if _, err := v.g.requestStatus(ctx, s); err == nil {
+	} else if status, err := v.g.requestStatus(ctx, s); err == nil && status.disk != wire.DiskFull {
 		delete(a.dead, lost)
 		return false, nil
 	}

@@ -71,8 +71,10 @@ type statusResponse struct {
 	err  error
 }
 
-// isSpare reports whether the server has no vote, has responded, and is willing to vote.
-func (s statusResponse) isSpare() bool { return !s.Voter && s.err == nil && s.willing }
+// isSpare reports whether the server has no vote, has responded, is willing to vote, and can store entries.
+func (s statusResponse) isSpare() bool {
+	return !s.Voter && s.err == nil && s.willing && s.disk != wire.DiskFull
+}
 
 // serversWithZones returns all servers, with a zero serverStatus.
 func (g *Group) serversWithZones() (out []statusResponse) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/baton-cluster/baton/admin"
@@ -180,6 +181,15 @@ func (o *Operator) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 type guardedRoute struct {
 	access admin.Access
 	route  route
+	// needsCurrent is set if the node must catch up with the log before it judges the caller.
+	needsCurrent bool
+}
+
+// needsCurrentState reports whether a method could wait for a quorum, and then act for a caller whom the cluster has revoked
+// meanwhile (P7). The leader checks the callers of its own methods, and the others here must work without a quorum.
+func needsCurrentState[Req, Resp any](m admin.Method[Req, Resp]) bool {
+	withoutQuorum := []string{admin.MethodDebug.Path, admin.MethodAudit.Path, admin.MethodKill.Path}
+	return m.Access != admin.Inspects && !m.Leader && !slices.Contains(withoutQuorum, m.Path)
 }
 
 // serveGuarded checks the caller's credential and role, serves the request, and records its outcome.
@@ -189,7 +199,7 @@ func (o *Operator) serveGuarded(w http.ResponseWriter, r *http.Request, g guarde
 		newAuditedCall(o.cfg.Audit, r, who).end(err)
 		return err
 	}
-	ctx := context.WithValue(trust.WithCaller(r.Context(), who), registryKey{}, o.cfg.Trust)
+	ctx := context.WithValue(trust.WithCaller(r.Context(), who), admissionKey{}, admission{o.cfg.Trust, g.needsCurrent})
 	if !g.access.IsAudited() {
 		return g.route(w, r.WithContext(ctx))
 	}
@@ -206,8 +216,14 @@ func checkRole(who trust.Caller, access admin.Access, path string) error {
 	return nil
 }
 
-// registryKey is the context key of the trust.Registry that has admitted a request.
-type registryKey struct{}
+// admission says who has admitted a request, and how. admissionKey is its context key.
+type (
+	admission struct {
+		registry     *trust.Registry
+		needsCurrent bool
+	}
+	admissionKey struct{}
+)
 
 // readRequest decodes the body of r into *req, and begins the record of an audited call. It checks the credential
 // again, because a sender can hold back the body until after its revocation (P7).
@@ -215,12 +231,8 @@ func readRequest(w http.ResponseWriter, r *http.Request, req any) error {
 	if err := peer.ReadJSON(w, r, req); err != nil {
 		return err
 	}
-	if registry, ok := r.Context().Value(registryKey{}).(*trust.Registry); ok {
-		who, err := registry.Authenticate(r.Context(), *r.TLS)
-		if err == nil {
-			err = registry.CheckIfStale(r.Context(), who)
-		}
-		if err != nil {
+	if a, ok := r.Context().Value(admissionKey{}).(admission); ok {
+		if err := a.registry.Confirm(r.Context(), *r.TLS, a.needsCurrent); err != nil {
 			return err
 		}
 	}

@@ -77,7 +77,7 @@ func addRouteVia[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn, via 
 
 // addLocalRoute makes the node that receives a request for m serve it.
 func addLocalRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], serve route) {
-	o.routes[m.Path] = guardedRoute{m.Access, serve}
+	o.routes[m.Path] = guardedRoute{access: m.Access, route: serve, needsCurrent: needsCurrentState(m)}
 }
 
 // addCellMethod makes fn the handler of m for callCell, without adding a route. It returns the function that

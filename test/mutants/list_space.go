@@ -104,7 +104,15 @@ var space = []Mutant{
 	},
 	{
 		Name: "stale-node-trusts-operator", Fault: "a node that applies nothing serves a revoked operator", Package: "test/sim", Tests: "TestStaleNodeKeepsRevocations",
-		Edits: []Edit{{"internal/node/trust/restart.go", `!r.cfg.HasCaughtUp() || !r.cfg.IsStale()`, `true`}},
+		Edits: []Edit{{"internal/node/trust/restart.go", `if r.cfg.IsStale() {`, `if false {`}},
+	},
+	{
+		Name: "change-outwaits-revocation", Fault: "a change that was admitted without a quorum commits for a revoked operator", Package: "test/sim", Tests: "TestCutOffNodeKeepsRevocations",
+		Edits: []Edit{{"internal/node/trust/restart.go", `if !current {`, `if true {`}},
+	},
+	{
+		Name: "outvoted-node-serves", Fault: "a node whose state is wrong serves while its repair does not fit", Package: "internal/node/resources", Tests: "TestNodeWithoutRoomForItsRepairIsFull",
+		Edits: []Edit{{"internal/node/resources/volume.go", `v.repairBytes = bytes`, `v.repairBytes = 0 * bytes`}},
 	},
 	{
 		Name: "stale-node-trusts-token", Fault: "a node that applies nothing serves a revoked token", Package: "internal/gateway/httpapi", Tests: "TestFullNodeServesNobody",
@@ -120,7 +128,15 @@ var space = []Mutant{
 	},
 	{
 		Name: "stranded-node-is-healthy", Fault: "a node without room for its snapshot counts as sound", Package: "internal/node/resources", Tests: "TestNodeWithoutRoomForItsSnapshotIsFull",
-		Edits: []Edit{{"internal/node/resources/volume.go", `case v.free < floor, v.stranded:`, `case v.free < floor:`}},
+		Edits: []Edit{{"internal/node/resources/volume.go", `case v.free < floor, v.stranded, `, `case v.free < floor, `}},
+	},
+	{
+		Name: "full-voter-keeps-vote", Fault: "no spare replaces a voter whose disk is full", Package: "test/sim", Tests: "TestFullVoterCountsAsDown",
+		Edits: []Edit{{"cluster/group/autopilot.go", `full[s.ID] = s.disk == wire.DiskFull`, `full[s.ID] = false`}},
+	},
+	{
+		Name: "full-node-keeps-subscribers", Fault: "Redis subscribers stay at a node whose disk is full", Package: "test/sim", Tests: "TestFullVoterCountsAsDown",
+		Edits: []Edit{{"server/redis.go", `if n.stale.checkDisk() != nil {`, `if false {`}},
 	},
 	{
 		Name: "repair-without-room", Fault: "a repair at the start fills the disk", Package: "cluster", Tests: "TestRepairNeedsRoom",

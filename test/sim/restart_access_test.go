@@ -87,8 +87,35 @@ func TestStaleNodeKeepsRevocations(t *testing.T) {
 		if _, err := ann.Status(s.c.within(patience)); err != nil {
 			t.Errorf("the status of a full node: %v", err)
 		}
-		if _, _, err := bob.CreateAPIToken(s.c.within(patience), admin.APITokenRequest{Name: "late"}); wire.CodeOf(err) != wire.Code_NOT_AUTHORISED {
-			t.Errorf("a revoked operator creates a token at a full node: %v", err)
+		if _, err := bob.Status(s.c.within(patience)); wire.CodeOf(err) != wire.Code_NOT_AUTHORISED {
+			t.Errorf("a revoked operator gets the status of a full node: %v", err)
+		}
+	})
+}
+
+// TestCutOffNodeKeepsRevocations: a revoked operator's request waits at a node until its partition heals.
+func TestCutOffNodeKeepsRevocations(t *testing.T) {
+	scene(t, func(s *stage) {
+		m := s.followers()[0]
+		bob := s.adminAt(m, s.newOperator("bob"))
+		defer bob.Close()
+		revoker := s.adminAt(s.leader(), s.pki())
+		defer revoker.Close()
+		cut := func(is bool) {
+			for _, other := range s.machines {
+				s.net.shape(m.ip, other.ip, func(l *link) { l.cut = is && other != m })
+				s.net.shape(other.ip, m.ip, func(l *link) { l.cut = is && other != m })
+			}
+		}
+		cut(true)
+		_, err := revoker.RevokeOperator(s.c.within(time.Minute), "bob")
+		must(t, err)
+
+		time.AfterFunc(100*time.Millisecond, func() { cut(false) })
+		_, _, err = bob.CreateAPIToken(s.c.within(patience), admin.APITokenRequest{Name: "late"})
+		tokens, listErr := revoker.APITokens(s.c.within(patience))
+		if err == nil || listErr != nil || len(tokens) > 0 {
+			t.Errorf("a revoked operator has created %v: %v, %v", tokens, err, listErr)
 		}
 	})
 }

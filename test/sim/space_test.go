@@ -2,9 +2,13 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
+	"os"
 	"slices"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -92,4 +96,28 @@ func (w *world) checkErasure(a *admin.Client) {
 	if err != nil || slices.ContainsFunc(nodes, func(n admin.ErasureProgress) bool { return n.State != admin.ErasureDone }) {
 		w.violation("the erasure has not ended: %+v, %v", nodes, err)
 	}
+}
+
+// TestFullVoterCountsAsDown: its Redis subscribers are disconnected, and the spare gets its vote.
+func TestFullVoterCountsAsDown(t *testing.T) {
+	scene(t, func(s *stage) {
+		full, spare := s.followers()[0], s.spare()
+		conn, err := s.host(adminIP).Dial(s.c.within(patience), full.redis())
+		must(t, err)
+		defer conn.Close()
+		_, err = io.WriteString(conn, "SUBSCRIBE news\r\n")
+		must(t, err)
+
+		full.disk.leaveFree(0)
+		must(t, conn.SetDeadline(time.Now().Add(time.Minute)))
+		if _, err := io.ReadAll(conn); errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Error("a subscriber stays at a node that gets no messages")
+		}
+		time.Sleep(4 * replaceAfter)
+		if s.find(full).Voter || !s.find(spare).Voter {
+			t.Errorf("the vote of %s has not gone to %s", full.name, spare.name)
+		}
+		full.disk.freeAll()
+		s.healthy()
+	})
 }

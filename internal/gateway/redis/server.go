@@ -270,6 +270,13 @@ func (s *Server) Drain(stop <-chan struct{}) {
 	s.repeatFor(drainTimeout, stop, func() bool { return s.ClientCount() > 0 })
 }
 
+// CloseClients closes the connections that are open now.
+func (s *Server) CloseClients() {
+	for _, c := range s.listConns() {
+		go c.Close() // closing a TLS connection may block
+	}
+}
+
 // drainIdleTimeout returns the idle time after which a connection is now closed, or 0 outside a
 // drain.
 func (s *Server) drainIdleTimeout() time.Duration {

@@ -40,14 +40,15 @@ type Volume struct {
 	cfg   VolumeConfig
 	state atomic.Uint32 // a wire.DiskState
 
-	mu        sync.Mutex
-	size      Disk
-	free      uint64        // at the last measurement
-	written   uint64        // since then
-	crampedAt time.Duration // when the free space was last too small to end the state low
-	needed    bool          // see Check
-	stranded  bool          // see FitsCatchUp
-	freeing   bool          // see ExpectDeletions
+	mu          sync.Mutex
+	size        Disk
+	free        uint64        // at the last measurement
+	written     uint64        // since then
+	crampedAt   time.Duration // when the free space was last too small to end the state low
+	needed      bool          // see Check
+	stranded    bool          // see FitsCatchUp
+	repairBytes uint64        // see AwaitRoomForRepair
+	freeing     bool          // see ExpectDeletions
 }
 
 // NewVolume measures the file system. If the disk is full it releases the ballast, so that the node can start.
@@ -117,12 +118,15 @@ func (v *Volume) measure() {
 	if v.free < v.size.Floor()/2 || (v.needed || v.freeing) && v.free < floor {
 		v.releaseBallast()
 	}
+	if v.repairBytes > 0 && v.free+v.cfg.Ballast.Bytes() >= v.repairBytes+v.size.Floor()/2 {
+		v.repairBytes = 0
+	}
 	now := v.cfg.Clock.Now()
 	if v.free < v.soundBytes() {
 		v.crampedAt = now
 	}
 	switch {
-	case v.free < floor, v.stranded:
+	case v.free < floor, v.stranded, v.repairBytes > 0:
 		v.setState(wire.DiskFull)
 	case v.free < v.size.Reserve(), v.IsLow() && now-v.crampedAt < recoveryTime:
 		v.setState(wire.DiskLow)
@@ -218,6 +222,15 @@ func (v *Volume) FitsCatchUp(snapshotBytes uint64) bool {
 		v.cfg.Log.Error("this node needs a snapshot to catch up, and the disk has no room for it beside the database", "snapshot_bytes", snapshotBytes)
 	}
 	return fits
+}
+
+// AwaitRoomForRepair makes the disk count as full until a snapshot of the given size fits. It is for a node whose state is
+// wrong, and which must not serve meanwhile.
+func (v *Volume) AwaitRoomForRepair(bytes uint64) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.repairBytes = bytes
+	v.measure()
 }
 
 func (v *Volume) setStranded(is bool) (changed bool) {

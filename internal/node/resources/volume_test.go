@@ -254,3 +254,16 @@ func TestDeletionsMayUseAPartOfTheFloor(t *testing.T) {
 		t.Errorf("deletions must fit down to 20 MiB, on a disk that counts as full, and not as %v", v.State())
 	}
 }
+
+func TestNodeWithoutRoomForItsRepairIsFull(t *testing.T) {
+	d := newTestDisk(300*mib, 0)
+	v := d.open()
+	v.AwaitRoomForRepair(400 * mib)
+	if v.FitsEntries(1) || v.Check(false) != wire.DiskFull {
+		t.Errorf("without room the state is %v", v.State())
+	}
+	d.free.Store(500 * mib)
+	if v.Check(false) == wire.DiskFull {
+		t.Error("the disk stays full although the repair fits")
+	}
+}

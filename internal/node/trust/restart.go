@@ -2,6 +2,7 @@ package trust
 
 import (
 	"context"
+	"crypto/tls"
 	"sync"
 	"sync/atomic"
 
@@ -77,13 +78,27 @@ func (r *Registry) CheckWithPeers(ctx context.Context, c Caller) error {
 	return r.askPeers(ctx, c)
 }
 
-// CheckIfStale is CheckWithPeers for a node that has served, and no longer applies the log. Operators need such a node to
-// learn what is wrong with it.
-func (r *Registry) CheckIfStale(ctx context.Context, c Caller) error {
-	if !r.cfg.HasCaughtUp() || !r.cfg.IsStale() {
+// Confirm repeats Authenticate before a request is served. A node that no longer applies the log also asks its peers,
+// because operators need such a node to learn what is wrong with it. If current is set, the node first catches up, and
+// fails with UNAVAILABLE if it cannot.
+func (r *Registry) Confirm(ctx context.Context, cs tls.ConnectionState, current bool) error {
+	c, err := r.Authenticate(ctx, cs)
+	if err != nil || !r.cfg.HasCaughtUp() {
+		return err
+	}
+	if r.cfg.IsStale() {
+		if err := r.askPeers(ctx, c); err != nil {
+			return err
+		}
+	}
+	if !current {
 		return nil
 	}
-	return r.askPeers(ctx, c)
+	if err := r.cfg.CatchUp(ctx); err != nil {
+		return err
+	}
+	_, err = r.Authenticate(ctx, cs)
+	return err
 }
 
 func (r *Registry) askPeers(ctx context.Context, c Caller) error {
