@@ -122,3 +122,26 @@ func TestWithoutRoom(t *testing.T) {
 		}
 	}
 }
+
+// TestCancellationsAndClosesPassTheBudget: from level 2 they count as deletions.
+func TestCancellationsAndClosesPassTheBudget(t *testing.T) {
+	h := newHarness(t)
+	h.open("s", "w1")
+	h.useUpBudget(0)
+	call := func(key string, edit func(*wire.Write)) *wire.Command {
+		return with(h.keyedCmd("s", "ada", key, ""), func(c *wire.Command) { edit(c.GetWrite()) })
+	}
+	alarm := &wire.TimerID{Kind: wire.TimerKind_TIMER_KIND_ALARM, Name: "a"}
+	cancel := func(w *wire.Write) { w.Timers = []*wire.TimerChange{{Id: alarm, Cancel: true}} }
+	set := func(w *wire.Write) { w.Timers = []*wire.TimerChange{{Id: alarm, AfterUs: 1}} }
+	changeAndClose := func(w *wire.Write) {
+		w.Changes = []*wire.Change{{Key: "k", Value: []byte("v")}}
+		w.Close = true
+	}
+	h.refuse(wire.Code_BUDGET_EXCEEDED, call("cancel", cancel)) // as release 0.2 does
+	h.refuse(wire.Code_BUDGET_EXCEEDED, call("close", changeAndClose))
+	h.atLevel2()
+	h.ok(call("cancel", cancel))
+	h.refuse(wire.Code_BUDGET_EXCEEDED, call("set", set))
+	h.ok(call("close", changeAndClose))
+}

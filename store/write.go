@@ -193,7 +193,7 @@ func (p *writePlan) checkRoom(tx *state.Tx, s *state.Session, c *wire.Write) wir
 	if code != wire.Code_OK && !s.HasAttachedReceiver() && p.checkBudgetAndQuota(tx, s, c, p.grown-s.Pushes.Charge(p.outbox)) == wire.Code_OK {
 		p.outbox, code = state.Size{}, wire.Code_OK
 	}
-	if code == wire.Code_BUDGET_EXCEEDED && deletesOnly(c) && tx.AllowsOverdraft(c.GetNode().GetRecord(), c.GetReply()) {
+	if code == wire.Code_BUDGET_EXCEEDED && isDeletion(tx, c) && tx.AllowsOverdraft(c.GetNode().GetRecord(), c.GetReply()) {
 		p.overdraft = true
 		return wire.Code_OK
 	}
@@ -208,7 +208,7 @@ func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.
 	switch {
 	case c.GetNode().GetRecord() != nil && tx.WouldExceedBudgets(grown+sent+state.RecordCharge(c.GetReply()), p.itemBytes):
 		return wire.Code_BUDGET_EXCEEDED
-	case deletesOnly(c), c.GetNode().GetRefused():
+	case isDeletion(tx, c), c.GetNode().GetRefused():
 	case tx.WouldExceedBudgets(grown+sent, p.itemBytes):
 		return wire.Code_BUDGET_EXCEEDED
 	case tx.WouldExceedQuota(s, grown):
@@ -314,16 +314,31 @@ func checkMembers(tx *state.Tx, s *state.Session, changes []*wire.MemberChange) 
 	return wire.Code_OK
 }
 
-// deletesOnly reports whether the Write only deletes keys, items, or its session. Such a Write is exempt from
-// the byte budget, so that a full cluster can be emptied (S9).
-func deletesOnly(c *wire.Write) bool {
-	for _, ch := range c.GetChanges() {
-		if !ch.GetDelete() {
-			return false
-		}
+// isDeletion reports whether a Write is exempt from the budgets, so that a full cluster can be emptied (S9). From feature
+// level 2 it may also cancel timers, or change the session that it closes.
+func isDeletion(tx *state.Tx, c *wire.Write) bool {
+	switch {
+	case deletesOnly(c):
+		return true
+	case tx.FeatureLevel() < 2:
+		return false
+	case c.GetClose():
+		return len(c.GetSends()) == 0
 	}
+	setsTimer := slices.ContainsFunc(c.GetTimers(), func(t *wire.TimerChange) bool { return !t.GetCancel() })
+	return len(c.GetTimers()) > 0 && !setsTimer && !storesData(c)
+}
+
+// deletesOnly reports whether the Write only deletes keys, items, or its session.
+func deletesOnly(c *wire.Write) bool {
 	deletes := c.GetClose() || len(c.GetChanges())+len(c.GetCollections()) > 0
-	return deletes && !setsItems(c.GetCollections()) && len(c.GetTimers())+len(c.GetPushes())+len(c.GetSends()) == 0
+	return deletes && len(c.GetTimers()) == 0 && !storesData(c)
+}
+
+// storesData reports whether the Write sets a key or an item, or has a push or a message.
+func storesData(c *wire.Write) bool {
+	setsKey := slices.ContainsFunc(c.GetChanges(), func(ch *wire.Change) bool { return !ch.GetDelete() })
+	return setsKey || setsItems(c.GetCollections()) || len(c.GetPushes())+len(c.GetSends()) > 0
 }
 
 func compareKeys(a, b *wire.Change) int { return strings.Compare(a.GetKey(), b.GetKey()) }
