@@ -232,7 +232,7 @@ func (k *timeKeeper) readClock(ctx context.Context, r *group.Term, voter string)
 	resp := &wire.WallClockResp{UnixUs: k.clock.Wall().UnixMicro()}
 	if voter != k.self {
 		var err error
-		if resp, err = group.CallServer(ctx, k.group, voter, methodWallClock, &wire.WallClockReq{}); err != nil {
+		if resp, err = group.CallMovedServer(ctx, k.group, voter, methodWallClock, &wire.WallClockReq{}); err != nil {
 			return nil
 		}
 	}
