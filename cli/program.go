@@ -54,6 +54,8 @@ func (p *program) Run(ctx context.Context, args []string) int {
 		if !cmd.HasSubCommands() {
 			p.usage = cmd.UseLine()
 		}
+	case errors.Is(err, errInterrupted) && errors.As(err, new(usageError)): // while the file of a flag was read
+		err = errInterrupted
 	case ctx.Err() != nil && (exitCode(err) == exitNoCluster || errors.Is(err, context.Canceled)):
 		err = localError{errors.New("interrupted before the response arrived; the request may still take effect")}
 	case ctx.Err() == nil && err == nil && out.err != nil:
