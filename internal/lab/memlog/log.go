@@ -70,6 +70,13 @@ func (l *Log) NextEntry() <-chan struct{} {
 // Index returns the index of the last entry.
 func (l *Log) Index() uint64 { return l.leader.Index() }
 
+// Entries returns all committed entries, the first of which has the index 1. The caller must not change them.
+func (l *Log) Entries() []*wire.Entry {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return slices.Clone(l.entries)
+}
+
 // Commit commits commands as one entry, past all faults, and returns the leader's results.
 func (l *Log) Commit(cmds ...*wire.Command) []*wire.Result {
 	l.mu.Lock()

@@ -1,0 +1,198 @@
+package batontest_test
+
+import (
+	"crypto/rand"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
+	"github.com/baton-cluster/baton/internal/worker/backend"
+	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	workSessions = 96
+	workValue    = "a value of 64 bytes, as most of those that sessions have to keep"
+)
+
+var notes = server.List[string]("notes")
+
+func newWorkMux() *server.Mux {
+	mux := server.KV()
+	mux.Handle("set", func(tx *server.Tx, value []byte) ([]byte, error) { return nil, tx.Put("key", value) })
+	mux.Handle("append", func(tx *server.Tx, value []byte) ([]byte, error) {
+		_, err := notes.Append(tx, string(value))
+		return nil, err
+	})
+	return mux
+}
+
+// scene is a cluster whose sessions have one key each.
+type scene struct {
+	*batontest.Cluster
+	t        *testing.T
+	client   *baton.Client
+	ids      []string
+	attached []*baton.Session
+}
+
+// operation is something whose work has a budget.
+type operation struct {
+	name string
+	// attached gives each session a client.
+	attached bool
+	// prepare, if set, is not counted. run returns how often it has done the operation.
+	prepare func(*scene)
+	run     func(*scene) (times int)
+	cold    bool // see recording
+}
+
+var operations = []operation{
+	{name: "write", attached: true, prepare: func(s *scene) { s.write() }, run: (*scene).write},
+	{name: "keyed call", prepare: func(s *scene) { s.callWithKeys() }, run: (*scene).callWithKeys},
+	{name: "query", attached: true, run: (*scene).query},
+	{name: "open", run: (*scene).open},
+	{name: "append", attached: true, prepare: func(s *scene) { s.append() }, run: (*scene).append},
+	{name: "wake", prepare: (*scene).sleep, run: (*scene).wake, cold: true},
+	{name: "failover", attached: true, run: (*scene).failOver},
+	{name: "move", attached: true, run: (*scene).move},
+}
+
+func (op operation) record(t *testing.T) recording {
+	r := recording{cold: op.cold}
+	batontest.Run(t, newWorkMux, func(t *testing.T, c *batontest.Cluster) {
+		s := &scene{Cluster: c, t: t, client: c.Client("")}
+		for range workSessions {
+			s.addSession(op.attached)
+		}
+		if op.prepare != nil {
+			op.prepare(s)
+		}
+		c.Settle()
+		r.setup = c.Log().Entries()
+		r.times = op.run(s)
+		c.Settle()
+		r.counted = c.Log().Entries()[len(r.setup):]
+		c.Log().View(func(st *store.Reader) { r.hash = st.Hash() })
+	})
+	return r
+}
+
+func (s *scene) nextID() string {
+	s.ids = append(s.ids, fmt.Sprintf("cart:%08d", len(s.ids)))
+	return s.ids[len(s.ids)-1]
+}
+
+func (s *scene) addSession(attached bool) {
+	id, secret, err := s.Backend().OpenSession(s.t.Context(), server.SessionOptions{ID: s.nextID(), TTL: 24 * time.Hour})
+	must(s.t, err)
+	_, err = s.Backend().Call(s.t.Context(), id, "set", []byte(workValue))
+	must(s.t, err)
+	if attached {
+		session, err := s.client.Resume(s.t.Context(), id, secret)
+		must(s.t, err)
+		s.attached = append(s.attached, session)
+	}
+}
+
+func (s *scene) forEachClient(call func(*baton.Session) error) int {
+	for _, session := range s.attached {
+		must(s.t, call(session))
+	}
+	return len(s.attached)
+}
+
+func (s *scene) write() int {
+	return s.forEachClient(func(session *baton.Session) error {
+		_, err := session.Put(s.t.Context(), "key", []byte(workValue))
+		return err
+	})
+}
+
+func (s *scene) query() int {
+	return s.forEachClient(func(session *baton.Session) error {
+		_, err := session.Get(s.t.Context(), "key")
+		return err
+	})
+}
+
+func (s *scene) append() int {
+	return s.forEachClient(func(session *baton.Session) error {
+		_, err := session.Call(s.t.Context(), "append", []byte(workValue))
+		return err
+	})
+}
+
+// callWithKeys does what the HTTP API does for a request with an Idempotency-Key.
+func (s *scene) callWithKeys() int {
+	for _, id := range s.ids {
+		_, err := s.Backend().Caller().CallAs(s.t.Context(), backend.Request{
+			Session: id, Method: "set", Payload: []byte(workValue), Key: rand.Text(), Caller: &wire.ExternalCaller{Credential: "shop", Backend: true},
+		})
+		must(s.t, err)
+	}
+	return len(s.ids)
+}
+
+func (s *scene) open() int {
+	for range workSessions {
+		_, err := s.client.Open(s.t.Context(), baton.OpenOptions{ID: s.nextID(), TTL: time.Hour})
+		must(s.t, err)
+	}
+	return workSessions
+}
+
+// sleep proposes what the owners of idle sessions do, because those of batontest keep all sessions awake.
+func (s *scene) sleep() {
+	s.Advance(time.Hour)
+	for i, id := range s.ids {
+		cmd := &wire.Sleep{Number: uint64(i + 1), Sessions: []string{id}}
+		s.Log().View(func(st *store.Reader) { cmd.Owner, cmd.IdleSince = st.Location(id).GetOwner(), st.Position() })
+		s.Log().Commit(&wire.Command{Kind: &wire.Command_Sleep{Sleep: cmd}})
+		if s.Owner(id) != "" {
+			s.t.Fatalf("%s is awake", id)
+		}
+	}
+}
+
+// wake sends a query to each sleeping session.
+func (s *scene) wake() int {
+	for _, id := range s.ids {
+		_, err := s.Backend().Query(s.t.Context(), id, kv.MethodEcho, nil)
+		must(s.t, err)
+	}
+	return len(s.ids)
+}
+
+// failOver crashes each node in turn, and counts the sessions that lose their owner.
+func (s *scene) failOver() (times int) {
+	for range 3 {
+		victim := s.Owner(s.ids[0])
+		for _, id := range s.ids {
+			if s.Owner(id) == victim {
+				times++
+			}
+		}
+		s.CrashOwner(s.ids[0])
+	}
+	return times
+}
+
+func (s *scene) move() int {
+	for _, id := range s.ids {
+		s.Move(id)
+	}
+	return len(s.ids)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
