@@ -30,13 +30,16 @@ type garbageGauge struct {
 func (g *garbageGauge) isDue(data, files uint64, lowDisk bool) bool {
 	g.peak = max(g.peak, data)
 	g.settled = min(g.settled, files)
-	gone := g.peak - data
+	gone := g.goneBytes(data)
 	if lowDisk {
 		return gone >= lowBytesMin || files >= g.settled+4*lowBytesMin
 	}
 	// Files that the last compaction has left are no garbage, however large they are.
 	return gone >= max(data/2, goneBytesMin) || files >= max(2*data, g.settled)+excessBytesMin
 }
+
+// goneBytes returns how much data has gone since the last compaction began. data is what isDue has seen last.
+func (g *garbageGauge) goneBytes(data uint64) uint64 { return g.peak - data }
 
 // recordCompaction records a compaction that began with the given data, and has left the given files.
 func (g *garbageGauge) recordCompaction(data, files uint64) { g.peak, g.settled = data, files }

@@ -137,7 +137,10 @@ func (r *Reclaimer) report(err error) {
 func (r *Reclaimer) reclaimIfDue(ctx context.Context, low bool) error {
 	becameLow := low && !r.wasLow
 	r.wasLow = low
-	if !r.garbage.isDue(dataBytes(r.fsm), r.fsm.DatabaseStats().DiskBytes, low) && !becameLow {
+	data := dataBytes(r.fsm)
+	due := r.garbage.isDue(data, r.fsm.DatabaseStats().DiskBytes, low) || becameLow
+	// A follower with a full disk may wait for a smaller snapshot.
+	if !due && (r.garbage.goneBytes(data) < goneBytesMin || !r.group.HasFullFollower(ctx)) {
 		return r.dropStaleFiles()
 	}
 	return r.compact(ctx, (*database.Compaction).Reclaim)

@@ -28,6 +28,7 @@ func (r *testRoom) set(s wire.DiskState)       { r.state.Store(uint32(s)) }
 func (r *testRoom) State() wire.DiskState      { return wire.DiskState(r.state.Load()) }
 func (r *testRoom) IsLow() bool                { return r.State() != wire.DiskOK }
 func (r *testRoom) AwaitRoomForRepair(uint64)  { r.set(wire.DiskFull) }
+func (r *testRoom) SpareBytes() uint64         { return 1 << 40 }
 func (r *testRoom) FitsWriteBack(uint64) bool  { return true }
 func (r *testRoom) FitsCompaction(uint64) bool { return true }
 func (r *testRoom) FitsSnapshot(n uint64) bool { return r.FitsEntries(n) }

@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/baton-cluster/baton/internal/raft/transport"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -28,6 +29,11 @@ func (g *Group) DiskState() wire.DiskState { return g.cfg.Room.State() }
 // connections because a write to its disk hangs.
 func (g *Group) CannotAppend() bool {
 	return g.DiskState() == wire.DiskFull || g.guard.OldestPendingWriteAge() >= g.cfg.Timings.IsolateAfter
+}
+
+// HasFullFollower reports whether this server leads, and the disk of another is full.
+func (g *Group) HasFullFollower(ctx context.Context) bool {
+	return g.IsLeader() && slices.ContainsFunc(g.requestStatuses(ctx), func(s statusResponse) bool { return s.disk == wire.DiskFull })
 }
 
 // transferLeadershipIfDiskLow transfers leadership if another voter's disk has more room than this server's low disk.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -17,6 +18,8 @@ const (
 	pollEvery = 50 * time.Millisecond
 	// rewritePatience is how long an erasure waits until pebble has rewritten one file of values.
 	rewritePatience = 30 * time.Second
+	// setbacksBeforeCopy is how often new garbage may outweigh a rewritten file before an erasure copies all values.
+	setbacksBeforeCopy = 8
 )
 
 // Compaction removes deleted and overwritten values from a database's files. It covers the changes that had been
@@ -142,20 +145,33 @@ func (c *Compaction) Erase(ctx context.Context, mark uint64, waiting func() erro
 // keep it from the old. Copying the values of all tables always ends, but may need room for a second database.
 func (c *Compaction) removeUnusedValues(ctx context.Context, progress Progress) error {
 	first := c.unusedValueBytes()
+	setbacksMax := setbacksBeforeCopy + int(c.on.Metrics().BlobFiles.LiveCount)
+	setbacks := 0
 	for unused := first; unused > 0; {
+		if setbacks >= setbacksBeforeCopy && c.hasRoomForAllValues() {
+			return c.rewriteTables(ctx, newValueSuspects, copyAllValues, progress)
+		}
+		if setbacks >= setbacksMax {
+			return fmt.Errorf("values are overwritten faster than their files are rewritten, and a copy of all values does not fit: %w", ErrNoRoom)
+		}
 		if err := c.rewriteValueFile(ctx); err != nil {
 			return err
 		}
 		before := unused
 		unused = c.unusedValueBytes()
-		if err := c.endStep(progress, 1-float64(min(unused, before))/float64(first)); err != nil {
-			return err
-		}
 		if unused >= before {
-			return c.rewriteTables(ctx, newValueSuspects, copyAllValues, progress)
+			setbacks++
+		}
+		if err := c.endStep(progress, 1-float64(min(unused, first))/float64(first)); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// hasRoomForAllValues reports whether a copy of all separated values leaves the disk's reserve. One table may refer to them all.
+func (c *Compaction) hasRoomForAllValues() bool {
+	return c.db.dir.cfg.Room.SpareBytes() >= c.on.Metrics().BlobFiles.ReferencedValueSize
 }
 
 // unusedValueBytes is exact unless a table is virtual, for which pebble estimates the values that it uses.

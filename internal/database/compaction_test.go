@@ -213,7 +213,8 @@ func TestSecondErasureWritesNothing(t *testing.T) {
 // lowRoom is a low disk that takes all writes.
 type lowRoom struct{ ampleRoom }
 
-func (lowRoom) IsLow() bool { return true }
+func (lowRoom) IsLow() bool        { return true }
+func (lowRoom) SpareBytes() uint64 { return 0 }
 
 // fillAndDeleteSome writes rows with separated values to many files, and deletes a row of every fifth file. It returns
 // the beginnings of the deleted values.
@@ -264,28 +265,52 @@ func TestEraseNeedsLittleRoom(t *testing.T) {
 	})
 }
 
+// eraseBesideGarbage runs an erasure, and leaves unused values in new files after each of its first steps.
+func (s *snapshotter) eraseBesideGarbage(rng *rand.Rand, steps int) (mostWritten uint64, err error) {
+	rows := 0
+	err = s.run(func(c *Compaction) error {
+		return c.Erase(context.Background(), 1, patient, func(written uint64, _ float64) error {
+			mostWritten = max(mostWritten, written)
+			steps--
+			if steps < 0 {
+				return nil
+			}
+			for range 2 {
+				rows++
+				s.db.Set(fmt.Appendf(nil, "z%03d", rows), noise(rng, 4000))
+				s.db.Set([]byte("z"), noise(rng, 20_000))
+				s.take()
+			}
+			return c.compact(context.Background(), []byte("z"), []byte("zz"))
+		})
+	})
+	s.db.Commit()
+	return mostWritten, err
+}
+
 // TestEraseBesideNewGarbage: an erasure ends, although other files always have more unused values than the old ones.
 func TestEraseBesideNewGarbage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs, rng := vfs.NewMem(), rand.New(rand.NewPCG(1, 1))
 		s := snapshotter{db: open(t, openDir(t, Config{FS: fs}), nil)}
 		deleted := s.fillAndDeleteSome(rng, 20)
-		rounds := 0
-		err := s.run(func(c *Compaction) error {
-			return c.Erase(context.Background(), 1, patient, func(uint64, float64) error {
-				for range 2 {
-					rounds++
-					s.db.Set(fmt.Appendf(nil, "z%03d", rounds), noise(rng, 4000))
-					s.db.Set([]byte("z"), noise(rng, 20_000))
-					s.take()
-				}
-				return c.compact(context.Background(), []byte("z"), []byte("zz"))
-			})
-		})
-		if err != nil {
+		if _, err := s.eraseBesideGarbage(rng, 1000); err != nil {
 			t.Fatal(err)
 		}
-		s.db.Commit()
+		expectNoTrace(t, fs, deleted)
+	})
+}
+
+// TestEraseCopiesOnlyWhatFits: without room for all values, an erasure outlasts new garbage file by file.
+func TestEraseCopiesOnlyWhatFits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs, rng := vfs.NewMem(), rand.New(rand.NewPCG(1, 1))
+		s := snapshotter{db: open(t, openDir(t, Config{FS: fs, Room: lowRoom{}}), nil)}
+		deleted := s.fillAndDeleteSome(rng, 20)
+		most, err := s.eraseBesideGarbage(rng, 2*setbacksBeforeCopy)
+		if err != nil || most > 1<<20 {
+			t.Fatalf("a step has written %d bytes: %v", most, err)
+		}
 		expectNoTrace(t, fs, deleted)
 	})
 }
@@ -294,6 +319,7 @@ func TestEraseBesideNewGarbage(t *testing.T) {
 type tightRoom struct{ full atomic.Bool }
 
 func (r *tightRoom) IsLow() bool                { return r.full.Load() }
+func (r *tightRoom) SpareBytes() uint64         { return 0 }
 func (r *tightRoom) FitsWriteBack(uint64) bool  { return !r.full.Load() }
 func (r *tightRoom) FitsCompaction(uint64) bool { return !r.full.Load() }
 func (r *tightRoom) FitsSnapshot(uint64) bool   { return !r.full.Load() }

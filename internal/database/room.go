@@ -2,6 +2,7 @@ package database
 
 import (
 	"errors"
+	"math"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -12,6 +13,8 @@ import (
 type Room interface {
 	// IsLow reports whether the free space is below the node's reserve.
 	IsLow() bool
+	// SpareBytes returns the free space above that reserve.
+	SpareBytes() uint64
 	FitsWriteBack(bytes uint64) bool
 	FitsCompaction(bytes uint64) bool
 	FitsSnapshot(bytes uint64) bool
@@ -20,6 +23,7 @@ type Room interface {
 type ampleRoom struct{}
 
 func (ampleRoom) IsLow() bool                { return false }
+func (ampleRoom) SpareBytes() uint64         { return math.MaxUint64 }
 func (ampleRoom) FitsWriteBack(uint64) bool  { return true }
 func (ampleRoom) FitsCompaction(uint64) bool { return true }
 func (ampleRoom) FitsSnapshot(uint64) bool   { return true }

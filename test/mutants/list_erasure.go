@@ -17,6 +17,10 @@ var erasure = []Mutant{
 		Edits: []Edit{{"internal/database/config.go", `if db.wantsRewrite.Load() {`, `if false {`}},
 	},
 	{
+		Name: "erasure-copies-without-room", Fault: "an erasure copies all values, whatever room there is", Package: "internal/database", Tests: "TestEraseCopiesOnlyWhatFits",
+		Edits: []Edit{{"internal/database/compaction.go", ` && c.hasRoomForAllValues()`, ``}},
+	},
+	{
 		Name: "erasure-gives-up-on-values", Fault: "an erasure ends when new garbage keeps pebble from the old", Package: "internal/database", Tests: "TestEraseBesideNewGarbage",
 		Edits: []Edit{{"internal/database/compaction.go", `s.values[uint64(id)] = true`, `s.values[uint64(id)] = false`}},
 	},

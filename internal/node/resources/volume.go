@@ -71,6 +71,14 @@ func (v *Volume) Size() Disk {
 	return v.size
 }
 
+// SpareBytes measures the free space above the reserve.
+func (v *Volume) SpareBytes() uint64 {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.measure()
+	return v.free - min(v.size.Reserve(), v.free)
+}
+
 // IsLow reports whether the disk is low or full.
 func (v *Volume) IsLow() bool { return v.State() != wire.DiskOK }
 
