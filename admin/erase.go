@@ -192,7 +192,7 @@ func whyNodeIsDown(n NodeStatus) string {
 	}
 	for _, f := range n.Faults {
 		switch f.Code {
-		case "disk_full", "no_leader", "not_committing", "stopped":
+		case "disk_full", "no_leader", "not_committing", "starting", "stopped":
 			return f.Message
 		}
 	}

@@ -34,6 +34,7 @@ func (c *Cluster) registerPeerCalls(s *peer.Services) {
 	methodPeek.Register(s, c.servePeek)
 	methodVotes.Register(s, c.serveVotes)
 	methodJoin.Register(s, c.serveJoin)
+	methodSpareBytes.Register(s, c.serveSpareBytes)
 	methodDataBytes.Register(s, func(context.Context, struct{}) (uint64, error) { return dataBytes(c.fsm), nil })
 }
 

@@ -139,6 +139,10 @@ var space = []Mutant{
 		Edits: []Edit{{"server/redis.go", `if n.stale.checkDisk() != nil {`, `if false {`}},
 	},
 	{
+		Name: "handoff-fills-disks", Fault: "a handoff begins although it does not fit the target's disks", Package: "internal/leader/cells", Tests: "TestHandoffWaitsForDisks",
+		Edits: []Edit{{"internal/leader/cells/room.go", `err == nil && spare < cmd.GetDiskBytes()`, `false`}},
+	},
+	{
 		Name: "repair-without-room", Fault: "a repair at the start fills the disk", Package: "cluster", Tests: "TestRepairNeedsRoom",
 		Edits: []Edit{{"cluster/database.go", `if !room.FitsSnapshot(uint64(listed[0].Size)) {`, `if false {`}},
 	},

@@ -25,6 +25,8 @@ import (
 
 // testCell is a log in memory and its nodes. The first node leads. It lives in a synctest bubble.
 type testCell struct {
+	takenBytes atomic.Uint64 // of its disks
+
 	*memlog.Log
 	t     *testing.T
 	id    uint32
@@ -97,7 +99,7 @@ func (c *testCell) addNode(network pipeNetwork) {
 	n.serves.Store(true)
 	n.Client = NewClient(Config{
 		Self: id, Log: nodeLog{n}, View: c.View, Peers: n.peers, Services: services, Clock: bubbleClock{began: c.began}, Logger: slog.New(slog.DiscardHandler),
-		CheckReady: n.checkReady, Serves: n.serves.Load,
+		CheckReady: n.checkReady, Serves: n.serves.Load, SpareBytes: func(context.Context) uint64 { return 1<<40 - c.takenBytes.Load() },
 	})
 	MethodLocate.Register(services, func(context.Context, *wire.LocateReq) (*wire.LocateResp, error) {
 		return &wire.LocateResp{Location: &wire.Location{Owner: n.owner}}, nil

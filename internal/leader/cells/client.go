@@ -45,6 +45,8 @@ type Config struct {
 	// CheckReady returns an error while the node starts or stops. Serves reports whether its worker serves sessions.
 	CheckReady func() error
 	Serves     func() bool
+	// SpareBytes returns by how much the data of this cell can grow before most of its disks are low.
+	SpareBytes func(context.Context) uint64
 }
 
 func (c *Config) read(fn func(store.Cells)) { c.View(func(st *store.Reader) { fn(st.Cells()) }) }
@@ -66,6 +68,7 @@ func NewClient(cfg Config) *Client {
 	c := &Client{cfg: cfg}
 	c.health = newHealth(&c.cfg)
 	cfg.Services.SetCellCheck(c.checkCall)
+	methodSpareBytes.Register(cfg.Services, c.serveSpareBytes)
 	methodPropose.Register(cfg.Services, func(ctx context.Context, req *wire.ProposeReq) (*wire.ProposeResp, error) {
 		results, err := c.proposeHere(ctx, req.GetCommands())
 		return &wire.ProposeResp{Results: results}, err

@@ -157,6 +157,9 @@ func (m *mover) expect(ctx context.Context, h *wire.Handoff) error {
 	for sum := range scan(m.client, h, store.Cells.ScanSessions) {
 		cmd.Bytes, cmd.DiskBytes = cmd.Bytes+sum.Bytes-sum.ColdBytes, cmd.DiskBytes+sum.Bytes
 	}
+	if err := m.client.checkDisks(ctx, cmd); err != nil {
+		return err
+	}
 	_, err := m.client.commit(ctx, h.GetTarget(), &wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: cmd}})
 	if err != nil {
 		return m.explainRefusal(h, err)

@@ -49,6 +49,23 @@ func TestHandoffWaitsForAnApp(t *testing.T) {
 	})
 }
 
+func TestHandoffWaitsForDisks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, second := newCells(t, 1)
+		first.openSessions(64)
+		second.takenBytes.Store(1<<40 - 1)
+		first.lead()
+		second.lead()
+		first.setState(second, wire.CellState_CELL_STATE_ACTIVE)
+		time.Sleep(time.Minute)
+		if second.record().SlotCount() >= wire.Slots/2 {
+			t.Error("the cell without room has its share of the slots")
+		}
+		second.takenBytes.Store(0)
+		first.await("the cells are balanced", second.hasHalf)
+	})
+}
+
 // A session that no node can read has no owner, who could consent to its move.
 func TestHandoffOfAnUnreadableSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

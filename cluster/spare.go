@@ -1,0 +1,47 @@
+package cluster
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/internal/net/peer"
+)
+
+// spareBytesTimeout is below the time that another cell waits for the result.
+const spareBytesTimeout = time.Second
+
+var methodSpareBytes = peer.Method[struct{}, uint64]{Name: "cluster.spare-bytes", ServedBy: peer.NodeOfOwnCell}
+
+func (c *Cluster) serveSpareBytes(context.Context, struct{}) (uint64, error) {
+	if c.cfg.Room == nil {
+		return math.MaxUint64, nil
+	}
+	return c.cfg.Room.SpareBytes(), nil
+}
+
+// SpareBytes returns the free disk above the reserve that a majority of the voters has. A voter that does not respond has none.
+func (c *Cluster) SpareBytes(ctx context.Context) uint64 {
+	ctx, cancel := context.WithTimeout(ctx, spareBytesTimeout)
+	defer cancel()
+	voters := slices.DeleteFunc(c.Servers(), func(s Server) bool { return !s.Voter })
+	if len(voters) == 0 {
+		return 0
+	}
+	spare := make([]uint64, len(voters))
+	var wg sync.WaitGroup
+	for i, s := range voters {
+		switch {
+		case s.ID == c.cfg.ID:
+			spare[i], _ = c.serveSpareBytes(ctx, struct{}{})
+		case !c.group.SeemsDead(s.ID):
+			wg.Go(func() { spare[i], _ = group.CallServer(ctx, c.group, s.ID, methodSpareBytes, struct{}{}) })
+		}
+	}
+	wg.Wait()
+	slices.Sort(spare)
+	return spare[(len(spare)-1)/2]
+}
