@@ -87,7 +87,9 @@ func TestReclaimFreesTheDisk(t *testing.T) {
 			const total = 4 << 20
 			s := snapshotter{db: open(t, openDir(t, Config{FS: vfs.NewMem()}), nil)}
 			fill(s.db, rand.New(rand.NewPCG(1, 1)), total/valueBytes, valueBytes)
-			s.take()
+			if err := s.reclaim(); err != nil { // the rows reach the bottom level, where pebble leaves them
+				t.Fatal(err)
+			}
 			for i := range total / valueBytes {
 				if i%10 != 0 {
 					s.db.Delete(fmt.Appendf(nil, "k%05d", i))

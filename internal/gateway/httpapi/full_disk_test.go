@@ -34,6 +34,6 @@ func TestFullNodeServesNobody(t *testing.T) {
 	_, err := c.admin.RevokeAPIToken(testContext(t), "former")
 	must(t, err)
 	former.expect("503 unavailable", "DELETE cart", "")
-	former.expect("503 unavailable", "POST cart/listen-tokens", "")
-	shop.expect("200", "POST cart/listen-tokens", "")
+	former.expect("503 unavailable", "POST cart/open-tokens", "")
+	shop.expect("200", "POST cart/open-tokens", "")
 }
