@@ -26,8 +26,8 @@ var space = []Mutant{
 		Edits: []Edit{{"cluster/group/compact.go", `max(g.oldestKept(files, false), files.OldestWithin(files.Bytes))`, `g.oldestKept(files, false)`}},
 	},
 	{
-		Name: "reclaim-compacts-nothing", Fault: "a compaction merges no deletions", Package: "internal/database", Tests: "TestReclaimFreesTheDisk",
-		Edits: []Edit{{"internal/database/compaction.go", `	return c.on.Compact(ctx, from, to, false)`, `	return nil`}},
+		Name: "reclaim-compacts-nothing", Fault: "Reclaim starts no compaction", Package: "internal/database", Tests: "TestFullDiskIsNoFailure",
+		Edits: []Edit{{"internal/database/compaction.go", `c.compact(ctx, from, end); err != nil {`, `ctx.Err(); err != nil || from == nil {`}},
 	},
 	{
 		Name: "size-from-pebble", Fault: "the size of the database omits the values that a start has found", Package: "internal/database", Tests: "TestDiskBytesAfterReopening",

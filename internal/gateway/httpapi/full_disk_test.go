@@ -34,6 +34,7 @@ func TestFullNodeServesNobody(t *testing.T) {
 	_, err := c.admin.RevokeAPIToken(testContext(t), "former")
 	must(t, err)
 	former.expect("503 unavailable", "DELETE cart", "")
-	former.expect("503 unavailable", "POST cart/open-tokens", "")
-	shop.expect("200", "POST cart/open-tokens", "")
+	// A node reads the options only after it has accepted the token.
+	former.expect("503 unavailable", "POST cart/listen-tokens", `{"ttl_s": 0}`)
+	shop.expect("400 bad_request", "POST cart/listen-tokens", `{"ttl_s": 0}`)
 }
