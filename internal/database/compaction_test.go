@@ -360,3 +360,28 @@ func TestFullDiskIsNoFailure(t *testing.T) {
 		}
 	})
 }
+
+// TestFullDiskTakesTheEndOfAValueFile: of the writes to a real file of values, only the last is never refused.
+func TestFullDiskTakesTheEndOfAValueFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs, room := vfs.NewMem(), &tightRoom{}
+		s := snapshotter{db: open(t, openDir(t, Config{FS: fs, Room: room}), nil)}
+		s.fillAndDeleteSome(rand.New(rand.NewPCG(1, 1)), 1)
+		var values []byte
+		for path, content := range contents(fs) {
+			if strings.HasSuffix(path, ".blob") {
+				values = content
+			}
+		}
+		room.full.Store(true)
+		out := compactionFile{must(fs.Create("copy", vfs.WriteCategoryUnspecified)), s.db}
+		if _, err := out.Write(values[:4096]); !errors.Is(err, ErrNoRoom) {
+			t.Errorf("the first write: %v", err)
+		}
+		for _, size := range []int{1, 7, 8, 4096} {
+			if _, err := out.Write(slices.Clone(values[len(values)-size:])); err != nil {
+				t.Errorf("a last write of %d bytes: %v", size, err)
+			}
+		}
+	})
+}

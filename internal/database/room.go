@@ -1,6 +1,7 @@
 package database
 
 import (
+	"bytes"
 	"errors"
 	"math"
 	"time"
@@ -79,10 +80,19 @@ type compactionFile struct {
 }
 
 func (f compactionFile) Write(p []byte) (int, error) {
-	if !f.db.dir.cfg.Room.FitsCompaction(uint64(len(p))) {
+	if !f.db.dir.cfg.Room.FitsCompaction(uint64(len(p))) && !mayEndValueFile(p) {
 		_ = f.db.pause(roomPause) // pebble begins the compaction again at once
 		return 0, ErrNoRoom
 	}
 	f.db.counters.compacted.Add(uint64(len(p)))
 	return f.File.Write(p)
+}
+
+// valueFileMagic are the last bytes of each file of values.
+const valueFileMagic = "\xf0\x9f\xaa\xb3\xf0\x9f\xa6\x80"
+
+// mayEndValueFile reports whether p can be the last write to a file of values. That write is never refused, because
+// pebble 2.1.7 cannot give up such a file once it finishes it. The write has at most 4 KiB, which the node's floor covers.
+func mayEndValueFile(p []byte) bool {
+	return len(p) < len(valueFileMagic) || bytes.HasSuffix(p, []byte(valueFileMagic))
 }

@@ -146,4 +146,8 @@ var space = []Mutant{
 		Name: "repair-without-room", Fault: "a repair at the start fills the disk", Package: "cluster", Tests: "TestRepairNeedsRoom",
 		Edits: []Edit{{"cluster/database.go", `if !room.FitsSnapshot(uint64(listed[0].Size)) {`, `if false {`}},
 	},
+	{
+		Name: "value-file-cannot-end", Fault: "a full disk refuses the last write to a file of values", Package: "internal/database", Tests: "TestFullDiskTakesTheEndOfAValueFile",
+		Edits: []Edit{{"internal/database/room.go", ` && !mayEndValueFile(p) {`, ` {`}},
+	},
 }
