@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/measure/meter"
 	"github.com/baton-cluster/baton/internal/observe/journal"
-	"github.com/baton-cluster/baton/internal/observe/meter"
 	"github.com/baton-cluster/baton/store"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/baton-cluster/baton/internal/observe/histogram"
+	"github.com/baton-cluster/baton/internal/measure/histogram"
 )
 
 // Server is one member of the raft configuration.

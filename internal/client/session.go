@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/observe/tracing"
+	"github.com/baton-cluster/baton/internal/measure/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

@@ -3,7 +3,7 @@ package worker
 import (
 	"time"
 
-	"github.com/baton-cluster/baton/internal/observe/meter"
+	"github.com/baton-cluster/baton/internal/measure/meter"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/observe/histogram"
+	"github.com/baton-cluster/baton/internal/measure/histogram"
 )
 
 // failover is the record of a failover. A later record with the same incarnation replaces it.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/observe/histogram"
-	"github.com/baton-cluster/baton/internal/observe/meter"
+	"github.com/baton-cluster/baton/internal/measure/histogram"
+	"github.com/baton-cluster/baton/internal/measure/meter"
 )
 
 const (

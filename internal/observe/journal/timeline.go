@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/observe/histogram"
-	"github.com/baton-cluster/baton/internal/observe/meter"
+	"github.com/baton-cluster/baton/internal/measure/histogram"
+	"github.com/baton-cluster/baton/internal/measure/meter"
 )
 
 // timeline divides a window that ends now into equal steps, oldest first. It may have no steps.

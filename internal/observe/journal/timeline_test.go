@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/observe/histogram"
-	"github.com/baton-cluster/baton/internal/observe/meter"
+	"github.com/baton-cluster/baton/internal/measure/histogram"
+	"github.com/baton-cluster/baton/internal/measure/meter"
 )
 
 func TestTimelineSpreadsIntervalsOverSteps(t *testing.T) {

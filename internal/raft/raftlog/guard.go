@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/observe/histogram"
+	"github.com/baton-cluster/baton/internal/measure/histogram"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

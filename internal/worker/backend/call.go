@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/observe/tracing"
+	"github.com/baton-cluster/baton/internal/measure/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/observe/histogram"
+	"github.com/baton-cluster/baton/internal/measure/histogram"
 )
 
 // Load describes the handlers that ran in a period. The zero value is empty.

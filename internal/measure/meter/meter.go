@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/observe/histogram"
+	"github.com/baton-cluster/baton/internal/measure/histogram"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
