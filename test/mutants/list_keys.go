@@ -14,7 +14,7 @@ var keys = []Mutant{
 	},
 	{
 		Name: "key-read-at-follower", Fault: "a node reads keys from its own state, which may be behind", Storm: "cut-pair,slow", Nemesis: "slow,isolate",
-		Edits: []Edit{{"internal/gateway/redis/service/keys.go", "if r == nil || !s.group.CheckAndRenewLease(r) {\n", "if r == nil || !s.group.CheckAndRenewLease(r) {\n\t\ts.cfg.View(func(st *store.Reader) { fn(st, 0) })\n"}},
+		Edits: []Edit{{"cluster/keyread/keys.go", "if r == nil || !s.group.CheckAndRenewLease(r) {\n", "if r == nil || !s.group.CheckAndRenewLease(r) {\n\t\ts.cfg.View(func(st *store.Reader) { fn(st, 0) })\n"}},
 	},
 	{
 		Name: "key-write-twice", Fault: "a repeated write of keys is applied again", Package: "store/keyspace", Tests: "TestARepeatedWriteTakesEffectOnce",
