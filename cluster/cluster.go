@@ -36,7 +36,7 @@ type Cluster struct {
 	fsm      *fsm.FSM
 	record   *Record
 	group    *group.Group
-	keyspace *service.Service
+	keyspace *keyread.Service
 	ctx      context.Context // the group's; ends at Close
 	log      *raftlog.Log
 	lender   lender
@@ -91,7 +91,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 		return nil, wire.Errorf(wire.Code_INTERNAL,
 			"a new cluster was being made in %s when that was interrupted: run `baton recover` again", cfg.Dir)
 	}
-	c.keyspace = service.New(service.Config{View: c.fsm.View, Peers: cfg.Peers, Clock: cfg.Clock, CallTimeout: cfg.Timings.Call})
+	c.keyspace = keyread.New(keyread.Config{View: c.fsm.View, Peers: cfg.Peers, Clock: cfg.Clock, CallTimeout: cfg.Timings.Call})
 	c.group = group.New(c.groupConfig(), machine{c.fsm})
 	c.ctx = c.group.Context()
 	c.Levels = &Levels{cfg: &c.cfg, record: c.record, group: c.group, view: c.fsm.View}
@@ -186,7 +186,7 @@ func (c *Cluster) groupConfig() group.Config {
 }
 
 // Keyspace returns the service that reads the keys of Redis clients.
-func (c *Cluster) Keyspace() *service.Service { return c.keyspace }
+func (c *Cluster) Keyspace() *keyread.Service { return c.keyspace }
 
 // FSM returns the replicated state on this node.
 func (c *Cluster) FSM() *fsm.FSM { return c.fsm }

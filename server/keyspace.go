@@ -59,7 +59,7 @@ func (k keySpace) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 		go done(nil, err)
 		return
 	}
-	until := k.clock.Now() + service.KeyPatience
+	until := k.clock.Now() + keyread.KeyPatience
 	q := &wire.KeyQuery{Ops: w.GetOps(), WorkMax: w.GetWorkMax()}
 	if w.GetAgain() || len(w.GetOps()) == 0 || !k.changesNothing(q) {
 		k.propose(w, until, done)

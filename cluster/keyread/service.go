@@ -1,7 +1,7 @@
-// Package service reads the keyspace linearizably. It batches this node's queries, sends
+// Package keyread reads the keyspace linearizably. It batches this node's queries, sends
 // them to the leader of the Raft group, and answers them there. It does not apply writes
 // (package keyspace does), but delays reads until pending writes of their keys have ended.
-package service
+package keyread
 
 import (
 	"context"
