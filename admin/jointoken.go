@@ -54,7 +54,7 @@ type JoinTokenReq struct {
 // JoinTokenResp is the response to a JoinTokenReq.
 type JoinTokenResp struct {
 	Cluster   []byte        `json:"cluster"`
-	Authority []byte        `json:"authority"` // see pki.JoinToken
+	Authority []byte        `json:"authority"` // SHA-256 of the authority's certificate
 	Token     JoinTokenInfo `json:"token"`
 }
 

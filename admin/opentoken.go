@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/internal/pki"
 )
 
 // How long an open token is valid by default, and at most.

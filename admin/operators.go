@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	internalpki "github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/pki"
 )
 
@@ -52,9 +53,9 @@ type OperatorChange struct {
 }
 
 // CreateOperator creates a credential, records it in the cluster, and writes it to req.Out. Config.PKI must hold
-// ca.key. Errors: those of pki.NewOperator, and TOO_MANY.
+// ca.key. Errors: those that pki.KindOf classifies, such as Exists if req.Out holds certificates, and TOO_MANY.
 func (a *Client) CreateOperator(ctx context.Context, req OperatorRequest) (OperatorChange, error) {
-	operator, err := pki.NewOperator(a.cfg.PKI, req.Out, req.Name, req.Role, cmp.Or(req.Life, OperatorLife))
+	operator, err := internalpki.NewOperator(a.cfg.PKI, req.Out, req.Name, internalpki.Role(req.Role), cmp.Or(req.Life, OperatorLife))
 	if err != nil {
 		return OperatorChange{}, err
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/server"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/internal/pki"
 )
 
 func newPkiCmd(con *console) *cobra.Command {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/internal/pki"
 )
 
 // operatorHelp is appended to the help of commands that also work without a session's secret.

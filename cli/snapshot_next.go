@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton/internal/node/resources"
-	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/server"
 )
 

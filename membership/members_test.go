@@ -18,8 +18,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/pki"
 )
 
 const alpn = "baton-gossip/1"

@@ -1,67 +1,27 @@
 package pki
 
-import (
-	"errors"
+import "github.com/baton-cluster/baton/internal/pki"
 
-	"github.com/baton-cluster/baton/internal/wire"
-)
-
-// Kind classifies an Error.
+// Kind classifies an error about certificates. The error's text names the file and says how to
+// fix the problem. Its chain has a *baton.Error, like that of any other error of the cluster.
 type Kind uint8
 
 const (
 	// Missing: a required file does not exist.
-	Missing Kind = iota + 1
+	Missing = Kind(pki.Missing)
 	// Exists: a file to be created exists already.
-	Exists
+	Exists = Kind(pki.Exists)
 	// Unreadable: a file cannot be read, written or parsed.
-	Unreadable
-	// Foreign: a certificate was not issued by this directory's authority, or
-	// not for this name or role.
-	Foreign
+	Unreadable = Kind(pki.Unreadable)
+	// Foreign: a certificate was not issued by this directory's authority, or not for this name or role.
+	Foreign = Kind(pki.Foreign)
 	// Expired: a certificate has expired, or is not yet valid.
-	Expired
+	Expired = Kind(pki.Expired)
 	// Mismatched: two files do not belong together.
-	Mismatched
+	Mismatched = Kind(pki.Mismatched)
 	// Invalid: a name or host cannot be put into a certificate.
-	Invalid
+	Invalid = Kind(pki.Invalid)
 )
 
-// Error describes a problem with a file, and how to fix it. Its chain has a
-// *baton.Error, like that of any other error of the cluster.
-// Compare kinds with KindOf, never the text.
-type Error struct {
-	Kind Kind
-	File string // path; empty for Invalid
-	err  *wire.Error
-}
-
-func (e *Error) Error() string { return e.err.Message }
-
-func (e *Error) Unwrap() error { return e.err }
-
-// KindOf returns the kind of the first Error in err's chain, 0 if there is none.
-func KindOf(err error) Kind {
-	var e *Error
-	if errors.As(err, &e) {
-		return e.Kind
-	}
-	return 0
-}
-
-// code returns the wire error code that is closest to the kind.
-func (k Kind) code() wire.Code {
-	switch k {
-	case Missing:
-		return wire.Code_NOT_INITIALISED
-	case Exists:
-		return wire.Code_ALREADY_INITIALISED
-	case Invalid:
-		return wire.Code_BAD_REQUEST
-	}
-	return wire.Code_NOT_AUTHORISED
-}
-
-func newError(kind Kind, file, format string, args ...any) *Error {
-	return &Error{Kind: kind, File: file, err: wire.Errorf(kind.code(), format, args...)}
-}
+// KindOf returns the kind of an error about certificates, and 0 for any other error.
+func KindOf(err error) Kind { return Kind(pki.KindOf(err)) }

@@ -13,8 +13,8 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/pki"
 )
 
 // embedding holds the resources that Open provides for an embedded node: a cluster of one node

@@ -8,8 +8,8 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/pki"
 )
 
 // EnrolConfig configures [Enrol], which obtains a certificate for a new node.
@@ -33,7 +33,7 @@ const enrolPause = time.Second
 
 // Enrol obtains the files that Open needs: ca.crt, cluster.key, and a
 // certificate for a private key that is generated locally and never sent. If the
-// cluster shares its authority (see pki.InitShared), it also obtains ca.key and an
+// cluster shares its authority (as after `baton start --init`), it also obtains ca.key and an
 // operator's certificate. It does nothing if Name's certificate exists already.
 // It retries until a node responds or ctx ends.
 //

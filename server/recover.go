@@ -16,8 +16,8 @@ import (
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/store"
 )
@@ -117,7 +117,7 @@ type NewCluster struct {
 	Data string
 	PKI  string // the PKI files that the new cluster's nodes will have; may be a directory in Data
 	// InitPKI makes Restore create a certificate authority and the first node's certificate in PKI,
-	// as pki.InitShared does.
+	// as `baton start --init` does.
 	InitPKI bool
 	// EpochFloor is the highest epoch that any external system has seen. The new
 	// cluster's epochs and fencing tokens are above it, above the epochs in the

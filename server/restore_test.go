@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
 )
 

@@ -17,8 +17,9 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/pki"
+	publicpki "github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/server"
 )
@@ -27,7 +28,7 @@ import (
 func (c *testCluster) newOperator(maker *admin.Client, name string, role pki.Role) string {
 	c.t.Helper()
 	dir := c.t.TempDir()
-	_, err := maker.CreateOperator(testContext(c.t), admin.OperatorRequest{Name: name, Role: role, Out: dir})
+	_, err := maker.CreateOperator(testContext(c.t), admin.OperatorRequest{Name: name, Role: publicpki.Role(role), Out: dir})
 	must(c.t, err)
 	return dir
 }

@@ -465,8 +465,8 @@ var All = []Mutant{
 		Edits: []Edit{{"store/jointoken.go", "case tx.TimeUS() >= t.ExpiresUs:", "case false:"}},
 	},
 	{
-		Name: "secret-to-strangers", Fault: "a joining node sends its token to any server", Package: "pki", Tests: "TestEnrolHandshakes",
-		Edits: []Edit{{"pki/token.go", "VerifyConnection:   func(cs tls.ConnectionState) error { _, err := t.verifyServerCert(cs); return err },", "VerifyConnection:   func(cs tls.ConnectionState) error { return nil },"}},
+		Name: "secret-to-strangers", Fault: "a joining node sends its token to any server", Package: "internal/pki", Tests: "TestEnrolHandshakes",
+		Edits: []Edit{{"internal/pki/token.go", "VerifyConnection:   func(cs tls.ConnectionState) error { _, err := t.verifyServerCert(cs); return err },", "VerifyConnection:   func(cs tls.ConnectionState) error { return nil },"}},
 	},
 	{
 		Name: "deposed-confirms", Fault: "a leader confirms reads though the voters may be in a later term", Package: "cluster", Tests: "TestDeposedLeaderConfirmsNothing",

@@ -13,8 +13,8 @@ var trustRules = []Mutant{
 		Edits: []Edit{{"store/trust.go", "return tx.Trust().GetSuccession().HasReplaced(m.GetAuthority())", "return false"}},
 	},
 	{
-		Name: "trust-former-authority", Fault: "certificates of the former authority stay valid", Package: "pki", Tests: "TestSuccessionKeepsOnlyKnownKeys",
-		Edits: []Edit{{"pki/succession.go", "if slices.Contains(m.succession.record.GetKept(), h.ID) {", "if true {"}},
+		Name: "trust-former-authority", Fault: "certificates of the former authority stay valid", Package: "internal/pki", Tests: "TestSuccessionKeepsOnlyKnownKeys",
+		Edits: []Edit{{"internal/pki/succession.go", "if slices.Contains(m.succession.record.GetKept(), h.ID) {", "if true {"}},
 	},
 	{
 		Name: "trust-unknown-maker", Fault: "a node with a forged certificate gets the new keys", Package: "internal/node/trust", Tests: "TestPlan",

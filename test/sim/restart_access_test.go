@@ -6,8 +6,9 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/pki"
+	publicpki "github.com/baton-cluster/baton/pki"
 )
 
 // adminAt returns a client of one machine, with the credential in dir. The caller closes it.
@@ -22,7 +23,7 @@ func (s *stage) adminAt(m *machine, dir string) *admin.Client {
 // newOperator returns the directory of a new admin's credential.
 func (s *stage) newOperator(name string) string {
 	dir := s.t.TempDir()
-	_, err := s.admin.CreateOperator(s.c.within(patience), admin.OperatorRequest{Name: name, Role: pki.RoleAdmin, Out: dir})
+	_, err := s.admin.CreateOperator(s.c.within(patience), admin.OperatorRequest{Name: name, Role: publicpki.RoleAdmin, Out: dir})
 	must(s.t, err)
 	return dir
 }

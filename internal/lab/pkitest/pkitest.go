@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/internal/pki"
 )
 
 // Dir returns a directory with a cluster's authority and the certificates of nodes n1

@@ -7,7 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/node/roster"
-	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/internal/pki"
 )
 
 const (

@@ -4,15 +4,16 @@ import (
 	"context"
 	"crypto/tls"
 
+	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/pki"
+	publicpki "github.com/baton-cluster/baton/pki"
 )
 
 // Caller is the sender of an admin request. It is zero for a node's own requests.
 type Caller struct {
-	ID   string   `json:"id"` // see pki.Holder
-	Name string   `json:"name"`
-	Role pki.Role `json:"role"`
+	ID   string         `json:"id"` // see pki.Holder
+	Name string         `json:"name"`
+	Role publicpki.Role `json:"role"`
 	// Node is the id of the node that admitted the caller, and Authority the authority that it had then.
 	Node      string `json:"node"`
 	Authority string `json:"authority"`
@@ -42,7 +43,7 @@ func (r *Registry) Authenticate(ctx context.Context, cs tls.ConnectionState) (Ca
 	}
 	h := pki.HolderOf(cs.PeerCertificates[0])
 	// The authority is read before CheckPeer, so that it is outdated if a lock-out comes in between.
-	c := Caller{ID: h.ID, Name: h.Name, Role: h.Role, Node: r.cfg.Roster.Self, Authority: r.cfg.Identity.Authority()}
+	c := Caller{ID: h.ID, Name: h.Name, Role: publicpki.Role(h.Role), Node: r.cfg.Roster.Self, Authority: r.cfg.Identity.Authority()}
 	if err := r.cfg.Identity.CheckPeer(cs); err != nil {
 		return c, err
 	}

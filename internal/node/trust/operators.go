@@ -7,8 +7,9 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/pki"
+	publicpki "github.com/baton-cluster/baton/pki"
 )
 
 // CreateOperator records the certificate of a named operator. It runs on the first cell's leader.
@@ -18,7 +19,7 @@ func (r *Registry) CreateOperator(ctx context.Context, req admin.OperatorCertifi
 		if err != nil {
 			return nil, err
 		}
-		if !h.IsNamedOperator() || h.Name != req.Name || h.Role != req.Role || pki.CheckRequest(h.Name, "") != nil {
+		if !h.IsNamedOperator() || h.Name != req.Name || h.Role != pki.Role(req.Role) || pki.CheckRequest(h.Name, "") != nil {
 			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the certificate is not that of an operator with this name and role")
 		}
 		c, _ := put(t, h, cmp.Or(CallerOf(ctx).ID, unknownMaker), r.cfg.Clock.Wall())
@@ -88,7 +89,7 @@ func (r *Registry) describeOperators(t *wire.Trust, list []*wire.Credential) []a
 		if isMachine(c) {
 			continue
 		}
-		info := admin.OperatorInfo{ID: c.Id, Name: c.Name, Role: pki.Role(c.Role), State: "valid", By: t.Find(c.MadeBy).GetName(), At: time.Unix(c.MadeUnix, 0).UTC()}
+		info := admin.OperatorInfo{ID: c.Id, Name: c.Name, Role: publicpki.Role(c.Role), State: "valid", By: t.Find(c.MadeBy).GetName(), At: time.Unix(c.MadeUnix, 0).UTC()}
 		if c.ExpiresUnix != 0 {
 			info.Expires = time.Unix(c.ExpiresUnix, 0).UTC()
 		}

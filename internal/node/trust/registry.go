@@ -1,5 +1,5 @@
 // Package trust keeps the replicated record of the credentials of operators and machines, and of who made each. With
-// it a node authenticates admin requests, and the leader plans the lock-out of a machine. pki/DESIGN.md has the design.
+// it a node authenticates admin requests, and the leader plans the lock-out of a machine. internal/pki/DESIGN.md has the design.
 //
 // It implements no cryptography, which is in package pki. Package keyring applies a committed lock-out to a node.
 package trust
@@ -16,8 +16,8 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/roster"
+	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/store"
 )
 
