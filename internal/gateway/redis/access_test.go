@@ -43,7 +43,7 @@ func (d *directory) change(fn func()) {
 
 // connect returns a connection of a user, or of a stranger if user is empty, to a node or through an
 // agent with that user's password.
-func connect(t *testing.T, node, user string, throughAgent bool) *peer {
+func connect(t *testing.T, node, user string, throughAgent bool) *testClient {
 	if throughAgent {
 		agent := NewAgent([]Remote{{Addr: node, User: user, Password: "pw"}}, slog.New(slog.DiscardHandler))
 		_, addr := start(t, Config{Backend: agent, Password: "pw"})

@@ -14,7 +14,7 @@ import (
 
 // pipe connects a client whose connection has no buffers, so that all that it does not read stays
 // in the server.
-func pipe(t *testing.T, s *Server) *peer {
+func pipe(t *testing.T, s *Server) *testClient {
 	ours, theirs := net.Pipe()
 	s.startConn(theirs)
 	return newPeer(t, ours)
@@ -59,7 +59,7 @@ func TestHeldMemory(t *testing.T) {
 			s, addr := start(t, Config{Backend: newMemory(), HeldBytesMax: limit})
 			other := dial(t, addr)
 			other.talk("SET large " + large + " => +OK")
-			var all []*peer
+			var all []*testClient
 			for range clients {
 				p := pipe(t, s)
 				all = append(all, p)
@@ -166,7 +166,7 @@ func TestMemoryWithoutALeader(t *testing.T) {
 	m := newMemory()
 	s, _ := start(t, Config{Backend: m, HeldBytesMax: limit})
 	m.hold(true)
-	var waiting []*peer
+	var waiting []*testClient
 	for range clients {
 		p := pipe(t, s)
 		last := slices.MaxFunc(s.listConns(), func(a, b *conn) int { return cmp.Compare(a.id, b.id) })
@@ -193,7 +193,7 @@ func TestManyPipelines(t *testing.T) {
 	s, addr := start(t, Config{Backend: newMemory(), HeldBytesMax: 16 << 20})
 	value := strings.Repeat("v", 100<<10)
 	dial(t, addr).talk("SET k " + value + " => +OK")
-	var all []*peer
+	var all []*testClient
 	for range clients {
 		p := pipe(t, s)
 		p.send(slices.Repeat([]string{"GET k"}, count)...)
@@ -213,7 +213,7 @@ func TestManyPipelines(t *testing.T) {
 // does not read is disconnected.
 func TestLargeMessageToManySubscribers(t *testing.T) {
 	s, addr := startNode(t, newMemory(), Config{HeldBytesMax: 2 << 20})
-	var all []*peer
+	var all []*testClient
 	for range 12 {
 		p := pipe(t, s)
 		p.talk("SUBSCRIBE c => *[subscribe c :1]")

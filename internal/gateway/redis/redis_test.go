@@ -182,13 +182,13 @@ func start(t *testing.T, cfg Config) (*Server, string) {
 	return s, l.Addr().String()
 }
 
-type peer struct {
+type testClient struct {
 	*testing.T
 	net.Conn
 	r *bufio.Reader
 }
 
-func dial(t *testing.T, addr string) *peer {
+func dial(t *testing.T, addr string) *testClient {
 	t.Helper()
 	c, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -197,10 +197,10 @@ func dial(t *testing.T, addr string) *peer {
 	return newPeer(t, c)
 }
 
-func newPeer(t *testing.T, c net.Conn) *peer {
+func newPeer(t *testing.T, c net.Conn) *testClient {
 	t.Cleanup(func() { _ = c.Close() })
 	_ = c.SetDeadline(time.Now().Add(time.Minute)) // a hang's limit
-	return &peer{t, c, bufio.NewReader(c)}
+	return &testClient{t, c, bufio.NewReader(c)}
 }
 
 func packet(line string) string {
@@ -213,7 +213,7 @@ func packet(line string) string {
 	return b.String()
 }
 
-func (c *peer) send(lines ...string) {
+func (c *testClient) send(lines ...string) {
 	c.Helper()
 	var b strings.Builder
 	for _, l := range lines {
@@ -225,7 +225,7 @@ func (c *peer) send(lines ...string) {
 }
 
 // read returns one reply, on one line.
-func (c *peer) read() string {
+func (c *testClient) read() string {
 	c.Helper()
 	line, err := c.r.ReadString('\n')
 	if errors.Is(err, syscall.ECONNRESET) { // closed, with a command that was not read
@@ -266,7 +266,7 @@ func (c *peer) read() string {
 }
 
 // talk sends commands one by one. Each line is a command, a tab, and the reply.
-func (c *peer) talk(script string) {
+func (c *testClient) talk(script string) {
 	c.Helper()
 	for line := range strings.Lines(strings.TrimSpace(script)) {
 		command, want, _ := strings.Cut(strings.TrimSpace(line), " =>")
@@ -714,7 +714,7 @@ AUTH shop wrong => -WRONGPASS invalid username-password pair or user is disabled
 AUTH shop pw => +OK`)
 	const noPerm = " => -NOPERM No permissions to access a key\n"
 	many := strings.Repeat("shop:1 ", keysAtOnceMax)
-	for _, c := range []*peer{c, dial(t, beside)} {
+	for _, c := range []*testClient{c, dial(t, beside)} {
 		c.talk("FLUSHDB" + noPerm + "DBSIZE" + noPerm + "GET other" + noPerm + "SET other w" + noPerm + "DEL shop:1 other" + noPerm +
 			"SET shop:1 v => +OK\nRENAME shop:1 other" + noPerm + "RENAME shop:1 shop:2 => +OK\nGET shop:2 => v\n" +
 			"KEYS *" + noPerm + "SCAN 0" + noPerm + "SCAN 0 MATCH *" + noPerm + "KEYS shop:* => *[shop:2]\n" +
@@ -741,7 +741,7 @@ AUTH shop pw => +OK`)
 // An application that leaks connections does not lock out the others.
 func TestAUserLeavesConnectionsToOthers(t *testing.T) {
 	s, node := start(t, Config{Backend: newMemory(), ClientsMax: 8, Login: func(user, _ string) (string, error) { return user + ":", nil }})
-	var leaked []*peer
+	var leaked []*testClient
 	for range 6 {
 		leaked = append(leaked, dial(t, node))
 		leaked[len(leaked)-1].talk("AUTH shop x => +OK\nAUTH shop x => +OK")
@@ -760,7 +760,7 @@ func TestAUserLeavesConnectionsToOthers(t *testing.T) {
 func TestAUserPushesOutNoOtherWriter(t *testing.T) {
 	m := newMemory()
 	_, node := start(t, Config{Backend: m, Password: "pw", Login: func(user, _ string) (string, error) { return user + ":", nil }})
-	register := func(c *peer, writers int) {
+	register := func(c *testClient, writers int) {
 		t.Helper()
 		for range writers {
 			b, err := proto.Marshal(&wire.KeyWrite{Writer: rand.Uint64() | 1})
@@ -1060,7 +1060,7 @@ func (r refuseLarge) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) 
 func TestDrain(t *testing.T) {
 	m := newMemory()
 	s, addr := start(t, Config{Backend: m})
-	hello := func(lib string) *peer {
+	hello := func(lib string) *testClient {
 		c := dial(t, addr)
 		c.send("HELLO 3", "CLIENT SETINFO LIB-NAME "+lib, "CLIENT SETINFO LIB-VER 6.4.0", "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type external-ip")
 		c.read()

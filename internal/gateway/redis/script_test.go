@@ -15,7 +15,7 @@ import (
 )
 
 // do sends one command whose arguments may hold anything, and returns the reply.
-func (c *peer) do(args ...string) string {
+func (c *testClient) do(args ...string) string {
 	c.Helper()
 	var b strings.Builder
 	fmt.Fprintf(&b, "*%d\r\n", len(args))
@@ -271,7 +271,7 @@ func TestScriptsForOneKeyShareWrites(t *testing.T) {
 	m := newMemory()
 	s, addr := start(t, Config{Backend: m})
 	const attempts = 30
-	clients := make([]*peer, attempts)
+	clients := make([]*testClient, attempts)
 	m.hold(true)
 	lane := s.user("").scripts.laneForKeys([][]byte{[]byte("ip")})
 	for i := range clients {

@@ -223,7 +223,7 @@ func TestSubscribersSurviveTheirNodes(t *testing.T) {
 	agent := NewAgent(nodes, slog.New(slog.DiscardHandler))
 	t.Cleanup(agent.Close)
 	_, addr := start(t, Config{Backend: agent})
-	var subscribers []*peer
+	var subscribers []*testClient
 	for range 6 { // some at each node
 		c := dial(t, addr)
 		c.talk("SUBSCRIBE a => *[subscribe a :1]\nPSUBSCRIBE [ab]* => *[psubscribe [ab]* :2]")
