@@ -99,7 +99,7 @@ func (s survey) firstLeader() *wire.FindResp {
 
 // describe adds this node's knowledge of cells to its response to req.
 func (f *cellFinder) describe(req *wire.FindReq, resp *wire.FindResp) {
-	resp.Cell, resp.LogId, resp.CellRemoved = f.name, f.c.record.LogID(), f.c.record.isCellRemoved()
+	resp.Cell, resp.LogId, resp.CellRemoved = f.name, f.c.record.LogID(), f.c.record.IsCellRemoved()
 	if resp.Leads = f.c.group.LeaderTerm() != nil; resp.Leads {
 		f.c.fsm.View(func(st *store.Reader) { resp.HasCells = st.Cells().Enabled() })
 	}
@@ -174,7 +174,7 @@ func (f *cellFinder) checkLogs(s survey) error {
 
 // checkJoin fails if this node has bootstrapped a log that lost the race for the cell's name to the log of found.
 func (f *cellFinder) checkJoin(found *wire.FindResp) error {
-	if servers := f.c.Servers(); f.name != "" && !f.c.record.hasFinalID() && len(servers) > 0 && !slices.Equal(logIDOf(servers), found.GetLogId()) {
+	if servers := f.c.Servers(); f.name != "" && !f.c.record.HasFinalID() && len(servers) > 0 && !slices.Equal(logIDOf(servers), found.GetLogId()) {
 		return cellNameError(f.name)
 	}
 	return nil
@@ -285,9 +285,9 @@ func (f *cellFinder) serveAddCell(ctx context.Context, req *wire.AddCell) (*wire
 func (f *cellFinder) recordRemoval() error {
 	var removed bool
 	f.c.fsm.View(func(st *store.Reader) { removed = st.Cells().List().HasRemoved(st.Cells().ID()) })
-	if !removed || f.c.record.isCellRemoved() {
+	if !removed || f.c.record.IsCellRemoved() {
 		return nil
 	}
 	f.c.cfg.Log.Warn("this node's cell has been removed from the cluster: stop the node, and remove its data directory", "cell", f.name)
-	return f.c.record.setCellRemoved()
+	return f.c.record.SetCellRemoved()
 }

@@ -27,7 +27,7 @@ func TestWhenACellMayForm(t *testing.T) {
 		{"the first cell beside an empty cell", "", &wire.FindResp{Node: "1", Cell: "b", Empty: true}, ""},
 		{"the first cell beside a live cell", "", &wire.FindResp{Node: "1", Cell: "b"}, "has a cell named first"},
 	} {
-		node := &Cluster{cfg: Config{Name: "me"}, record: &Record{dir: t.TempDir()}}
+		node := &Cluster{cfg: Config{Name: "me"}, record: NewRecord(t.TempDir())}
 		node.Levels = &Levels{cfg: &node.cfg, record: node.record}
 		err := (&cellFinder{c: node, name: c.cell}).checkForm(survey{others: []*wire.FindResp{c.other}})
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
@@ -45,7 +45,7 @@ func TestRecordKeepsItsCell(t *testing.T) {
 		}
 	}
 	id := make([]byte, wire.IDBytes)
-	if err := r.setCluster(id, []byte("one")); err != nil {
+	if err := r.SetCluster(id, []byte("one")); err != nil {
 		t.Fatal(err)
 	}
 	r, err := OpenRecord(r.dir)
@@ -55,7 +55,7 @@ func TestRecordKeepsItsCell(t *testing.T) {
 	if err := r.SetCell("c"); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 		t.Errorf("another cell: %v", err)
 	}
-	if err := r.setCluster(id, []byte("two")); wire.CodeOf(err) != wire.Code_WRONG_CLUSTER {
+	if err := r.SetCluster(id, []byte("two")); wire.CodeOf(err) != wire.Code_WRONG_CLUSTER {
 		t.Errorf("another log: %v", err)
 	}
 }

@@ -80,14 +80,14 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 		}
 	}
 	c.cell.c, c.cell.name = c, c.record.Cell()
-	if c.record.isCellRemoved() {
+	if c.record.IsCellRemoved() {
 		return nil, cellRemovedError(c.cell.name, cfg.Dir)
 	}
-	if c.record.hasLeft() {
+	if c.record.HasLeft() {
 		return nil, wire.Errorf(wire.Code_ID_USED,
 			"the node of %s has left its cluster permanently: remove the directory; it then joins as a new node", cfg.Dir)
 	}
-	if c.record.d.Recovering != "" {
+	if c.record.Recovering() != "" {
 		return nil, wire.Errorf(wire.Code_INTERNAL,
 			"a new cluster was being made in %s when that was interrupted: run `baton recover` again", cfg.Dir)
 	}
@@ -162,7 +162,7 @@ func (c *Cluster) Close() error {
 func (c *Cluster) groupConfig() group.Config {
 	cfg := c.cfg
 	return group.Config{
-		ID: cfg.ID, Advertise: cfg.Advertise, Dir: cfg.Dir, Disk: diskWithDatabase{c}, WasMember: c.record.isMember(),
+		ID: cfg.ID, Advertise: cfg.Advertise, Dir: cfg.Dir, Disk: diskWithDatabase{c}, WasMember: c.record.IsMember(),
 		Timings: cfg.Timings, LogLimits: cfg.log, Room: cfg.Room, Screen: newRation(c.fsm.View, cfg.Clock).screen, ConfirmedReads: cfg.ConfirmedReads,
 		TargetVoters: cfg.TargetVoters, TargetFixed: cfg.targetGiven, ReplaceAfter: cfg.ReplaceAfter,
 		Peers: cfg.Peers, Services: cfg.Services, RaftDial: cfg.RaftDial, Members: c.transportMembers, Find: c.queryPeer, Alive: cfg.Alive,
@@ -235,7 +235,7 @@ func (c *Cluster) recordVoters(events []store.Event) {
 		if e.Kind == store.EventVoters && len(voters) > 1 {
 			c.group.GoUnlessClosing(c.recordPeers)
 		}
-		if err := c.record.recordVoters(len(voters)); err != nil { // syncs only when the cluster reaches a new size
+		if err := c.record.RaiseVoters(min(group.OddVoters(len(voters)), VotersMin)); err != nil { // syncs only when the cluster reaches a new size
 			c.group.StopOnFatalError(err)
 		}
 	}
@@ -249,7 +249,7 @@ func (c *Cluster) recordClusterID() error {
 	if len(row.GetClusterId()) == 0 {
 		return nil
 	}
-	return cmp.Or(c.record.setCluster(row.GetClusterId(), logID), c.Levels.recordApplied())
+	return cmp.Or(c.record.SetCluster(row.GetClusterId(), logID), c.Levels.recordApplied())
 }
 
 // initCluster commits InitCluster if the log has none.

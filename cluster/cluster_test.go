@@ -505,7 +505,7 @@ func TestLostLogIsRefused(t *testing.T) {
 	t.Parallel()
 	nodes := newCluster(t, 1, nil)
 	n := nodes[0]
-	eventually(t, "it is a member", func() bool { return n.c.record.isMember() })
+	eventually(t, "it is a member", func() bool { return n.c.record.IsMember() })
 	n.close()
 	if err := os.RemoveAll(filepath.Join(n.dir, "wal")); err != nil {
 		t.Fatal(err)

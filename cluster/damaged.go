@@ -54,7 +54,7 @@ type Damaged struct {
 	ID string
 	// formerID is empty if it is unknown, and so are the fields of record.
 	formerID string
-	record   recordData
+	record   RecordData
 	keepsLog bool // only the database is known to be damaged
 	hasTried bool // to replace the database
 
@@ -66,9 +66,9 @@ type Damaged struct {
 
 // NewDamaged returns cfg.Cause, with advice, if the node has never known another node.
 func NewDamaged(cfg DamagedConfig) (*Damaged, error) {
-	d := &Damaged{cfg: cfg, ID: newNodeID(), waiting: "it looks for a leader"}
-	former, _, _ := readIdentity(cfg.Lock.dir)
-	record, found, err := readRecord(cfg.Lock.dir)
+	d := &Damaged{cfg: cfg, ID: NewNodeID(), waiting: "it looks for a leader"}
+	former, _, _ := ReadIdentity(cfg.Lock.Dir())
+	record, found, err := ReadRecord(cfg.Lock.Dir())
 	d.formerID = former.ID
 	if err == nil {
 		d.record = record
@@ -76,7 +76,7 @@ func NewDamaged(cfg DamagedConfig) (*Damaged, error) {
 	d.keepsLog = errors.Is(cfg.Cause, fsm.ErrCheckpointDamaged)
 	d.addAddrs(slices.Concat(cfg.Join, d.record.Peers)...)
 	if found && err == nil && len(d.addrs) == 0 {
-		return nil, AloneError(cfg.Cause, cfg.Lock.dir)
+		return nil, AloneError(cfg.Cause, cfg.Lock.Dir())
 	}
 	return d, nil
 }
@@ -164,7 +164,7 @@ func (d *Damaged) replaceDatabase(ctx context.Context, peers *peer.Peers, hasLea
 		return false
 	}
 	d.hasTried = true
-	from, err := replaceSnapshot(ctx, d.cfg.Disk, d.cfg.Room, d.cfg.Lock.dir, peers, addrs)
+	from, err := replaceSnapshot(ctx, d.cfg.Disk, d.cfg.Room, d.cfg.Lock.Dir(), peers, addrs)
 	switch {
 	case err == nil:
 		d.cfg.Log.Info("fetched the snapshot", "from", from)
@@ -252,24 +252,24 @@ func waitForIntactNodes(silent []string) string {
 // setAside replaces the node's identity, record and Raft files. The identity goes first and returns last, so a node that
 // crashes in between is still damaged.
 func (d *Damaged) setAside(leader *wire.FindResp) error {
-	dir := d.cfg.Lock.dir
-	aside, err := makeSetAsideDir(dir, d.cfg.Clock.Wall())
+	dir := d.cfg.Lock.Dir()
+	aside, err := MakeSetAsideDir(dir, d.cfg.Clock.Wall())
 	if err != nil {
 		return err
 	}
 	d.mu.Lock()
-	record := recordData{ClusterID: hex.EncodeToString(leader.GetClusterId()), LogID: leader.GetLogId(), Cell: leader.GetCell(), Peers: slices.Clone(d.addrs)}
+	record := RecordData{ClusterID: hex.EncodeToString(leader.GetClusterId()), LogID: leader.GetLogId(), Cell: leader.GetCell(), Peers: slices.Clone(d.addrs)}
 	d.mu.Unlock()
-	if err := moveAside(dir, aside, nodeFile); err != nil {
+	if err := MoveAside(dir, aside, NodeFile); err != nil {
 		return err
 	}
-	if err := writeRecord(dir, record); err != nil {
+	if err := WriteRecord(dir, record); err != nil {
 		return err
 	}
-	if err := moveAside(dir, aside, raftlog.LogDir, raftlog.SnapshotDir, database.DirName); err != nil {
+	if err := MoveAside(dir, aside, raftlog.LogDir, raftlog.SnapshotDir, database.DirName); err != nil {
 		return err
 	}
-	id, err := createIdentity(dir, d.cfg.Name)
+	id, err := CreateIdentity(dir, d.cfg.Name)
 	if err == nil {
 		d.cfg.Log.Warn("the damaged files were set aside, and this node joins as a new server: check its disk, then delete them",
 			"files", aside, "former_id", d.formerID, "id", id.ID, "leader", leader.GetName())

@@ -18,8 +18,10 @@ import (
 )
 
 const (
-	lockFile = "lock"
-	nodeFile = "node.json"
+	// LockFile is the file that LockDir locks.
+	LockFile = "lock"
+	// NodeFile holds the Identity.
+	NodeFile = "node.json"
 	// dirFormat is the format version of the data directory. Lower versions were never released.
 	dirFormat = 4
 )
@@ -54,7 +56,7 @@ func LockDir(dir string) (*DirLock, error) {
 	if err := checkFormat(dir); err != nil {
 		return nil, err
 	}
-	path := filepath.Join(dir, lockFile)
+	path := filepath.Join(dir, LockFile)
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be locked: %w", dir, err)
@@ -72,16 +74,16 @@ func LockDir(dir string) (*DirLock, error) {
 
 // RemoveIfUnused deletes the directory if it has nothing but the lock.
 func (l *DirLock) RemoveIfUnused() {
-	if entries, err := os.ReadDir(l.dir); err == nil && len(entries) == 1 && entries[0].Name() == lockFile {
+	if entries, err := os.ReadDir(l.dir); err == nil && len(entries) == 1 && entries[0].Name() == LockFile {
 		_ = os.RemoveAll(l.dir)
 	}
 }
 
 // checkFormat refuses a data directory that this build cannot read. It changes nothing.
 func checkFormat(dir string) error {
-	id, found, err := readIdentity(dir)
+	id, found, err := ReadIdentity(dir)
 	if errors.Is(err, errNoChecksum) { // as in the formats that were never released
-		found, err = readJSON(dir, nodeFile, &id)
+		found, err = readJSON(dir, NodeFile, &id)
 	}
 	switch {
 	case err != nil || !found || !idPattern.MatchString(id.ID): // LoadOrCreateIdentity reports damage
@@ -92,7 +94,7 @@ func checkFormat(dir string) error {
 	case id.Format > dirFormat:
 		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s has format %d, this build reads %d: use the version that wrote it, or a later one", dir, id.Format, dirFormat)
 	}
-	if record, _, err := readRecord(dir); err == nil && record.Level > wire.FeatureLevel { // OpenRecord reports damage
+	if record, _, err := ReadRecord(dir); err == nil && record.Level > wire.FeatureLevel { // OpenRecord reports damage
 		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s has feature level %d, this build reads up to %d, and nothing was changed: "+
 			"start the newer build, because a finalized upgrade cannot be undone", dir, record.Level, wire.FeatureLevel)
 	}
@@ -104,11 +106,14 @@ func (l *DirLock) Dir() string { return l.dir }
 
 var idPattern = regexp.MustCompile(`^[0-9a-f]{16}$`)
 
+// IsNodeID reports whether id has the form of Identity.ID.
+func IsNodeID(id string) bool { return idPattern.MatchString(id) }
+
 // LoadOrCreateIdentity returns the directory's identity, and creates it if the directory is
 // new. It fails with NAME_IN_USE if the directory belongs to a node with
 // another name. If identity or record are damaged or missing, the error wraps raftlog.ErrDamaged.
 func (l *DirLock) LoadOrCreateIdentity(name string) (Identity, error) {
-	id, found, err := readIdentity(l.dir)
+	id, found, err := ReadIdentity(l.dir)
 	switch {
 	case err != nil:
 		return Identity{}, err
@@ -116,48 +121,59 @@ func (l *DirLock) LoadOrCreateIdentity(name string) (Identity, error) {
 		return Identity{}, wire.Errorf(wire.Code_NAME_IN_USE,
 			"the data directory %s belongs to node %q, not to %q: give each node a directory of its own", l.dir, id.Name, name)
 	case found:
-		if _, err := os.Stat(filepath.Join(l.dir, recordFile)); err != nil { // it is created first
+		if _, err := os.Stat(filepath.Join(l.dir, RecordFile)); err != nil { // it is created first
 			return Identity{}, raftlog.DamagedFileError(l.dir, err)
 		}
 		return id, nil
 	case !IsNewDir(l.dir):
-		return Identity{}, raftlog.DamagedFileError(l.dir, nodeFile+" is missing")
+		return Identity{}, raftlog.DamagedFileError(l.dir, NodeFile+" is missing")
 	case strings.TrimSpace(name) == "":
 		return Identity{}, wire.Errorf(wire.Code_BAD_REQUEST, "a new node needs a name")
 	}
-	if err := writeRecord(l.dir, recordData{}); err != nil {
+	if err := WriteRecord(l.dir, RecordData{}); err != nil {
 		return Identity{}, err
 	}
-	return createIdentity(l.dir, name)
+	return CreateIdentity(l.dir, name)
 }
 
 // IsNewDir reports whether no node has used a data directory, which need not exist.
 func IsNewDir(dir string) bool {
-	_, hasIdentity, identityErr := readIdentity(dir)
-	record, _, recordErr := readRecord(dir)
+	_, hasIdentity, identityErr := ReadIdentity(dir)
+	record, _, recordErr := ReadRecord(dir)
 	return !hasIdentity && identityErr == nil && record.isBlank() && recordErr == nil && !hasRaftFiles(dir)
 }
 
-// readIdentity reads and verifies the identity file. Its errors are those of raftlog.DamagedFileError.
-func readIdentity(dir string) (id Identity, found bool, err error) {
-	if found, err = readCheckedJSON(dir, nodeFile, &id); err != nil {
+// ReadIdentity reads and verifies the identity file. Its errors are those of raftlog.DamagedFileError.
+func ReadIdentity(dir string) (id Identity, found bool, err error) {
+	if found, err = readCheckedJSON(dir, NodeFile, &id); err != nil {
 		return Identity{}, found, err
 	}
 	return id, found, nil
 }
 
-func newNodeID() string {
+// NewNodeID returns a random Identity.ID.
+func NewNodeID() string {
 	var raw [8]byte
 	_, _ = rand.Read(raw[:]) // it never fails
 	return hex.EncodeToString(raw[:])
 }
 
-func createIdentity(dir, name string) (Identity, error) {
-	id := Identity{ID: newNodeID(), Name: name, Format: dirFormat}
-	if err := writeCheckedJSON(dir, nodeFile, &id); err != nil {
+// CreateIdentity gives a data directory an identity with a new id.
+func CreateIdentity(dir, name string) (Identity, error) {
+	id := Identity{ID: NewNodeID(), Name: name, Format: dirFormat}
+	if err := writeCheckedJSON(dir, NodeFile, &id); err != nil {
 		return Identity{}, wire.Errorf(wire.Code_INTERNAL, "the node's identity cannot be written: %w", err)
 	}
 	return id, nil
+}
+
+// CopyIdentity gives the data directory to the identity of the data directory from.
+func CopyIdentity(from, to string) error {
+	identity, err := os.ReadFile(filepath.Join(from, NodeFile))
+	if err != nil {
+		return err
+	}
+	return writeFileSync(to, NodeFile, identity)
 }
 
 // ReadFile fills v from a JSON file in the directory and reports whether it was there.

@@ -73,7 +73,7 @@ func TestIdentity(t *testing.T) {
 		t.Errorf("another name: %v", err)
 	}
 	for _, bad := range []string{"", "{}", `{"id":"../../etc","name":"n1"}`, "garbage"} {
-		write(t, filepath.Join(l.Dir(), nodeFile), []byte(bad))
+		write(t, filepath.Join(l.Dir(), NodeFile), []byte(bad))
 		if _, err := l.LoadOrCreateIdentity("n1"); wire.CodeOf(err) != wire.Code_INTERNAL {
 			t.Errorf("identity %q: %v", bad, err)
 		}

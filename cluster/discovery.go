@@ -56,7 +56,7 @@ func (c *Cluster) findCluster(ctx context.Context) {
 	next, warned := c.cfg.Clock.Now()+findWarn, ""
 	for ctx.Err() == nil {
 		if c.inConfiguration() {
-			if err := c.record.setMember(); err != nil {
+			if err := c.record.SetMember(); err != nil {
 				c.group.StopOnFatalError(err)
 			}
 			if id, _ := c.Leader(); id != "" || !c.hadState {
@@ -107,7 +107,7 @@ func (c *Cluster) recordPeers() {
 	if !c.inConfiguration() {
 		return
 	}
-	if err := c.record.setPeers(addrs); err != nil {
+	if err := c.record.SetPeers(addrs); err != nil {
 		c.group.StopOnFatalError(err)
 	}
 }
@@ -165,7 +165,7 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 	switch {
 	case c.group.LeaderTerm() != nil && !c.inConfiguration():
 		return c.commitOwnAddress(ctx)
-	case (removed || !c.inConfiguration()) && c.record.isMember() && (c.declines.Load() || c.record.hasLeft()):
+	case (removed || !c.inConfiguration()) && c.record.IsMember() && (c.declines.Load() || c.record.HasLeft()):
 		return wire.Errorf(wire.Code_UNAVAILABLE, "this node is not in its cluster any more, and is stopping")
 	case c.inConfiguration() && removed && live != nil:
 		// The node still has its log and its term, so for Raft it is a follower that lags. It joins
@@ -218,7 +218,7 @@ func (c *Cluster) peerAddrs() []string {
 		out = append(out, s.Addr)
 	}
 	if len(servers) == 0 {
-		out = append(out, c.record.peers()...)
+		out = append(out, c.record.Peers()...)
 	}
 	slices.Sort(out)
 	out = slices.Compact(out)
@@ -373,7 +373,7 @@ func (c *Cluster) bootstrap(ctx context.Context, servers []raft.Server) error {
 	}
 	c.forming.Lock()
 	defer c.forming.Unlock()
-	granted, holder, err := c.record.grantBootstrapVote(c.cfg.ID, ids)
+	granted, holder, err := c.record.GrantBootstrapVote(c.cfg.ID, ids)
 	if err != nil {
 		return err
 	}
@@ -417,7 +417,7 @@ func (c *Cluster) releaseBootstrapVotes(ctx context.Context, asked []raft.Server
 		// bootstrapVoteLapsed).
 		_, _ = methodBootstrapVote.Call(ctx, c.cfg.Peers, string(s.Address), &wire.PledgeReq{Node: c.cfg.ID})
 	}
-	if err := c.record.releaseBootstrapVote(c.cfg.ID); err != nil {
+	if err := c.record.ReleaseBootstrapVote(c.cfg.ID); err != nil {
 		c.group.StopOnFatalError(err)
 	}
 }
@@ -430,7 +430,7 @@ func (c *Cluster) join(ctx context.Context, found *wire.FindResp) error {
 	addr := cmp.Or(found.GetLeaderAddr(), found.GetAddr())
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
 	defer cancel()
-	req := &wire.JoinReq{Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, Voter: c.cfg.Voter, Fresh: !c.hadState && !c.record.isMember(), Level: wire.FeatureLevel}
+	req := &wire.JoinReq{Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, Voter: c.cfg.Voter, Fresh: !c.hadState && !c.record.IsMember(), Level: wire.FeatureLevel}
 	resp, err := methodJoin.Call(ctx, c.cfg.Peers, addr, req)
 	var refusal *wire.Error
 	if errors.As(err, &refusal) && refusal.Code == wire.Code_NOT_LEADER && refusal.Leader != "" {
@@ -442,7 +442,7 @@ func (c *Cluster) join(ctx context.Context, found *wire.FindResp) error {
 	if err != nil {
 		return err
 	}
-	return c.record.setCluster(resp.GetClusterId(), resp.GetLogId())
+	return c.record.SetCluster(resp.GetClusterId(), resp.GetLogId())
 }
 
 // WaitReady blocks until the cluster has an id, this node is in it, and it knows a leader.
@@ -456,7 +456,7 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 		id, _ := c.Leader()
 		// Wait until membership is recorded, so that a later start can distinguish
 		// a lost log from a new node.
-		if c.record.hasFinalID() && c.record.isMember() && id != "" && c.inConfiguration() && (id != c.cfg.ID || c.IsLeader()) {
+		if c.record.HasFinalID() && c.record.IsMember() && id != "" && c.inConfiguration() && (id != c.cfg.ID || c.IsLeader()) {
 			return nil
 		}
 		if why := c.settled.lastError(); isPermanentRefusal(why) {

@@ -81,7 +81,7 @@ func TestBootstrapVote(t *testing.T) {
 	}
 	all := []string{a.id.ID, b.id.ID, c.id.ID}
 	// a holds its own vote, as in a round of its own.
-	if ok, _, err := a.c.record.grantBootstrapVote(a.id.ID, all); !ok || err != nil {
+	if ok, _, err := a.c.record.GrantBootstrapVote(a.id.ID, all); !ok || err != nil {
 		t.Fatal(ok, err)
 	}
 	if got := ask(a, all...); !got.GetGranted() {
@@ -96,7 +96,7 @@ func TestBootstrapVote(t *testing.T) {
 		t.Errorf("after a restart: %v", got)
 	}
 	// a gives up without a word to c.
-	if err := a.c.record.releaseBootstrapVote(a.id.ID); err != nil {
+	if err := a.c.record.ReleaseBootstrapVote(a.id.ID); err != nil {
 		t.Fatal(err)
 	}
 	if got := ask(b, all...); !got.GetGranted() {
@@ -105,7 +105,7 @@ func TestBootstrapVote(t *testing.T) {
 	if got := ask(b); got.GetGranted() {
 		t.Errorf("a release was granted: %v", got)
 	}
-	if to, _ := c.c.record.bootstrapVote(); to != "" {
+	if to, _ := c.c.record.BootstrapVote(); to != "" {
 		t.Errorf("still voting for %s", to)
 	}
 	if _, err := c.c.serveBootstrapVote(ctx, &wire.PledgeReq{Node: b.id.ID, Servers: []string{b.id.ID}}); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
@@ -199,17 +199,17 @@ func TestRecordKeepsOneCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	one, two := []byte("0123456789abcdef"), []byte("fedcba9876543210")
-	if err := r.setCluster(one, nil); err != nil {
+	if err := r.SetCluster(one, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.setCluster(two, nil); wire.CodeOf(err) != wire.Code_WRONG_CLUSTER {
+	if err := r.SetCluster(two, nil); wire.CodeOf(err) != wire.Code_WRONG_CLUSTER {
 		t.Errorf("%v", err)
 	}
 	again, err := OpenRecord(dir)
 	if err != nil || string(again.ClusterID()) != string(one) {
 		t.Errorf("%v", err)
 	}
-	write(t, dir+"/"+recordFile, []byte(`{"cluster_id":"zz"}`))
+	write(t, dir+"/"+RecordFile, []byte(`{"cluster_id":"zz"}`))
 	if _, err := OpenRecord(dir); wire.CodeOf(err) != wire.Code_INTERNAL {
 		t.Errorf("%v", err)
 	}

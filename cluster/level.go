@@ -34,7 +34,7 @@ type Levels struct {
 // recordApplied reads the cluster's level after it may have changed.
 func (l *Levels) recordApplied() error {
 	l.view(func(st *store.Reader) { l.applied.Store(st.FeatureLevel()) })
-	return l.record.raiseLevel(l.applied.Load())
+	return l.record.RaiseLevel(l.applied.Load())
 }
 
 // checkCommands returns UPGRADE_NOT_FINAL if a command is above the cluster's level.
@@ -53,7 +53,7 @@ func (l *Levels) checkCommands(cmds []*wire.Command) error {
 
 // checkJoiner refuses a node whose build cannot read the log. The lock on changes of the servers is held.
 func (l *Levels) checkJoiner(req *wire.JoinReq) error {
-	return checkBuild("node "+req.GetName(), req.GetLevel(), l.record.level())
+	return checkBuild("node "+req.GetName(), req.GetLevel(), l.record.Level())
 }
 
 // checkBuild returns WRONG_VERSION if a build of the level has cannot read the level needed.
@@ -69,7 +69,7 @@ func (l *Levels) prepare(level uint32) error {
 	if err := checkBuild("node "+l.cfg.Name, wire.FeatureLevel, level); err != nil {
 		return err
 	}
-	return l.record.raiseLevel(level)
+	return l.record.RaiseLevel(level)
 }
 
 func (l *Levels) serveLevel(_ context.Context, req *wire.LevelReq) (*wire.LevelResp, error) {

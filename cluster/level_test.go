@@ -38,7 +38,7 @@ func TestLevels(t *testing.T) {
 
 	record, err := OpenRecord(dead.dir)
 	must(t, err)
-	must(t, record.raiseLevel(wire.FeatureLevel+1))
+	must(t, record.RaiseLevel(wire.FeatureLevel+1))
 	if _, err := LockDir(dead.dir); wire.CodeOf(err) != wire.Code_WRONG_VERSION {
 		t.Errorf("a directory of a higher level: %v", err)
 	}

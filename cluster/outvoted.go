@@ -58,7 +58,7 @@ func setAsideOutvoted(f *fsm.FSM, dir string, now time.Time) (aside string, err 
 			}
 		}
 	}
-	aside = filepath.Join(dir, fmt.Sprint(setAsideName(now), wire.OutvotedDirMark, ordinal))
+	aside = filepath.Join(dir, fmt.Sprint(SetAsideName(now), wire.OutvotedDirMark, ordinal))
 	if err := os.Rename(draft, aside); err != nil {
 		return "", err
 	}
@@ -78,9 +78,5 @@ func writeSnapshotDir(f *fsm.FSM, dir, to string) error {
 	if err := f.ExportSnapshot(filepath.Join(to, database.DirName), create); err != nil {
 		return err
 	}
-	identity, err := os.ReadFile(filepath.Join(dir, nodeFile))
-	if err != nil {
-		return err
-	}
-	return writeFileSync(to, nodeFile, identity)
+	return CopyIdentity(dir, to)
 }

@@ -81,7 +81,7 @@ func TestOutvotedDatabasesAreBounded(t *testing.T) {
 	if kept := SetAsideDirs(n.dir); !slices.Equal(kept, []string{made[0], made[3]}) {
 		t.Errorf("of %v, it has kept %v", made, kept)
 	}
-	_, err := makeSetAsideDir(n.dir, n.c.cfg.Clock.Wall())
+	_, err := MakeSetAsideDir(n.dir, n.c.cfg.Clock.Wall())
 	must(t, err)
 	if kept := SetAsideDirs(n.dir); len(kept) != 3 {
 		t.Errorf("after other damage it has kept %v", kept)

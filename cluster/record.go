@@ -7,15 +7,15 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-const recordFile = "cluster.json"
+// RecordFile holds the RecordData.
+const RecordFile = "cluster.json"
 
-// recordData is the content of the record file.
-type recordData struct {
+// RecordData is the content of the record file.
+type RecordData struct {
 	// ClusterID in hexadecimal, once known.
 	ClusterID string `json:"cluster_id,omitempty"`
 	// Cell is the name of the node's cell; empty for the first cell.
@@ -30,11 +30,11 @@ type recordData struct {
 	// Recovering is the hexadecimal id of the new cluster and log while Recover converts
 	// this directory. A node refuses to start while it is set.
 	Recovering string `json:"reborn,omitempty"`
-	// Voters is the highest odd number of voters, up to VotersMin, that the
+	// Voters is the highest odd number of voters, up to cluster.VotersMin, that the
 	// cluster had while this node was in it. If the cluster has fewer, voters
 	// count as missing.
 	Voters int `json:"voters,omitempty"`
-	// Level is the highest feature level that the log and the snapshots may hold; see Levels.
+	// Level is the highest feature level that the log and the snapshots may hold; see cluster.Levels.
 	Level uint32 `json:"feature_level,omitempty"`
 	// Left: this node has left its cluster permanently.
 	Left bool `json:"left,omitempty"`
@@ -47,21 +47,22 @@ type recordData struct {
 }
 
 // isBlank reports whether the node has not begun to form or join a cluster.
-func (d recordData) isBlank() bool {
+func (d RecordData) isBlank() bool {
 	return d.ClusterID == "" && !d.Member && d.VoteFor == "" && d.Level == 0 && d.Recovering == ""
 }
 
-// readRecord reads and verifies the record file. Its errors are those of raftlog.DamagedFileError.
-func readRecord(dir string) (d recordData, found bool, err error) {
-	found, err = readCheckedJSON(dir, recordFile, &d)
+// ReadRecord reads and verifies the record file. Its errors are those of raftlog.DamagedFileError.
+func ReadRecord(dir string) (d RecordData, found bool, err error) {
+	found, err = readCheckedJSON(dir, RecordFile, &d)
 	if id, hexErr := hex.DecodeString(d.ClusterID); err == nil && (hexErr != nil || len(id) != 0 && len(id) != wire.IDBytes) {
-		err = raftlog.DamagedFileError(filepath.Join(dir, recordFile), "it holds no cluster id")
+		err = raftlog.DamagedFileError(filepath.Join(dir, RecordFile), "it holds no cluster id")
 	}
 	return d, found, err
 }
 
-func writeRecord(dir string, d recordData) error {
-	if err := writeCheckedJSON(dir, recordFile, &d); err != nil {
+// WriteRecord replaces the record file, and syncs it.
+func WriteRecord(dir string, d RecordData) error {
+	if err := writeCheckedJSON(dir, RecordFile, &d); err != nil {
 		return wire.Errorf(wire.Code_INTERNAL, "the cluster record cannot be written: %w", err)
 	}
 	return nil
@@ -72,14 +73,17 @@ func writeRecord(dir string, d recordData) error {
 type Record struct {
 	dir string
 	mu  sync.Mutex
-	d   recordData
+	d   RecordData
 	id  []byte // decoded ClusterID
 }
+
+// NewRecord returns a blank record. Its first change replaces the record of the data directory.
+func NewRecord(dir string) *Record { return &Record{dir: dir} }
 
 // OpenRecord reads the record of a data directory. If there is none, the first
 // change creates it.
 func OpenRecord(dir string) (*Record, error) {
-	d, _, err := readRecord(dir)
+	d, _, err := ReadRecord(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -91,10 +95,10 @@ func OpenRecord(dir string) (*Record, error) {
 }
 
 // updateAndSync applies fn and syncs; on an error nothing has changed.
-func (r *Record) updateAndSync(fn func(*recordData)) error {
+func (r *Record) updateAndSync(fn func(*RecordData)) error {
 	next := r.d
 	fn(&next)
-	if err := writeRecord(r.dir, next); err != nil {
+	if err := WriteRecord(r.dir, next); err != nil {
 		return err
 	}
 	r.d = next
@@ -133,7 +137,7 @@ func (r *Record) Cell() string {
 	return r.d.Cell
 }
 
-// SetCell records the name of the node's cell; "" keeps the recorded name. Call it before Open. It fails with
+// SetCell records the name of the node's cell; "" keeps the recorded name. Call it before cluster.Open. It fails with
 // BAD_REQUEST if the node has begun to form or join another cell.
 func (r *Record) SetCell(name string) error {
 	r.mu.Lock()
@@ -145,7 +149,7 @@ func (r *Record) SetCell(name string) error {
 	if r.id != nil || r.d.Member || r.d.VoteFor != "" {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the data directory %s belongs to cell %s, not %s: leave out --cell, or use an empty directory", r.dir, recorded, name)
 	}
-	return r.updateAndSync(func(d *recordData) {
+	return r.updateAndSync(func(d *RecordData) {
 		d.Cell = name
 		if name == wire.FirstCellName {
 			d.Cell = ""
@@ -153,29 +157,31 @@ func (r *Record) SetCell(name string) error {
 	})
 }
 
-func (r *Record) isCellRemoved() bool {
+// IsCellRemoved reports whether the node's cell has been removed from the cluster.
+func (r *Record) IsCellRemoved() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.CellRemoved
 }
 
-func (r *Record) setCellRemoved() error {
+// SetCellRemoved records that the node's cell has been removed.
+func (r *Record) SetCellRemoved() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.updateAndSync(func(d *recordData) { d.CellRemoved = true })
+	return r.updateAndSync(func(d *RecordData) { d.CellRemoved = true })
 }
 
-// hasFinalID reports whether the cluster id is final: committed, or received from
+// HasFinalID reports whether the cluster id is final: committed, or received from
 // the leader.
-func (r *Record) hasFinalID() bool {
+func (r *Record) HasFinalID() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.id != nil
 }
 
-// setCluster records the ids of the cluster and of the log. It refuses different ids: two logs must never
+// SetCluster records the ids of the cluster and of the log. It refuses different ids: two logs must never
 // share a data directory.
-func (r *Record) setCluster(id, logID []byte) error {
+func (r *Record) SetCluster(id, logID []byte) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.id != nil {
@@ -187,7 +193,7 @@ func (r *Record) setCluster(id, logID []byte) error {
 		}
 		return nil
 	}
-	if err := r.updateAndSync(func(d *recordData) {
+	if err := r.updateAndSync(func(d *RecordData) {
 		d.ClusterID, d.LogID = hex.EncodeToString(id), slices.Clone(logID)
 		d.VoteFor, d.VoteServers = "", nil
 	}); err != nil {
@@ -197,88 +203,98 @@ func (r *Record) setCluster(id, logID []byte) error {
 	return nil
 }
 
-func (r *Record) isMember() bool {
+// IsMember reports whether the node has ever been in a Raft configuration.
+func (r *Record) IsMember() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.Member
 }
 
-func (r *Record) setMember() error {
+// SetMember records that the node is in a Raft configuration.
+func (r *Record) SetMember() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.d.Member {
 		return nil
 	}
-	return r.updateAndSync(func(d *recordData) { d.Member = true })
+	return r.updateAndSync(func(d *RecordData) { d.Member = true })
 }
 
-func (r *Record) voterCount() int {
+// VoterCount returns the highest number that RaiseVoters has recorded.
+func (r *Record) VoterCount() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.Voters
 }
 
-// recordVoters records that the cluster has n voters.
-func (r *Record) recordVoters(n int) error {
+// RaiseVoters records that the cluster has had n voters, if that is more than before.
+func (r *Record) RaiseVoters(n int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if n = min(group.OddVoters(n), VotersMin); n <= max(r.d.Voters, 1) {
+	if n <= max(r.d.Voters, 1) {
 		return nil
 	}
-	return r.updateAndSync(func(d *recordData) { d.Voters = n })
+	return r.updateAndSync(func(d *RecordData) { d.Voters = n })
 }
 
-func (r *Record) peers() []string {
+// Peers returns the management addresses of the other servers.
+func (r *Record) Peers() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.Peers
 }
 
-func (r *Record) setPeers(addrs []string) error {
+// SetPeers records the management addresses of the other servers.
+func (r *Record) SetPeers(addrs []string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if slices.Equal(addrs, r.d.Peers) {
 		return nil
 	}
-	return r.updateAndSync(func(d *recordData) { d.Peers = addrs })
+	return r.updateAndSync(func(d *RecordData) { d.Peers = addrs })
 }
 
-func (r *Record) level() uint32 {
+// Level returns the highest feature level that the log and the snapshots may hold.
+func (r *Record) Level() uint32 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.Level
 }
 
-func (r *Record) raiseLevel(level uint32) error {
+// RaiseLevel records a feature level, if it is higher than before.
+func (r *Record) RaiseLevel(level uint32) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if level <= r.d.Level {
 		return nil
 	}
-	return r.updateAndSync(func(d *recordData) { d.Level = level })
+	return r.updateAndSync(func(d *RecordData) { d.Level = level })
 }
 
-func (r *Record) hasLeft() bool {
+// HasLeft reports whether the node has left its cluster permanently.
+func (r *Record) HasLeft() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.Left
 }
 
-func (r *Record) setLeft() error {
+// SetLeft records that the node has left its cluster permanently.
+func (r *Record) SetLeft() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.updateAndSync(func(d *recordData) { d.Left = true })
+	return r.updateAndSync(func(d *RecordData) { d.Left = true })
 }
 
-func (r *Record) bootstrapVote() (to string, servers []string) {
+// BootstrapVote returns the node that holds this node's bootstrap vote, and the servers that it has named.
+func (r *Record) BootstrapVote() (to string, servers []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.VoteFor, slices.Clone(r.d.VoteServers)
 }
 
-// grantBootstrapVote gives this node's bootstrap vote to node. If another node holds the
-// vote, grant returns that holder instead.
-func (r *Record) grantBootstrapVote(node string, servers []string) (granted bool, holder string, err error) {
+// GrantBootstrapVote gives this node's bootstrap vote to node. If another node holds the
+// vote, it returns that holder instead.
+func (r *Record) GrantBootstrapVote(node string, servers []string) (granted bool, holder string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.d.VoteFor != "" && r.d.VoteFor != node {
@@ -287,18 +303,39 @@ func (r *Record) grantBootstrapVote(node string, servers []string) (granted bool
 	if r.d.VoteFor == node && slices.Equal(r.d.VoteServers, servers) {
 		return true, node, nil
 	}
-	if err := r.updateAndSync(func(d *recordData) { d.VoteFor, d.VoteServers = node, slices.Clone(servers) }); err != nil {
+	if err := r.updateAndSync(func(d *RecordData) { d.VoteFor, d.VoteServers = node, slices.Clone(servers) }); err != nil {
 		return false, "", err
 	}
 	return true, node, nil
 }
 
-// releaseBootstrapVote takes the vote for node back, if node holds it.
-func (r *Record) releaseBootstrapVote(node string) error {
+// ReleaseBootstrapVote takes the vote for node back, if node holds it.
+func (r *Record) ReleaseBootstrapVote(node string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.d.VoteFor != node || node == "" {
 		return nil
 	}
-	return r.updateAndSync(func(d *recordData) { d.VoteFor, d.VoteServers = "", nil })
+	return r.updateAndSync(func(d *RecordData) { d.VoteFor, d.VoteServers = "", nil })
+}
+
+// Recovering returns RecordData.Recovering.
+func (r *Record) Recovering() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.d.Recovering
+}
+
+// SetRecovering keeps nodes from starting on the directory until FinishRecovery.
+func (r *Record) SetRecovering(id string) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.updateAndSync(func(d *RecordData) { d.Recovering = id })
+}
+
+// FinishRecovery replaces the record by that of the new cluster. To read the new record, call OpenRecord.
+func (r *Record) FinishRecovery(next RecordData) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.updateAndSync(func(d *RecordData) { *d = next })
 }

@@ -25,7 +25,7 @@ func FuzzSmallFiles(f *testing.F) {
 	f.Add([]byte(`{"pledged_to":"x","pledged_servers":["a","b"]}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		dir := t.TempDir()
-		for _, name := range []string{nodeFile, recordFile, placeFile} {
+		for _, name := range []string{NodeFile, RecordFile, placeFile} {
 			must(t, os.WriteFile(filepath.Join(dir, name), data, 0o600))
 		}
 		typed := func(err error) {

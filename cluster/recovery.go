@@ -39,7 +39,7 @@ func OpenOffline(lock *DirLock, disk raftlog.Disk) (*Offline, error) {
 	}
 	rec, err := OpenRecord(lock.Dir())
 	if errors.Is(err, raftlog.ErrDamaged) { // a recovery writes a new record
-		rec, err = &Record{dir: lock.Dir()}, nil
+		rec, err = NewRecord(lock.Dir()), nil
 	}
 	if err != nil {
 		return nil, err
@@ -85,12 +85,12 @@ func (o *Offline) Read() (_ *Survivor, err error) {
 	if err := CheckRestoreFinished(o.lock.Dir()); err != nil {
 		return nil, err
 	}
-	if o.record.hasLeft() {
+	if o.record.HasLeft() {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the node of %s has left its cluster permanently: it knows nothing of what came after", o.lock.Dir())
 	}
 	var found bool
-	if s.id, found, err = readIdentity(o.lock.Dir()); err != nil || !found {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%s is not the data directory of a node: %v", o.lock.Dir(), cmp.Or(err, errors.New("it has no "+nodeFile)))
+	if s.id, found, err = ReadIdentity(o.lock.Dir()); err != nil || !found {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%s is not the data directory of a node: %v", o.lock.Dir(), cmp.Or(err, errors.New("it has no "+NodeFile)))
 	}
 	s.Name = s.id.Name
 	conf, err := s.loadIntact(o.disk, o.lock.Dir())
@@ -261,7 +261,7 @@ func (o *Offline) Recover(s *Survivor, b store.Recovery, keys Keys) error {
 			return err
 		}
 	}
-	if o.record.d.Recovering != "" && o.record.d.Recovering == groupIDOf(s.State) {
+	if o.record.Recovering() != "" && o.record.Recovering() == groupIDOf(s.State) {
 		return o.writeRecovered(s.fsm, s.Index, s.Term, s.id, s.addr, false) // an interrupted run has written the snapshot already
 	}
 	if s.State.Cells().Enabled() {
@@ -280,21 +280,21 @@ func (o *Offline) Recover(s *Survivor, b store.Recovery, keys Keys) error {
 // leaves files from which Read gets the same state.
 func (o *Offline) replaceDamagedFiles(s *Survivor, now time.Time) error {
 	dir := o.lock.Dir()
-	if o.record.d.Recovering == "" { // no node may start on the directory from now on
-		if err := o.record.updateAndSync(func(d *recordData) { d.Recovering = "damaged" }); err != nil {
+	if o.record.Recovering() == "" { // no node may start on the directory from now on
+		if err := o.record.SetRecovering("damaged"); err != nil {
 			return err
 		}
 	}
-	aside, err := os.MkdirTemp(dir, setAsideName(now))
+	aside, err := os.MkdirTemp(dir, SetAsideName(now))
 	if err != nil {
-		return setAsideError(err)
+		return SetAsideError(err)
 	}
 	snapshots, _ := os.ReadDir(filepath.Join(dir, raftlog.SnapshotDir))
 	for _, e := range snapshots {
 		if e.Name() == s.snapshot {
 			continue
 		}
-		if err := moveAside(dir, aside, filepath.Join(raftlog.SnapshotDir, e.Name())); err != nil {
+		if err := MoveAside(dir, aside, filepath.Join(raftlog.SnapshotDir, e.Name())); err != nil {
 			return err
 		}
 	}
@@ -305,10 +305,10 @@ func (o *Offline) replaceDamagedFiles(s *Survivor, now time.Time) error {
 	if err != nil {
 		return wire.Errorf(wire.Code_INTERNAL, "the state that was read cannot be written: %w", err)
 	}
-	if err := moveAside(dir, aside, raftlog.LogDir); err != nil {
+	if err := MoveAside(dir, aside, raftlog.LogDir); err != nil {
 		return err
 	}
-	return setAsideError(os.Mkdir(filepath.Join(dir, raftlog.LogDir), 0o700))
+	return SetAsideError(os.Mkdir(filepath.Join(dir, raftlog.LogDir), 0o700))
 }
 
 // restoredTerm is the term of a state that was restored into a new cluster.
@@ -342,7 +342,7 @@ func (o *Offline) recoverState(st *store.Store, b *store.Recovery, keys Keys) (e
 	if err := st.RecoverAsNewCluster(*b); err != nil {
 		return err
 	}
-	return o.record.updateAndSync(func(d *recordData) { d.Recovering = groupIDOf(st) })
+	return o.record.SetRecovering(groupIDOf(st))
 }
 
 // writeRecovered writes the recovered state to disk: the snapshot, the empty log, and
@@ -366,13 +366,12 @@ func (o *Offline) writeRecovered(f *fsm.FSM, index, term uint64, id Identity, ad
 	if err != nil {
 		return wire.Errorf(wire.Code_INTERNAL, "the new cluster's state cannot be written: %w", err)
 	}
-	return o.record.updateAndSync(func(d *recordData) {
-		*d = recordData{ClusterID: hex.EncodeToString(st.Cluster().GetClusterId()), Member: true, Level: st.FeatureLevel()}
-		d.LogID = st.Cells().Row().GetLogId()
-		if st.Cells().ID() != wire.FirstCell {
-			d.Cell = st.Cells().Own().GetName()
-		}
-	})
+	d := RecordData{ClusterID: hex.EncodeToString(st.Cluster().GetClusterId()), Member: true, Level: st.FeatureLevel()}
+	d.LogID = st.Cells().Row().GetLogId()
+	if st.Cells().ID() != wire.FirstCell {
+		d.Cell = st.Cells().Own().GetName()
+	}
+	return o.record.FinishRecovery(d)
 }
 
 func writeRecoverySnapshot(snaps raft.SnapshotStore, index, term uint64, server raft.Server, f *fsm.FSM) error {

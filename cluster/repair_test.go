@@ -74,7 +74,7 @@ func (n *testNode) replaceSnapshotWithin(room *testRoom, others ...*testNode) er
 	record, err := OpenRecord(n.dir)
 	must(n.t, err)
 	peers := peer.New(peer.Config{
-		Self: newNodeID(), Services: peer.NewServices(), TLS: testIdentity(n.t).PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer,
+		Self: NewNodeID(), Services: peer.NewServices(), TLS: testIdentity(n.t).PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer,
 		ClusterID: record.ClusterID,
 	})
 	defer peers.Close()

@@ -44,12 +44,12 @@ func (c *Cluster) serveFind(ctx context.Context, req *wire.FindReq) (*wire.FindR
 		c.recordAddress(req.GetNode(), req.GetAddr())
 	}
 	_, leader := c.Leader()
-	to, _ := c.record.bootstrapVote()
+	to, _ := c.record.BootstrapVote()
 	resp := &wire.FindResp{
 		Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, ClusterId: c.record.ClusterID(),
 		Empty: c.knowsNoCluster(), Expect: uint32(c.cfg.Expect), LeaderAddr: leader, Pledged: to,
 		Votes: c.cfg.Voter && !c.declines.Load(), Last: c.group.LastIndex(), Fresh: !c.hadState && !c.complete.Load(),
-		Removed: c.group.LeaderTerm() != nil && c.isRemoved(req.GetNode()), DiskSlowness: float32(c.group.DiskSlowness()), Level: c.record.level(),
+		Removed: c.group.LeaderTerm() != nil && c.isRemoved(req.GetNode()), DiskSlowness: float32(c.group.DiskSlowness()), Level: c.record.Level(),
 		Stopping: c.declines.Load(), DiskState: uint32(c.group.DiskState()),
 	}
 	c.cell.describe(req, resp)
@@ -69,7 +69,7 @@ func (c *Cluster) isRemoved(id string) bool {
 // holder can no longer use it. A request without servers releases the vote.
 func (c *Cluster) serveBootstrapVote(ctx context.Context, req *wire.PledgeReq) (*wire.PledgeResp, error) {
 	node, servers := req.GetNode(), req.GetServers()
-	if !idPattern.MatchString(node) || len(servers) > serversMax {
+	if !IsNodeID(node) || len(servers) > serversMax {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a bootstrap vote names a node and at most %d servers", serversMax)
 	}
 	// This node's own round holds the lock for its calls. Calls of other nodes
@@ -80,7 +80,7 @@ func (c *Cluster) serveBootstrapVote(ctx context.Context, req *wire.PledgeReq) (
 	}
 	defer c.forming.Unlock()
 	if len(servers) == 0 {
-		if err := c.record.releaseBootstrapVote(node); err != nil {
+		if err := c.record.ReleaseBootstrapVote(node); err != nil {
 			return nil, err
 		}
 		return &wire.PledgeResp{}, nil
@@ -96,12 +96,12 @@ func (c *Cluster) serveBootstrapVote(ctx context.Context, req *wire.PledgeReq) (
 	if !slices.Contains(servers, c.cfg.ID) {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a bootstrap vote is asked only of the servers that it names")
 	}
-	if to, _ := c.record.bootstrapVote(); to != "" && to != node && c.bootstrapVoteLapsed(ctx, to) {
-		if err := c.record.releaseBootstrapVote(to); err != nil {
+	if to, _ := c.record.BootstrapVote(); to != "" && to != node && c.bootstrapVoteLapsed(ctx, to) {
+		if err := c.record.ReleaseBootstrapVote(to); err != nil {
 			return nil, err
 		}
 	}
-	granted, holder, err := c.record.grantBootstrapVote(node, servers)
+	granted, holder, err := c.record.GrantBootstrapVote(node, servers)
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +126,7 @@ func (c *Cluster) bootstrapVoteLapsed(ctx context.Context, holder string) bool {
 
 // serveJoin adds a node to the raft configuration, or notes its new address.
 func (c *Cluster) serveJoin(ctx context.Context, req *wire.JoinReq) (*wire.JoinResp, error) {
-	if !idPattern.MatchString(req.GetNode()) || req.GetName() == "" || req.GetAddr() == "" {
+	if !IsNodeID(req.GetNode()) || req.GetName() == "" || req.GetAddr() == "" {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a node that joins names its id, name and address")
 	}
 	if c.group.LeaderTerm() == nil {
@@ -177,7 +177,7 @@ func (c *Cluster) checkIDReuse(req *wire.JoinReq) error {
 		return nil
 	}
 	return wire.Errorf(wire.Code_ID_USED, "node id %s was in use in this cluster, and its data is lost: it may have voted, so it cannot come back; "+
-		"remove the data directory whole, its %s too, and start the node with --join and without --init", req.GetNode(), nodeFile)
+		"remove the data directory whole, its %s too, and start the node with --join and without --init", req.GetNode(), NodeFile)
 }
 
 // removeReplacedServer removes a server that a new node replaces (a node whose disk was wiped has a new
@@ -239,6 +239,6 @@ func (c *Cluster) transportMembers() transport.Members {
 	for _, s := range c.Servers() {
 		m.Servers[s.ID] = c.addressesOf(s)
 	}
-	_, m.VoteServers = c.record.bootstrapVote()
+	_, m.VoteServers = c.record.BootstrapVote()
 	return m
 }

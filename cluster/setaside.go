@@ -15,7 +15,8 @@ import (
 // setAsidePrefix begins the name of the directory, within a data directory, that holds damaged files.
 const setAsidePrefix = "damaged-"
 
-func setAsideName(now time.Time) string {
+// SetAsideName returns the beginning of the name of a directory for files that are set aside now.
+func SetAsideName(now time.Time) string {
 	return setAsidePrefix + now.UTC().Format("20060102T150405Z") + "-"
 }
 
@@ -31,35 +32,36 @@ func SetAsideDirs(dir string) (paths []string) {
 	return paths
 }
 
-// makeSetAsideDir creates a directory for damaged files. If there is a log to set aside, it deletes the files of earlier
+// MakeSetAsideDir creates a directory for damaged files. If there is a log to set aside, it deletes the files of earlier
 // damage, so that they cannot fill the disk. Outvoted databases stay.
-func makeSetAsideDir(dir string, now time.Time) (string, error) {
+func MakeSetAsideDir(dir string, now time.Time) (string, error) {
 	if hasRaftFiles(dir) {
 		for _, former := range slices.DeleteFunc(SetAsideDirs(dir), wire.IsOutvotedDir) {
 			if err := os.RemoveAll(former); err != nil {
-				return "", setAsideError(err)
+				return "", SetAsideError(err)
 			}
 		}
 	}
-	aside, err := os.MkdirTemp(dir, setAsideName(now))
-	return aside, setAsideError(err)
+	aside, err := os.MkdirTemp(dir, SetAsideName(now))
+	return aside, SetAsideError(err)
 }
 
-// moveAside durably moves files or directories from dir to aside, one after the other. It skips those that are missing.
-func moveAside(dir, aside string, names ...string) error {
+// MoveAside durably moves files or directories from dir to aside, one after the other. It skips those that are missing.
+func MoveAside(dir, aside string, names ...string) error {
 	for _, name := range names {
 		err := os.Rename(filepath.Join(dir, name), filepath.Join(aside, filepath.Base(name)))
 		if errors.Is(err, os.ErrNotExist) {
 			continue
 		}
 		if err := errors.Join(err, raftlog.SyncDir(aside), raftlog.SyncDir(filepath.Dir(filepath.Join(dir, name)))); err != nil {
-			return setAsideError(err)
+			return SetAsideError(err)
 		}
 	}
 	return nil
 }
 
-func setAsideError(err error) error {
+// SetAsideError explains an error of setting files aside. It returns nil for nil.
+func SetAsideError(err error) error {
 	if err == nil {
 		return nil
 	}

@@ -18,7 +18,7 @@ import (
 const restoreMarkFile = "restore-unfinished"
 
 // restoredFiles are the entries of a data directory that every restore creates.
-var restoredFiles = []string{database.DirName, raftlog.LogDir, raftlog.SnapshotDir, nodeFile, recordFile}
+var restoredFiles = []string{database.DirName, raftlog.LogDir, raftlog.SnapshotDir, NodeFile, RecordFile}
 
 // CheckRestoreFinished fails if a restore into a data directory has begun and not finished. It changes nothing.
 func CheckRestoreFinished(dir string) error {

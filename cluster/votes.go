@@ -37,7 +37,7 @@ func (c *Cluster) VotersMissing() int { return c.missingVotes(c.group.Voters().C
 // missingVotes returns how many voters the cluster has lost, given its current
 // number of voters.
 func (c *Cluster) missingVotes(voters int) int {
-	had := max(c.cfg.Expect, c.record.voterCount())
+	had := max(c.cfg.Expect, c.record.VoterCount())
 	return max(min(had, VotersMin)-voters, 0)
 }
 
@@ -125,4 +125,4 @@ func (c *Cluster) hasSpares() (spares bool) {
 // MarkDirAsLeft marks the data directory as belonging to a node that has left, so
 // that a later start on it fails. Call it once the node is out of the
 // configuration.
-func (c *Cluster) MarkDirAsLeft() error { return c.record.setLeft() }
+func (c *Cluster) MarkDirAsLeft() error { return c.record.SetLeft() }
