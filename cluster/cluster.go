@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/cluster/keyread"
 	"github.com/baton-cluster/baton/fsm"
@@ -34,7 +35,7 @@ type Cluster struct {
 
 	cfg      Config
 	fsm      *fsm.FSM
-	record   *Record
+	record   *datadir.Record
 	group    *group.Group
 	keyspace *keyread.Service
 	ctx      context.Context // the group's; ends at Close
@@ -75,7 +76,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	}
 	c := &Cluster{cfg: cfg, fsm: fsm.New(cfg.Log)}
 	if c.record = cfg.Record; c.record == nil {
-		if c.record, err = OpenRecord(cfg.Dir); err != nil {
+		if c.record, err = datadir.OpenRecord(cfg.Dir); err != nil {
 			return nil, err
 		}
 	}

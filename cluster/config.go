@@ -6,6 +6,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
@@ -35,7 +36,7 @@ type Config struct {
 	// ID, Name and Dir come from the locked data directory (LockDir, LoadOrCreateIdentity).
 	ID, Name, Dir string
 	// Record is the record of Dir. If it is nil, Open reads it. It names the node's cell; see Record.SetCell.
-	Record *Record
+	Record *datadir.Record
 	// Advertise is the management host:port at which other nodes reach this one.
 	Advertise string
 	// Expect is the number of empty nodes that form a new cluster together. With
@@ -113,7 +114,7 @@ func (c Config) withDefaults() (Config, error) {
 			faults = append(faults, fault)
 		}
 	}
-	need(c.ID != "", "ID is empty: take it from LockDir(dir).Identity(name)")
+	need(c.ID != "", "ID is empty: take it from datadir.DirLock.LoadOrCreateIdentity")
 	need(c.Name != "", "Name is empty")
 	need(c.Dir != "", "Dir is empty")
 	_, port, err := net.SplitHostPort(c.Advertise)

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
@@ -28,7 +29,7 @@ const rebuildPause = 30 * time.Second
 
 // DamagedConfig configures NewDamaged. All fields but Cell and Join are required.
 type DamagedConfig struct {
-	Lock            *DirLock
+	Lock            *datadir.DirLock
 	Cause           error // wraps raftlog.ErrDamaged
 	Name, Advertise string
 	Cell            string // as configured
@@ -54,7 +55,7 @@ type Damaged struct {
 	ID string
 	// formerID is empty if it is unknown, and so are the fields of record.
 	formerID string
-	record   RecordData
+	record   datadir.RecordData
 	keepsLog bool // only the database is known to be damaged
 	hasTried bool // to replace the database
 
@@ -66,9 +67,9 @@ type Damaged struct {
 
 // NewDamaged returns cfg.Cause, with advice, if the node has never known another node.
 func NewDamaged(cfg DamagedConfig) (*Damaged, error) {
-	d := &Damaged{cfg: cfg, ID: NewNodeID(), waiting: "it looks for a leader"}
-	former, _, _ := ReadIdentity(cfg.Lock.Dir())
-	record, found, err := ReadRecord(cfg.Lock.Dir())
+	d := &Damaged{cfg: cfg, ID: datadir.NewNodeID(), waiting: "it looks for a leader"}
+	former, _, _ := datadir.ReadIdentity(cfg.Lock.Dir())
+	record, found, err := datadir.ReadRecord(cfg.Lock.Dir())
 	d.formerID = former.ID
 	if err == nil {
 		d.record = record
@@ -253,23 +254,23 @@ func waitForIntactNodes(silent []string) string {
 // crashes in between is still damaged.
 func (d *Damaged) setAside(leader *wire.FindResp) error {
 	dir := d.cfg.Lock.Dir()
-	aside, err := MakeSetAsideDir(dir, d.cfg.Clock.Wall())
+	aside, err := datadir.MakeSetAsideDir(dir, d.cfg.Clock.Wall())
 	if err != nil {
 		return err
 	}
 	d.mu.Lock()
-	record := RecordData{ClusterID: hex.EncodeToString(leader.GetClusterId()), LogID: leader.GetLogId(), Cell: leader.GetCell(), Peers: slices.Clone(d.addrs)}
+	record := datadir.RecordData{ClusterID: hex.EncodeToString(leader.GetClusterId()), LogID: leader.GetLogId(), Cell: leader.GetCell(), Peers: slices.Clone(d.addrs)}
 	d.mu.Unlock()
-	if err := MoveAside(dir, aside, NodeFile); err != nil {
+	if err := datadir.MoveAside(dir, aside, datadir.NodeFile); err != nil {
 		return err
 	}
-	if err := WriteRecord(dir, record); err != nil {
+	if err := datadir.WriteRecord(dir, record); err != nil {
 		return err
 	}
-	if err := MoveAside(dir, aside, raftlog.LogDir, raftlog.SnapshotDir, database.DirName); err != nil {
+	if err := datadir.MoveAside(dir, aside, raftlog.LogDir, raftlog.SnapshotDir, database.DirName); err != nil {
 		return err
 	}
-	id, err := CreateIdentity(dir, d.cfg.Name)
+	id, err := datadir.CreateIdentity(dir, d.cfg.Name)
 	if err == nil {
 		d.cfg.Log.Warn("the damaged files were set aside, and this node joins as a new server: check its disk, then delete them",
 			"files", aside, "former_id", d.formerID, "id", id.ID, "leader", leader.GetName())

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -48,11 +49,11 @@ func (o *Offline) NewDraft(besides ...string) (*Draft, error) {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory cannot be read: %w", err)
 	}
 	for _, e := range held {
-		if !slices.Contains([]string{LockFile, newDiskDir, restoreMarkFile}, e.Name()) && !isAnyOf(besides, e) {
+		if !slices.Contains([]string{datadir.LockFile, newDiskDir, restoreMarkFile}, e.Name()) && !isAnyOf(besides, e) {
 			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%s is not empty (%s): a backup is restored into a new data directory", d.dir, e.Name())
 		}
 	}
-	o.record = NewRecord(d.dir)
+	o.record = datadir.NewRecord(d.dir)
 	d.followsKill = d.mark().exists()
 	if err := d.mark().write(); err != nil {
 		return nil, err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -119,7 +120,7 @@ func TestFirstNodeFormsItsClusterItself(t *testing.T) {
 	t.Parallel()
 	const other = "0000000000000001"
 	for _, join := range [][]string{nil, {"h:2"}} {
-		record, err := OpenRecord(t.TempDir())
+		record, err := datadir.OpenRecord(t.TempDir())
 		must(t, err)
 		c := &Cluster{cfg: Config{ID: "0000000000000002", Advertise: "h:1", Expect: 1, Join: join}, record: record}
 		c.group = group.New(group.Config{}, machine{})
@@ -188,29 +189,5 @@ func TestConfigReportsAllFaults(t *testing.T) {
 		if d, err := p.Timings(); err != nil || d.Lease > d.Heartbeat || d.Election < d.Heartbeat || (Timings{}).WithDefaults(d) != d {
 			t.Errorf("%q: %+v %v", p, d, err)
 		}
-	}
-}
-
-func TestRecordKeepsOneCluster(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	r, err := OpenRecord(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	one, two := []byte("0123456789abcdef"), []byte("fedcba9876543210")
-	if err := r.SetCluster(one, nil); err != nil {
-		t.Fatal(err)
-	}
-	if err := r.SetCluster(two, nil); wire.CodeOf(err) != wire.Code_WRONG_CLUSTER {
-		t.Errorf("%v", err)
-	}
-	again, err := OpenRecord(dir)
-	if err != nil || string(again.ClusterID()) != string(one) {
-		t.Errorf("%v", err)
-	}
-	write(t, dir+"/"+RecordFile, []byte(`{"cluster_id":"zz"}`))
-	if _, err := OpenRecord(dir); wire.CodeOf(err) != wire.Code_INTERNAL {
-		t.Errorf("%v", err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 	"go.uber.org/goleak"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
@@ -30,9 +31,6 @@ import (
 const testTime = 90 * time.Second
 
 func TestMain(m *testing.M) {
-	if dir := os.Getenv("BATON_TEST_LOCK_DIR"); dir != "" {
-		os.Exit(lockElsewhere(dir))
-	}
 	goleak.VerifyTestMain(m)
 }
 
@@ -66,9 +64,9 @@ type testNode struct {
 	name string
 	dir  string
 	addr string
-	id   Identity
+	id   datadir.Identity
 
-	lock  *DirLock
+	lock  *datadir.DirLock
 	mgmt  *peer.Mgmt
 	peers *peer.Peers
 	c     *Cluster
@@ -144,7 +142,7 @@ func (n *testNode) open(expect int, join ...string) error {
 			n.t.Fatal(err)
 		}
 	}
-	lock, err := LockDir(n.dir)
+	lock, err := datadir.LockDir(n.dir)
 	if err != nil {
 		n.t.Fatal(err)
 	}

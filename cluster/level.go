@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -25,7 +26,7 @@ var methodLevel = peer.Method[*wire.LevelReq, *wire.LevelResp]{Name: "node.level
 // level. So an older build refuses the directory before it opens the log.
 type Levels struct {
 	cfg     *Config
-	record  *Record
+	record  *datadir.Record
 	group   *group.Group
 	view    func(func(*store.Reader))
 	applied atomic.Uint32 // the cluster's level in the local state machine

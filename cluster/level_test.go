@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -36,10 +37,10 @@ func TestLevels(t *testing.T) {
 		t.Errorf("finalizing without a server: %v", err)
 	}
 
-	record, err := OpenRecord(dead.dir)
+	record, err := datadir.OpenRecord(dead.dir)
 	must(t, err)
 	must(t, record.RaiseLevel(wire.FeatureLevel+1))
-	if _, err := LockDir(dead.dir); wire.CodeOf(err) != wire.Code_WRONG_VERSION {
+	if _, err := datadir.LockDir(dead.dir); wire.CodeOf(err) != wire.Code_WRONG_VERSION {
 		t.Errorf("a directory of a higher level: %v", err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
@@ -47,7 +48,7 @@ func setAsideOutvoted(f *fsm.FSM, dir string, now time.Time) (aside string, err 
 		return "", err
 	}
 	ordinal := 1
-	for _, former := range SetAsideDirs(dir) {
+	for _, former := range datadir.SetAsideDirs(dir) {
 		switch {
 		case !wire.IsOutvotedDir(former):
 		case ordinal == 1:
@@ -58,7 +59,7 @@ func setAsideOutvoted(f *fsm.FSM, dir string, now time.Time) (aside string, err 
 			}
 		}
 	}
-	aside = filepath.Join(dir, fmt.Sprint(SetAsideName(now), wire.OutvotedDirMark, ordinal))
+	aside = filepath.Join(dir, fmt.Sprint(datadir.SetAsideName(now), wire.OutvotedDirMark, ordinal))
 	if err := os.Rename(draft, aside); err != nil {
 		return "", err
 	}
@@ -78,5 +79,5 @@ func writeSnapshotDir(f *fsm.FSM, dir, to string) error {
 	if err := f.ExportSnapshot(filepath.Join(to, database.DirName), create); err != nil {
 		return err
 	}
-	return CopyIdentity(dir, to)
+	return datadir.CopyIdentity(dir, to)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -49,13 +50,13 @@ func TestOutvotedNodeKeepsItsDatabaseAside(t *testing.T) {
 	if err := n.c.log.GetLog(stray, new(raft.Log)); !errors.Is(err, raft.ErrLogNotFound) {
 		t.Errorf("the log still has the wrong entry: %v", err)
 	}
-	aside := SetAsideDirs(n.dir)
+	aside := datadir.SetAsideDirs(n.dir)
 	if len(aside) != 1 || !wire.IsOutvotedDir(aside[0]) {
 		t.Fatalf("set aside: %v", aside)
 	}
 	n.close()
 	n.mustOpen(3) // a start deletes the databases of earlier processes
-	lock, err := LockDir(aside[0])
+	lock, err := datadir.LockDir(aside[0])
 	must(t, err)
 	defer func() { _ = lock.Close() }()
 	off, err := OpenOffline(lock, nil)
@@ -78,12 +79,12 @@ func TestOutvotedDatabasesAreBounded(t *testing.T) {
 		must(t, err)
 		made = append(made, aside)
 	}
-	if kept := SetAsideDirs(n.dir); !slices.Equal(kept, []string{made[0], made[3]}) {
+	if kept := datadir.SetAsideDirs(n.dir); !slices.Equal(kept, []string{made[0], made[3]}) {
 		t.Errorf("of %v, it has kept %v", made, kept)
 	}
-	_, err := MakeSetAsideDir(n.dir, n.c.cfg.Clock.Wall())
+	_, err := datadir.MakeSetAsideDir(n.dir, n.c.cfg.Clock.Wall())
 	must(t, err)
-	if kept := SetAsideDirs(n.dir); len(kept) != 3 {
+	if kept := datadir.SetAsideDirs(n.dir); len(kept) != 3 {
 		t.Errorf("after other damage it has kept %v", kept)
 	}
 }

@@ -1,10 +1,6 @@
 package cluster
 
 import (
-	"errors"
-	"fmt"
-	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -14,45 +10,6 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
 )
-
-// FuzzSmallFiles: the files beside raft's own, whatever is in them, are read or
-// refused with a typed error, and what is read is of the form that it must have.
-func FuzzSmallFiles(f *testing.F) {
-	f.Add([]byte(`{"id":"0123456789abcdef","name":"n1"}`))
-	f.Add(fmt.Appendf(nil, `{"id":"0123456789abcdef","name":"n1","format":%d}`, dirFormat))
-	f.Add([]byte(`{"cluster_id":"00112233445566778899aabbccddeeff","member":true,"left":true}`))
-	f.Add([]byte(`{"boot":"b","device":1,"inode":2}`))
-	f.Add([]byte(`{"pledged_to":"x","pledged_servers":["a","b"]}`))
-	f.Fuzz(func(t *testing.T, data []byte) {
-		dir := t.TempDir()
-		for _, name := range []string{NodeFile, RecordFile, placeFile} {
-			must(t, os.WriteFile(filepath.Join(dir, name), data, 0o600))
-		}
-		typed := func(err error) {
-			if e := (*wire.Error)(nil); err != nil && !errors.As(err, &e) {
-				t.Fatalf("not typed: %v", err)
-			}
-		}
-		l, err := LockDir(dir)
-		if wire.CodeOf(err) == wire.Code_WRONG_VERSION {
-			return
-		}
-		must(t, err)
-		defer func() { _ = l.Close() }()
-		id, err := l.LoadOrCreateIdentity("n1")
-		typed(err)
-		if err == nil && (!idPattern.MatchString(id.ID) || id.Name != "n1") {
-			t.Fatalf("identity %+v", id)
-		}
-		_, err = l.WasCopied()
-		typed(err)
-		r, err := OpenRecord(dir)
-		typed(err)
-		if err == nil && r.ClusterID() != nil && len(r.ClusterID()) != wire.IDBytes {
-			t.Fatalf("cluster id %x", r.ClusterID())
-		}
-	})
-}
 
 // FuzzWithdrawals: what the stable store holds of withdrawals is read whole, or
 // refused.

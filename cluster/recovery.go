@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
@@ -27,19 +28,19 @@ import (
 // single-node cluster, followed by an empty log, with a state that no former
 // node can act on (store.Recover).
 type Offline struct {
-	lock   *DirLock
+	lock   *datadir.DirLock
 	disk   raftlog.Disk
-	record *Record
+	record *datadir.Record
 }
 
 // OpenOffline prepares a locked directory. It returns the same errors as Open.
-func OpenOffline(lock *DirLock, disk raftlog.Disk) (*Offline, error) {
+func OpenOffline(lock *datadir.DirLock, disk raftlog.Disk) (*Offline, error) {
 	if disk == nil {
 		disk = raftlog.WALDisk{}
 	}
-	rec, err := OpenRecord(lock.Dir())
+	rec, err := datadir.OpenRecord(lock.Dir())
 	if errors.Is(err, raftlog.ErrDamaged) { // a recovery writes a new record
-		rec, err = NewRecord(lock.Dir()), nil
+		rec, err = datadir.NewRecord(lock.Dir()), nil
 	}
 	if err != nil {
 		return nil, err
@@ -60,7 +61,7 @@ type Survivor struct {
 	Damage   error
 	snapshot string // the id of the snapshot from which State was read
 	fsm      *fsm.FSM
-	id       Identity
+	id       datadir.Identity
 	addr     string
 }
 
@@ -89,8 +90,8 @@ func (o *Offline) Read() (_ *Survivor, err error) {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the node of %s has left its cluster permanently: it knows nothing of what came after", o.lock.Dir())
 	}
 	var found bool
-	if s.id, found, err = ReadIdentity(o.lock.Dir()); err != nil || !found {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%s is not the data directory of a node: %v", o.lock.Dir(), cmp.Or(err, errors.New("it has no "+NodeFile)))
+	if s.id, found, err = datadir.ReadIdentity(o.lock.Dir()); err != nil || !found {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%s is not the data directory of a node: %v", o.lock.Dir(), cmp.Or(err, errors.New("it has no "+datadir.NodeFile)))
 	}
 	s.Name = s.id.Name
 	conf, err := s.loadIntact(o.disk, o.lock.Dir())
@@ -285,16 +286,16 @@ func (o *Offline) replaceDamagedFiles(s *Survivor, now time.Time) error {
 			return err
 		}
 	}
-	aside, err := os.MkdirTemp(dir, SetAsideName(now))
+	aside, err := os.MkdirTemp(dir, datadir.SetAsideName(now))
 	if err != nil {
-		return SetAsideError(err)
+		return datadir.SetAsideError(err)
 	}
 	snapshots, _ := os.ReadDir(filepath.Join(dir, raftlog.SnapshotDir))
 	for _, e := range snapshots {
 		if e.Name() == s.snapshot {
 			continue
 		}
-		if err := MoveAside(dir, aside, filepath.Join(raftlog.SnapshotDir, e.Name())); err != nil {
+		if err := datadir.MoveAside(dir, aside, filepath.Join(raftlog.SnapshotDir, e.Name())); err != nil {
 			return err
 		}
 	}
@@ -305,10 +306,10 @@ func (o *Offline) replaceDamagedFiles(s *Survivor, now time.Time) error {
 	if err != nil {
 		return wire.Errorf(wire.Code_INTERNAL, "the state that was read cannot be written: %w", err)
 	}
-	if err := MoveAside(dir, aside, raftlog.LogDir); err != nil {
+	if err := datadir.MoveAside(dir, aside, raftlog.LogDir); err != nil {
 		return err
 	}
-	return SetAsideError(os.Mkdir(filepath.Join(dir, raftlog.LogDir), 0o700))
+	return datadir.SetAsideError(os.Mkdir(filepath.Join(dir, raftlog.LogDir), 0o700))
 }
 
 // restoredTerm is the term of a state that was restored into a new cluster.
@@ -347,7 +348,7 @@ func (o *Offline) recoverState(st *store.Store, b *store.Recovery, keys Keys) (e
 
 // writeRecovered writes the recovered state to disk: the snapshot, the empty log, and
 // last the record that lets a node start.
-func (o *Offline) writeRecovered(f *fsm.FSM, index, term uint64, id Identity, addr string, write bool) error {
+func (o *Offline) writeRecovered(f *fsm.FSM, index, term uint64, id datadir.Identity, addr string, write bool) error {
 	st := f.Store()
 	logs, stable, snaps, closer, err := o.disk.Open(o.lock.Dir())
 	if err != nil {
@@ -366,7 +367,7 @@ func (o *Offline) writeRecovered(f *fsm.FSM, index, term uint64, id Identity, ad
 	if err != nil {
 		return wire.Errorf(wire.Code_INTERNAL, "the new cluster's state cannot be written: %w", err)
 	}
-	d := RecordData{ClusterID: hex.EncodeToString(st.Cluster().GetClusterId()), Member: true, Level: st.FeatureLevel()}
+	d := datadir.RecordData{ClusterID: hex.EncodeToString(st.Cluster().GetClusterId()), Member: true, Level: st.FeatureLevel()}
 	d.LogID = st.Cells().Row().GetLogId()
 	if st.Cells().ID() != wire.FirstCell {
 		d.Cell = st.Cells().Own().GetName()

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -16,7 +17,7 @@ func TestRestoreOnNewDisk(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	must(t, os.Mkdir(filepath.Join(dir, "lost+found"), 0o700))
-	lock, err := LockDir(dir)
+	lock, err := datadir.LockDir(dir)
 	must(t, err)
 	defer func() { _ = lock.Close() }()
 	off, err := OpenOffline(lock, nil)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/net/peer"
@@ -71,10 +72,10 @@ func (n *testNode) replaceSnapshotFrom(others ...*testNode) error {
 }
 
 func (n *testNode) replaceSnapshotWithin(room *testRoom, others ...*testNode) error {
-	record, err := OpenRecord(n.dir)
+	record, err := datadir.OpenRecord(n.dir)
 	must(n.t, err)
 	peers := peer.New(peer.Config{
-		Self: NewNodeID(), Services: peer.NewServices(), TLS: testIdentity(n.t).PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer,
+		Self: datadir.NewNodeID(), Services: peer.NewServices(), TLS: testIdentity(n.t).PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer,
 		ClusterID: record.ClusterID,
 	})
 	defer peers.Close()
@@ -108,7 +109,7 @@ func TestRepairNeedsRoom(t *testing.T) {
 // readOffline returns the index and the hash of the state that recover finds in dir.
 func readOffline(t *testing.T, dir string) (index, hash uint64) {
 	t.Helper()
-	lock, err := LockDir(dir)
+	lock, err := datadir.LockDir(dir)
 	must(t, err)
 	defer func() { _ = lock.Close() }()
 	off, err := OpenOffline(lock, nil)

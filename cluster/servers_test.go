@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -373,7 +374,7 @@ func TestIDsAreNotUsedAgain(t *testing.T) {
 		t.Errorf("without its log: %v", err)
 	}
 	lost("wal", "snapshots")
-	must(t, WriteRecord(victim.dir, RecordData{})) // an older copy of itself
+	must(t, datadir.WriteRecord(victim.dir, datadir.RecordData{})) // an older copy of itself
 	victim.mustOpen(3, addrs...)
 	if err := victim.c.WaitReady(testCtx(t)); wire.CodeOf(err) != wire.Code_ID_USED {
 		t.Errorf("without its log and its memory of it: %v", err)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/raft/transport"
@@ -69,7 +70,7 @@ func (c *Cluster) isRemoved(id string) bool {
 // holder can no longer use it. A request without servers releases the vote.
 func (c *Cluster) serveBootstrapVote(ctx context.Context, req *wire.PledgeReq) (*wire.PledgeResp, error) {
 	node, servers := req.GetNode(), req.GetServers()
-	if !IsNodeID(node) || len(servers) > serversMax {
+	if !datadir.IsNodeID(node) || len(servers) > serversMax {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a bootstrap vote names a node and at most %d servers", serversMax)
 	}
 	// This node's own round holds the lock for its calls. Calls of other nodes
@@ -126,7 +127,7 @@ func (c *Cluster) bootstrapVoteLapsed(ctx context.Context, holder string) bool {
 
 // serveJoin adds a node to the raft configuration, or notes its new address.
 func (c *Cluster) serveJoin(ctx context.Context, req *wire.JoinReq) (*wire.JoinResp, error) {
-	if !IsNodeID(req.GetNode()) || req.GetName() == "" || req.GetAddr() == "" {
+	if !datadir.IsNodeID(req.GetNode()) || req.GetName() == "" || req.GetAddr() == "" {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a node that joins names its id, name and address")
 	}
 	if c.group.LeaderTerm() == nil {
@@ -177,7 +178,7 @@ func (c *Cluster) checkIDReuse(req *wire.JoinReq) error {
 		return nil
 	}
 	return wire.Errorf(wire.Code_ID_USED, "node id %s was in use in this cluster, and its data is lost: it may have voted, so it cannot come back; "+
-		"remove the data directory whole, its %s too, and start the node with --join and without --init", req.GetNode(), NodeFile)
+		"remove the data directory whole, its %s too, and start the node with --join and without --init", req.GetNode(), datadir.NodeFile)
 }
 
 // removeReplacedServer removes a server that a new node replaces (a node whose disk was wiped has a new

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -18,7 +19,7 @@ import (
 const restoreMarkFile = "restore-unfinished"
 
 // restoredFiles are the entries of a data directory that every restore creates.
-var restoredFiles = []string{database.DirName, raftlog.LogDir, raftlog.SnapshotDir, NodeFile, RecordFile}
+var restoredFiles = []string{database.DirName, raftlog.LogDir, raftlog.SnapshotDir, datadir.NodeFile, datadir.RecordFile}
 
 // CheckRestoreFinished fails if a restore into a data directory has begun and not finished. It changes nothing.
 func CheckRestoreFinished(dir string) error {

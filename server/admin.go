@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/observe/journal"
@@ -64,7 +64,7 @@ func (n *Node) checkReady() error {
 func (n *Node) localStatus() operator.LocalStatus {
 	left, _ := n.keeper.LeaseLeft(n.worker.Incarnation())
 	l := operator.LocalStatus{Faults: n.Faults(), LeaseUS: left.Microseconds(), ClockUS: n.members.ClockAhead().Microseconds()}
-	l.SetAside, l.Storage = cluster.SetAsideDirs(n.cfg.Data), n.storage()
+	l.SetAside, l.Storage = datadir.SetAsideDirs(n.cfg.Data), n.storage()
 	l.CertEnd, _ = n.identity.NotAfter()
 	l.CallRate, l.Expected = n.journal.CallsPerSecond(), n.cfg.ExpectedNodes
 	if n.apps != nil {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/observe/monitor"
 	"github.com/baton-cluster/baton/internal/pki"
@@ -26,7 +27,7 @@ func repairDamagedNode(ctx context.Context, cfg Config, cause error) (keptLog bo
 	if err != nil {
 		return false, err
 	}
-	lock, err := cluster.LockDir(cfg.Data)
+	lock, err := datadir.LockDir(cfg.Data)
 	if err != nil {
 		return false, err
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -36,7 +37,7 @@ func CheckFounding(ctx context.Context, cfg Config, onListen func(time.Duration)
 	if err := cluster.CheckRestoreFinished(cfg.Data); err != nil {
 		return err
 	}
-	if len(cfg.Join) > 0 || !cluster.IsNewDir(cfg.Data) {
+	if len(cfg.Join) > 0 || !datadir.IsNewDir(cfg.Data) {
 		return nil
 	}
 	if backups := cfg.Backups; backups != nil {

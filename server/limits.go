@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -56,7 +56,7 @@ const limitsFile = "limits.json"
 
 // rememberLimits records the limits of a restored cluster as if its first node had been
 // configured with them, so that a different value in that node's configuration changes them.
-func rememberLimits(lock *cluster.DirLock, st *store.Reader) error {
+func rememberLimits(lock *datadir.DirLock, st *store.Reader) error {
 	configured := map[string]uint64{}
 	for _, l := range clusterLimits(Config{}) {
 		configured[l.name] = l.inForce(st)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/env/gctune"
 	"github.com/baton-cluster/baton/internal/leader/autobackup"
@@ -52,8 +53,8 @@ type Node struct {
 	cfg      Config
 	id       string
 	identity *pki.Identity
-	lock     *cluster.DirLock
-	record   *cluster.Record
+	lock     *datadir.DirLock
+	record   *datadir.Record
 	// embedding is nil unless the node is embedded.
 	embedding *embedding
 
@@ -229,7 +230,7 @@ func (n *Node) openIdentity(context.Context) (err error) {
 			return err
 		}
 	}
-	if n.lock, err = cluster.LockDir(n.cfg.Data); err != nil {
+	if n.lock, err = datadir.LockDir(n.cfg.Data); err != nil {
 		return err
 	}
 	n.afterClose.add(func() {
@@ -253,7 +254,7 @@ func (n *Node) openIdentity(context.Context) (err error) {
 		return err
 	}
 	n.id = who.ID
-	if n.record, err = cluster.OpenRecord(n.cfg.Data); err != nil {
+	if n.record, err = datadir.OpenRecord(n.cfg.Data); err != nil {
 		return err
 	}
 	return n.record.SetCell(n.cfg.Cell)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/pki"
@@ -182,7 +183,7 @@ type Recovery struct {
 // if it was interrupted.
 func Recover(c NewCluster, dry bool) (Recovery, error) {
 	var out Recovery
-	lock, err := cluster.LockDir(c.Data)
+	lock, err := datadir.LockDir(c.Data)
 	if err != nil {
 		return out, err
 	}
@@ -240,7 +241,7 @@ func RestoreContext(ctx context.Context, c NewCluster, r io.Reader) (SnapshotInf
 		return SnapshotInfo{}, err
 	}
 	_, statErr := os.Stat(c.Data)
-	lock, err := cluster.LockDir(c.Data)
+	lock, err := datadir.LockDir(c.Data)
 	if err != nil {
 		return SnapshotInfo{}, err
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -104,7 +105,7 @@ func stealDisk(m *machines, i int, victim *baton.Session) *thief {
 	th := &thief{machines: m, dir: filepath.Join(disk, "pki"), victim: victim, tokens: map[string]string{}}
 	th.node, err = pki.Load(th.dir, m.configs[i].Name)
 	must(m.t, err)
-	lock, err := cluster.LockDir(filepath.Join(disk, "data"))
+	lock, err := datadir.LockDir(filepath.Join(disk, "data"))
 	must(m.t, err)
 	defer lock.Close()
 	offline, err := cluster.OpenOffline(lock, nil)

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	batoncluster "github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/test/damage"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"
@@ -200,7 +200,7 @@ func loseFile(dir string, rng *rand.Rand) (string, bool, error) {
 
 // CheckReplaced implements nemesis.World. It deletes the files that were set aside, as an operator would.
 func (c *cluster) CheckReplaced(i int) {
-	aside := batoncluster.SetAsideDirs(c.data(i))
+	aside := datadir.SetAsideDirs(c.data(i))
 	if len(aside) == 0 {
 		c.complain("corruption", mesh.Node(i)+" serves on damaged files")
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/server"
@@ -47,7 +48,7 @@ func (s *stage) restoreCell(name string, saved []byte) []*machine {
 	}
 	s.machines = slices.DeleteFunc(s.machines, func(m *machine) bool { return slices.Contains(lost, m) })
 	first := added[0]
-	lock, err := cluster.LockDir(filepath.Join(s.dir, first.name))
+	lock, err := datadir.LockDir(filepath.Join(s.dir, first.name))
 	must(s.t, err)
 	offline, err := cluster.OpenOffline(lock, first.disk)
 	must(s.t, err)

@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/damage"
@@ -277,7 +277,7 @@ func TestFilesVanishUnderARunningNode(t *testing.T) {
 			s.healthy()
 		}
 		st := s.status()
-		if advice := strings.Join(st.Advice(), "\n"); !strings.Contains(advice, "n3 had damaged files") || len(cluster.SetAsideDirs(filepath.Join(s.dir, "n3"))) != 1 {
+		if advice := strings.Join(st.Advice(), "\n"); !strings.Contains(advice, "n3 had damaged files") || len(datadir.SetAsideDirs(filepath.Join(s.dir, "n3"))) != 1 {
 			s.violation("status advises: %s", advice)
 		}
 	})

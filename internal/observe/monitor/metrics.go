@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -105,7 +105,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	if free, err := raftlog.FreeBytes(m.cfg.Data); err == nil {
 		to.gauge(metricDisk, float64(free))
 	}
-	to.gauge(metricSetAside, float64(len(cluster.SetAsideDirs(m.cfg.Data))))
+	to.gauge(metricSetAside, float64(len(datadir.SetAsideDirs(m.cfg.Data))))
 	if m.cfg.MemoryLimit > 0 {
 		to.gauge(metricMemory, float64(m.cfg.MemoryLimit))
 	}

@@ -1,4 +1,4 @@
-package cluster
+package datadir
 
 import (
 	"os"
@@ -9,6 +9,13 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
+
+func TestMain(m *testing.M) {
+	if dir := os.Getenv("BATON_TEST_LOCK_DIR"); dir != "" {
+		os.Exit(lockElsewhere(dir))
+	}
+	os.Exit(m.Run())
+}
 
 // lockElsewhere is what this test binary does as a second process: its exit
 // status says whether it could lock dir.

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package cluster
+package datadir
 
 // bootID returns "": this system has no known boot id, so a restarted node
 // waits until its previous incarnation is fenced.
