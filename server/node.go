@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/env/gctune"
+	"github.com/baton-cluster/baton/internal/gateway/redis"
 	"github.com/baton-cluster/baton/internal/leader/autobackup"
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/leader/director"
@@ -91,7 +92,7 @@ type Node struct {
 	keeper     *incarnation.Keeper
 	departure  *departure.Departure
 	access     *Access
-	redis      *redisPort
+	redis      *redis.RedisPort
 	operator   *operator.Operator
 	dashboard  http.Handler
 	userPort   net.PacketConn
@@ -490,11 +491,11 @@ func (n *Node) followLog(context.Context) error {
 
 // serveManagement registers the remaining calls between nodes, and begins to accept connections.
 func (n *Node) serveManagement(context.Context) error {
-	n.redis = &redisPort{
-		ctx: n.ctx, roster: n.roster, cells: n.cells, barrier: n.cluster.Barrier, ready: n.checkReady, departing: n.departure.UnderWay,
-		tls: n.cfg.RedisTLS, network: n.cfg.Network, clock: n.cfg.Clock, log: n.cfg.Log,
-	}
-	n.redis.registerPeerCalls(n.services)
+	n.redis = redis.NewRedisPort(n.ctx, redis.RedisPortConfig{
+		Roster: n.roster, Cells: n.cells, Barrier: n.cluster.Barrier, Ready: n.checkReady, Departing: n.departure.UnderWay,
+		TLS: n.cfg.RedisTLS, Network: n.cfg.Network, Clock: n.cfg.Clock, Log: n.cfg.Log,
+	})
+	n.redis.RegisterPeerCalls(n.services)
 	n.spawn(func() {
 		if err := n.mgmt.Serve(); err != nil && n.ctx.Err() == nil {
 			n.fail(err)

@@ -26,17 +26,17 @@ func (n *Node) openRedis(context.Context) error {
 	if n.cfg.RedisTLS != nil {
 		l = tls.NewListener(l, n.cfg.RedisTLS)
 	}
-	keys := keySpace{cluster: n.cluster, clock: n.cfg.Clock, checkDisk: n.stale.checkDisk}
+	keys := redis.NewKeySpace(redis.KeySpaceConfig{Cluster: n.cluster, Clock: n.cfg.Clock, CheckDisk: n.stale.checkDisk})
 	config := redis.Config{
 		Backend: keys, Password: n.cfg.RedisPassword, Now: n.wall, Log: n.cfg.Log,
-		Contended: keys.contended, Applied: n.appliedIndex, Subscribers: n.redis.subscribers, Channels: n.redis.allChannels,
+		Contended: keys.Contended, Applied: n.appliedIndex, Subscribers: n.redis.Subscribers, Channels: n.redis.AllChannels,
 	}
 	if n.cfg.RedisLogin != nil {
 		config.Login = n.redisLogin
 	}
 	var forwarder *redis.Forwarder
 	if n.cells.ID() != wire.FirstCell {
-		forwarder = redis.NewForwarder(n.ctx, n.redis.sendToFirstCell, func() time.Duration { return n.cells.Health().Silence(wire.FirstCell) })
+		forwarder = redis.NewForwarder(n.ctx, n.redis.SendToFirstCell, func() time.Duration { return n.cells.Health().Silence(wire.FirstCell) })
 		config.Backend, config.Applied = forwarder, forwarder.Applied
 		config.Contended = func(string) bool { return true } // this node does not see the first cell's other writers
 	}
@@ -50,7 +50,7 @@ func (n *Node) openRedis(context.Context) error {
 		server.PublishEvents(n.appliedIndex(), []store.KeyEvent{{Kind: store.KeysMissed}})
 		n.spawn(func() { n.closeRedisClientsWhileFull(server) })
 	}
-	n.redis.open.Store(&openRedisPort{server, addr})
+	n.redis.SetServer(server, addr)
 	n.spawn(func() { _ = server.Serve(l) })
 	return nil
 }
@@ -88,4 +88,4 @@ func (n *Node) redisLogin(user, password string) (prefix string, err error) {
 
 // RedisAddr returns the address at which clients of the Redis protocol reach the node,
 // empty if there is none.
-func (n *Node) RedisAddr() string { return n.redis.addr() }
+func (n *Node) RedisAddr() string { return n.redis.Addr() }

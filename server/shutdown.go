@@ -40,7 +40,7 @@ const (
 func (n *Node) Shutdown(ctx context.Context) error {
 	n.departure.BeginShutdown()
 	graceEnds := n.cfg.Clock.Now() + n.cfg.TaskGrace
-	redirected := n.redis.redirectClients(ctx)
+	redirected := n.redis.RedirectClients(ctx)
 	err := n.departure.DrainForShutdown(ctx)
 	<-redirected
 	drainErr := err
@@ -64,7 +64,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	if err := n.members.Leave(leave); err != nil {
 		n.cfg.Log.Debug("gossip was not notified", "err", err)
 	}
-	if server := n.redis.server(); server != nil { // last: some clients know no other node
+	if server := n.redis.Server(); server != nil { // last: some clients know no other node
 		server.Drain(ctx.Done())
 	}
 	n.takeLastSnapshot(ctx)

@@ -1,4 +1,4 @@
-package server
+package redis
 
 import (
 	"context"
@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/gateway/redis"
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/roster"
@@ -27,42 +26,60 @@ const (
 	// redisProbeTimeout bounds the check whether another node can accept
 	// redirected clients.
 	redisProbeTimeout = time.Second
+	// gatherRetry is the pause before the nodes are asked about their subscribers again.
+	gatherRetry = 50 * time.Millisecond
 )
 
-// redisPort is the part of the Redis port that involves other nodes: it counts the subscribers
+// RedisPortConfig holds the dependencies of a RedisPort.
+type RedisPortConfig struct {
+	Roster *roster.Roster
+	Cells  *cells.Client
+	// Barrier returns when this node has applied all committed entries.
+	Barrier func(context.Context) error
+	// Ready returns an error while the node starts or stops.
+	Ready     func() error
+	Departing func() bool
+	TLS       *tls.Config // nil if clients use no TLS
+	Network   env.Network
+	Clock     env.Clock
+	Log       *slog.Logger
+}
+
+// RedisPort is the part of the Redis port that involves other nodes: it counts the subscribers
 // of the whole cluster, forwards commands to the first cell, and redirects clients at a shutdown. Every
 // node has one, because a node without a Redis port still responds to the others.
-type redisPort struct {
-	ctx       context.Context // ends when the node stops
-	roster    *roster.Roster
-	cells     *cells.Client
-	barrier   func(context.Context) error
-	ready     func() error // see Node.checkReady
-	departing func() bool
-	tls       *tls.Config // Config.RedisTLS
-	network   env.Network
-	clock     env.Clock
-	log       *slog.Logger
-
+type RedisPort struct {
+	ctx  context.Context // ends when the node stops
+	cfg  RedisPortConfig
 	open atomic.Pointer[openRedisPort] // nil until the port is open
+}
+
+// NewRedisPort returns a port that is not open yet. ctx must end when the node stops.
+func NewRedisPort(ctx context.Context, cfg RedisPortConfig) *RedisPort {
+	return &RedisPort{ctx: ctx, cfg: cfg}
+}
+
+// SetServer records the server that serves the port's clients, and its advertised address.
+func (p *RedisPort) SetServer(server *Server, addr string) {
+	p.open.Store(&openRedisPort{server, addr})
 }
 
 // openRedisPort is a Redis port that serves clients.
 type openRedisPort struct {
-	server *redis.Server
+	server *Server
 	addr   string // advertised
 }
 
-// server returns the port's server, nil if the port is not open.
-func (p *redisPort) server() *redis.Server {
+// Server returns the port's server, nil if the port is not open.
+func (p *RedisPort) Server() *Server {
 	if open := p.open.Load(); open != nil {
 		return open.server
 	}
 	return nil
 }
 
-// addr returns the port's advertised address, empty if the port is not open.
-func (p *redisPort) addr() string {
+// Addr returns the port's advertised address, empty if the port is not open.
+func (p *RedisPort) Addr() string {
 	if open := p.open.Load(); open != nil {
 		return open.addr
 	}
@@ -77,49 +94,52 @@ var (
 	callKeys        = peer.Method[*wire.KeyForwardReq, *wire.KeyForwardResp]{Name: "cell.keys", ServedBy: peer.NodeOfCell, Lane: peer.GatewayLane}
 )
 
-func (p *redisPort) registerPeerCalls(s *peer.Services) {
+// RegisterPeerCalls serves the calls of the Redis ports of other nodes.
+func (p *RedisPort) RegisterPeerCalls(s *peer.Services) {
 	callSubscribers.Register(s, func(_ context.Context, channels []string) ([]int, error) {
-		return p.localSubscribers(channels), p.ready()
+		return p.localSubscribers(channels), p.cfg.Ready()
 	})
-	callChannels.Register(s, func(_ context.Context, prefix string) ([]string, error) { return p.localChannels(prefix), p.ready() })
+	callChannels.Register(s, func(_ context.Context, prefix string) ([]string, error) {
+		return p.localChannels(prefix), p.cfg.Ready()
+	})
 	callRedis.Register(s, func(context.Context, struct{}) (string, error) {
-		if p.departing() {
+		if p.cfg.Departing() {
 			return "", nil // do not redirect clients here
 		}
-		return p.addr(), nil
+		return p.Addr(), nil
 	})
 	callKeys.Register(s, func(ctx context.Context, req *wire.KeyForwardReq) (*wire.KeyForwardResp, error) {
-		if p.server() == nil {
+		if p.Server() == nil {
 			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "this node has no Redis port: start the nodes of the first cell with --redis")
 		}
-		return p.server().ServeForwarded(ctx, req)
+		return p.Server().ServeForwarded(ctx, req)
 	})
 }
 
-// sendToFirstCell is a redis.SendFunc.
-func (p *redisPort) sendToFirstCell(ctx context.Context, wait time.Duration, req *wire.KeyForwardReq) (*wire.KeyForwardResp, error) {
-	return cells.Try(ctx, p.cells, wire.FirstCell, callKeys, wait, req)
+// SendToFirstCell is a SendFunc.
+func (p *RedisPort) SendToFirstCell(ctx context.Context, wait time.Duration, req *wire.KeyForwardReq) (*wire.KeyForwardResp, error) {
+	return cells.Try(ctx, p.cfg.Cells, wire.FirstCell, callKeys, wait, req)
 }
 
 // localSubscribers returns how many clients of the Redis protocol at this node have subscribed to each
 // channel.
-func (p *redisPort) localSubscribers(channels []string) []int {
-	if p.server() == nil {
+func (p *RedisPort) localSubscribers(channels []string) []int {
+	if p.Server() == nil {
 		return make([]int, len(channels))
 	}
-	return p.server().CountSubscribers(channels)
+	return p.Server().CountSubscribers(channels)
 }
 
 // localChannels returns the channels that begin with prefix and have subscribers at this node.
-func (p *redisPort) localChannels(prefix string) []string {
-	if p.server() == nil {
+func (p *RedisPort) localChannels(prefix string) []string {
+	if p.Server() == nil {
 		return nil
 	}
-	return p.server().SubscribedChannels(prefix)
+	return p.Server().SubscribedChannels(prefix)
 }
 
-// subscribers returns how many clients of all nodes have subscribed to each channel.
-func (p *redisPort) subscribers(channels []string) []int {
+// Subscribers returns how many clients of all nodes have subscribed to each channel.
+func (p *RedisPort) Subscribers(channels []string) []int {
 	counts := make([]int, len(channels))
 	for _, counted := range gatherSubscribers(p, callSubscribers, channels) {
 		for i := range min(len(counted), len(counts)) {
@@ -129,8 +149,8 @@ func (p *redisPort) subscribers(channels []string) []int {
 	return counts
 }
 
-// allChannels returns the channels that begin with prefix and have subscribers at any node.
-func (p *redisPort) allChannels(prefix string) []string {
+// AllChannels returns the channels that begin with prefix and have subscribers at any node.
+func (p *RedisPort) AllChannels(prefix string) []string {
 	names := slices.Concat(slices.Collect(maps.Values(gatherSubscribers(p, callChannels, prefix)))...)
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -139,13 +159,13 @@ func (p *redisPort) allChannels(prefix string) []string {
 // gatherSubscribers sends a request about subscribers to all nodes that are not fenced. The
 // subscribers of a dead node reconnect to other nodes, so it retries for a few seconds until
 // all nodes respond. It does not wait for another cell of which no node responds.
-func gatherSubscribers[Q, A any](p *redisPort, call peer.Method[Q, A], req Q) map[string]A {
+func gatherSubscribers[Q, A any](p *RedisPort, call peer.Method[Q, A], req Q) map[string]A {
 	ctx, cancel := context.WithTimeout(p.ctx, roster.CallTimeout)
 	defer cancel()
-	_ = p.barrier(ctx) // a node that has just joined may have subscribers; without a majority, count the reachable nodes
-	for end := p.clock.Now() + 3*roster.CallTimeout; ; {
+	_ = p.cfg.Barrier(ctx) // a node that has just joined may have subscribers; without a majority, count the reachable nodes
+	for end := p.cfg.Clock.Now() + 3*roster.CallTimeout; ; {
 		byCell := p.listUnfencedWorkers()
-		responses, _ := roster.CallWorkers(p.ctx, p.roster, slices.Concat(byCell...), call, req)
+		responses, _ := roster.CallWorkers(p.ctx, p.cfg.Roster, slices.Concat(byCell...), call, req)
 		responded := func(w *wire.WorkerRow) bool {
 			_, ok := responses[w.GetId()]
 			return ok
@@ -153,16 +173,16 @@ func gatherSubscribers[Q, A any](p *redisPort, call peer.Method[Q, A], req Q) ma
 		incomplete := slices.ContainsFunc(byCell, func(cell []*wire.WorkerRow) bool {
 			return slices.ContainsFunc(cell, responded) && slices.ContainsFunc(cell, func(w *wire.WorkerRow) bool { return !responded(w) })
 		})
-		if !incomplete || p.clock.Now() >= end || env.Sleep(p.ctx, p.clock, overloadedRetry) != nil {
+		if !incomplete || p.cfg.Clock.Now() >= end || env.Sleep(p.ctx, p.cfg.Clock, gatherRetry) != nil {
 			return responses
 		}
 	}
 }
 
 // listUnfencedWorkers returns the workers that are not fenced, in one list for each cell.
-func (p *redisPort) listUnfencedWorkers() [][]*wire.WorkerRow {
-	byCell := [][]*wire.WorkerRow{p.roster.UnfencedWorkers()}
-	p.roster.View(func(st *store.Reader) {
+func (p *RedisPort) listUnfencedWorkers() [][]*wire.WorkerRow {
+	byCell := [][]*wire.WorkerRow{p.cfg.Roster.UnfencedWorkers()}
+	p.cfg.Roster.View(func(st *store.Reader) {
 		for _, r := range st.Cells().Others() {
 			byCell = append(byCell, slices.DeleteFunc(slices.Clone(r.GetWorkers()), func(w *wire.WorkerRow) bool {
 				return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED
@@ -172,17 +192,17 @@ func (p *redisPort) listUnfencedWorkers() [][]*wire.WorkerRow {
 	return byCell
 }
 
-// redirectClients sends the clients of the Redis protocol to another node. The channel is
+// RedirectClients sends the clients of the Redis protocol to another node. The channel is
 // closed when that is done.
-func (p *redisPort) redirectClients(ctx context.Context) <-chan struct{} {
+func (p *RedisPort) RedirectClients(ctx context.Context) <-chan struct{} {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if p.server() == nil || !p.server().HasMaintNotificationClients() {
+		if p.Server() == nil || !p.Server().HasMaintNotificationClients() {
 			return
 		}
 		if to := p.findRedirectTarget(ctx); to != "" {
-			p.server().RedirectClients(to, redisDrainTime, ctx.Done())
+			p.Server().RedirectClients(to, redisDrainTime, ctx.Done())
 		}
 	}()
 	return done
@@ -191,11 +211,11 @@ func (p *redisPort) redirectClients(ctx context.Context) <-chan struct{} {
 // findRedirectTarget returns the Redis address of another node that accepts
 // clients now, or "". Some clients wait ten seconds for each command if they
 // are redirected to an unreachable node.
-func (p *redisPort) findRedirectTarget(ctx context.Context) string {
+func (p *RedisPort) findRedirectTarget(ctx context.Context) string {
 	var others []*wire.WorkerRow
-	p.roster.View(func(st *store.Reader) {
+	p.cfg.Roster.View(func(st *store.Reader) {
 		for _, w := range st.Workers() {
-			if w.GetId() != p.roster.Self && w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE {
+			if w.GetId() != p.cfg.Roster.Self && w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE {
 				others = append(others, w)
 			}
 		}
@@ -203,7 +223,7 @@ func (p *redisPort) findRedirectTarget(ctx context.Context) string {
 	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	for _, w := range others {
 		probe, cancel := context.WithTimeout(ctx, redisProbeTimeout)
-		addr, err := callRedis.Call(probe, p.roster.Peers, w.GetEndpoint().MgmtAddr(), struct{}{})
+		addr, err := callRedis.Call(probe, p.cfg.Roster.Peers, w.GetEndpoint().MgmtAddr(), struct{}{})
 		if err == nil && addr != "" && p.acceptsClients(probe, addr) {
 			cancel()
 			return addr
@@ -215,13 +235,13 @@ func (p *redisPort) findRedirectTarget(ctx context.Context) string {
 
 // acceptsClients reports whether addr accepts connections and, if clients use
 // TLS, presents a certificate for its host, which clients require.
-func (p *redisPort) acceptsClients(ctx context.Context, addr string) bool {
-	c, err := p.network.Dial(ctx, addr)
+func (p *RedisPort) acceptsClients(ctx context.Context, addr string) bool {
+	c, err := p.cfg.Network.Dial(ctx, addr)
 	if err != nil {
 		return false
 	}
 	defer c.Close()
-	if p.tls == nil {
+	if p.cfg.TLS == nil {
 		return true
 	}
 	host, _, _ := net.SplitHostPort(addr)
@@ -231,7 +251,7 @@ func (p *redisPort) acceptsClients(ctx context.Context, addr string) bool {
 		VerifyConnection:   func(s tls.ConnectionState) error { return s.PeerCertificates[0].VerifyHostname(host) },
 	}).HandshakeContext(ctx)
 	if err != nil {
-		p.log.Warn("Redis clients cannot go to a node whose address is not in its certificate: set --advertise-redis-addr", "addr", addr, "err", err)
+		p.cfg.Log.Warn("Redis clients cannot go to a node whose address is not in its certificate: set --advertise-redis-addr", "addr", addr, "err", err)
 	}
 	return err == nil
 }

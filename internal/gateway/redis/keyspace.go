@@ -1,4 +1,4 @@
-package server
+package redis
 
 import (
 	"time"
@@ -10,43 +10,48 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// keySpace gives this node's Redis gateway access to the replicated keys. It
-// implements redis.Backend.
-type keySpace struct {
-	cluster *cluster.Cluster
-	clock   env.Clock
-	// checkDisk fails on a node whose disk is full. Its clients must go to another node, because it gets no messages.
-	checkDisk func() error
+// KeySpaceConfig holds the dependencies of a KeySpace.
+type KeySpaceConfig struct {
+	Cluster *cluster.Cluster
+	Clock   env.Clock
+	// CheckDisk fails on a node whose disk is full. Its clients must go to another node, because it gets no messages.
+	CheckDisk func() error
 }
+
+// KeySpace is the Backend of a node in the first cell. It reads and writes the replicated keys.
+type KeySpace struct{ cfg KeySpaceConfig }
+
+// NewKeySpace returns a KeySpace.
+func NewKeySpace(cfg KeySpaceConfig) *KeySpace { return &KeySpace{cfg} }
 
 // Read answers q from memory if this node leads and no write to its keys is
 // pending. Otherwise it returns nil.
-func (k keySpace) Read(q *wire.KeyQuery) (a *wire.KeyAnswer) {
+func (k *KeySpace) Read(q *wire.KeyQuery) (a *wire.KeyAnswer) {
 	for _, op := range q.GetOps() {
-		if k.cluster.Keyspace().HasPendingWrite(op.GetKey()) {
+		if k.cfg.Cluster.Keyspace().HasPendingWrite(op.GetKey()) {
 			return nil
 		}
 	}
-	k.cluster.Keyspace().ReadIfLeased(func(s *store.Reader, clock uint64) { a = s.QueryKeys(q, clock) })
+	k.cfg.Cluster.Keyspace().ReadIfLeased(func(s *store.Reader, clock uint64) { a = s.QueryKeys(q, clock) })
 	return a
 }
 
 // Get is like Read, for the string value of one key.
-func (k keySpace) Get(key []byte) (value string, ok bool) {
-	if k.cluster.Keyspace().HasPendingWrite(key) {
+func (k *KeySpace) Get(key []byte) (value string, ok bool) {
+	if k.cfg.Cluster.Keyspace().HasPendingWrite(key) {
 		return "", false
 	}
-	k.cluster.Keyspace().ReadIfLeased(func(s *store.Reader, clock uint64) { value, ok = s.GetKey(key, clock) })
+	k.cfg.Cluster.Keyspace().ReadIfLeased(func(s *store.Reader, clock uint64) { value, ok = s.GetKey(key, clock) })
 	return value, ok
 }
 
 // Query answers from the leader's state.
-func (k keySpace) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
-	if err := k.checkDisk(); err != nil {
+func (k *KeySpace) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
+	if err := k.cfg.CheckDisk(); err != nil {
 		go done(nil, err)
 		return
 	}
-	k.cluster.Keyspace().QueryKeys(q, done)
+	k.cfg.Cluster.Keyspace().QueryKeys(q, done)
 }
 
 // Write proposes w to the log, unless it would change nothing. About half of
@@ -54,18 +59,18 @@ func (k keySpace) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
 // refreshes change nothing. If w changes nothing in this node's state, which
 // may lag, it is first sent to the leader as a query, and the leader's state
 // decides.
-func (k keySpace) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
-	if err := k.checkDisk(); err != nil {
+func (k *KeySpace) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
+	if err := k.cfg.CheckDisk(); err != nil {
 		go done(nil, err)
 		return
 	}
-	until := k.clock.Now() + keyread.KeyPatience
+	until := k.cfg.Clock.Now() + keyread.KeyPatience
 	q := &wire.KeyQuery{Ops: w.GetOps(), WorkMax: w.GetWorkMax()}
 	if w.GetAgain() || len(w.GetOps()) == 0 || !k.changesNothing(q) {
 		k.propose(w, until, done)
 		return
 	}
-	k.cluster.Keyspace().QueryKeys(q, func(a *wire.KeyAnswer, err error) {
+	k.cfg.Cluster.Keyspace().QueryKeys(q, func(a *wire.KeyAnswer, err error) {
 		if err == nil && mustWrite(a) {
 			k.propose(w, until, done)
 			return
@@ -74,10 +79,10 @@ func (k keySpace) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 	})
 }
 
-func (k keySpace) changesNothing(q *wire.KeyQuery) bool {
+func (k *KeySpace) changesNothing(q *wire.KeyQuery) bool {
 	var a *wire.KeyAnswer
-	clock := k.cluster.LogTimeUS()
-	k.cluster.FSM().View(func(s *store.Reader) { a = s.QueryKeys(q, clock) })
+	clock := k.cfg.Cluster.LogTimeUS()
+	k.cfg.Cluster.FSM().View(func(s *store.Reader) { a = s.QueryKeys(q, clock) })
 	return a != nil && !mustWrite(a) // nil: a key has expired, and the write must delete it
 }
 
@@ -93,9 +98,9 @@ func mustWrite(a *wire.KeyAnswer) bool {
 // keyRetry is the pause before a write is proposed again to an overloaded log.
 const keyRetry = 10 * time.Millisecond
 
-func (k keySpace) propose(w *wire.KeyWrite, until time.Duration, done func(*wire.KeyAnswer, error)) {
+func (k *KeySpace) propose(w *wire.KeyWrite, until time.Duration, done func(*wire.KeyAnswer, error)) {
 	cmd := &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: w}}
-	k.cluster.Propose([]*wire.Command{cmd}, func(res []*wire.Result, err error) {
+	k.cfg.Cluster.Propose([]*wire.Command{cmd}, func(res []*wire.Result, err error) {
 		code := wire.CodeOf(err)
 		if err == nil {
 			code = res[0].GetCode()
@@ -104,11 +109,11 @@ func (k keySpace) propose(w *wire.KeyWrite, until time.Duration, done func(*wire
 		case wire.Code_OK:
 			done(res[0].GetKeys(), nil)
 		case wire.Code_OVERLOADED, wire.Code_NOT_INITIALISED, wire.Code_RETRY: // the write was not applied
-			if k.clock.Now() > until {
+			if k.cfg.Clock.Now() > until {
 				done(nil, wire.Errorf(wire.Code_UNAVAILABLE, "the log had no room in time"))
 				return
 			}
-			k.clock.AfterFunc(keyRetry, func() { k.propose(w, until, done) })
+			k.cfg.Clock.AfterFunc(keyRetry, func() { k.propose(w, until, done) })
 		default:
 			done(nil, wire.Errorf(code, "a write of the key space was refused"))
 		}
@@ -119,9 +124,9 @@ func (k keySpace) propose(w *wire.KeyWrite, until time.Duration, done func(*wire
 // a Redis user after a write by another user or by a session.
 const contendedUS = 5_000_000
 
-// contended implements redis.Config.Contended.
-func (k keySpace) contended(prefix string) (yes bool) {
-	now := k.cluster.LogTimeUS()
-	k.cluster.FSM().View(func(s *store.Reader) { yes = s.OthersWrote(prefix, now-min(now, contendedUS)) })
+// Contended implements Config.Contended.
+func (k *KeySpace) Contended(prefix string) (yes bool) {
+	now := k.cfg.Cluster.LogTimeUS()
+	k.cfg.Cluster.FSM().View(func(s *store.Reader) { yes = s.OthersWrote(prefix, now-min(now, contendedUS)) })
 	return yes
 }

@@ -1,4 +1,4 @@
-package server
+package redis
 
 import (
 	"crypto/tls"
@@ -38,7 +38,7 @@ func TestRedisClientsAreSentToNamesInCertificates(t *testing.T) {
 			_ = c.Close()
 		}
 	}()
-	p := &redisPort{network: env.OSNetwork{}, log: slog.New(slog.DiscardHandler), tls: config}
+	p := NewRedisPort(t.Context(), RedisPortConfig{Network: env.OSNetwork{}, Log: slog.New(slog.DiscardHandler), TLS: config})
 	byIP := l.Addr().String()
 	if byName := strings.Replace(byIP, "127.0.0.1", "localhost", 1); !p.acceptsClients(t.Context(), byName) {
 		t.Errorf("no client is sent to %s, which the certificate names", byName)
@@ -46,7 +46,7 @@ func TestRedisClientsAreSentToNamesInCertificates(t *testing.T) {
 	if p.acceptsClients(t.Context(), byIP) {
 		t.Errorf("clients are sent to %s, which the certificate does not name", byIP)
 	}
-	p.tls = nil
+	p.cfg.TLS = nil
 	if !p.acceptsClients(t.Context(), byIP) {
 		t.Errorf("no client is sent to %s, though they use no TLS", byIP)
 	}
