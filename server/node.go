@@ -92,7 +92,7 @@ type Node struct {
 	keeper     *incarnation.Keeper
 	departure  *departure.Departure
 	access     *Access
-	redis      *redis.RedisPort
+	redis      *redis.Port
 	operator   *operator.Operator
 	dashboard  http.Handler
 	userPort   net.PacketConn
@@ -491,7 +491,7 @@ func (n *Node) followLog(context.Context) error {
 
 // serveManagement registers the remaining calls between nodes, and begins to accept connections.
 func (n *Node) serveManagement(context.Context) error {
-	n.redis = redis.NewRedisPort(n.ctx, redis.RedisPortConfig{
+	n.redis = redis.NewPort(n.ctx, redis.PortConfig{
 		Roster: n.roster, Cells: n.cells, Barrier: n.cluster.Barrier, Ready: n.checkReady, Departing: n.departure.UnderWay,
 		TLS: n.cfg.RedisTLS, Network: n.cfg.Network, Clock: n.cfg.Clock, Log: n.cfg.Log,
 	})

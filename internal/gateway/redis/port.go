@@ -20,18 +20,18 @@ import (
 )
 
 const (
-	// redisDrainTime is how long redirected clients have to finish their commands and connect to
+	// redirectTime is how long redirected clients have to finish their commands and connect to
 	// another node.
-	redisDrainTime = 3 * time.Second
-	// redisProbeTimeout bounds the check whether another node can accept
+	redirectTime = 3 * time.Second
+	// probeTimeout bounds the check whether another node can accept
 	// redirected clients.
-	redisProbeTimeout = time.Second
+	probeTimeout = time.Second
 	// gatherRetry is the pause before the nodes are asked about their subscribers again.
 	gatherRetry = 50 * time.Millisecond
 )
 
-// RedisPortConfig holds the dependencies of a RedisPort.
-type RedisPortConfig struct {
+// PortConfig holds the dependencies of a Port.
+type PortConfig struct {
 	Roster *roster.Roster
 	Cells  *cells.Client
 	// Barrier returns when this node has applied all committed entries.
@@ -45,33 +45,33 @@ type RedisPortConfig struct {
 	Log       *slog.Logger
 }
 
-// RedisPort is the part of the Redis port that involves other nodes: it counts the subscribers
+// Port is the part of the Redis port that involves other nodes: it counts the subscribers
 // of the whole cluster, forwards commands to the first cell, and redirects clients at a shutdown. Every
 // node has one, because a node without a Redis port still responds to the others.
-type RedisPort struct {
+type Port struct {
 	ctx  context.Context // ends when the node stops
-	cfg  RedisPortConfig
-	open atomic.Pointer[openRedisPort] // nil until the port is open
+	cfg  PortConfig
+	open atomic.Pointer[openPort] // nil until the port is open
 }
 
-// NewRedisPort returns a port that is not open yet. ctx must end when the node stops.
-func NewRedisPort(ctx context.Context, cfg RedisPortConfig) *RedisPort {
-	return &RedisPort{ctx: ctx, cfg: cfg}
+// NewPort returns a port that is not open yet. ctx must end when the node stops.
+func NewPort(ctx context.Context, cfg PortConfig) *Port {
+	return &Port{ctx: ctx, cfg: cfg}
 }
 
 // SetServer records the server that serves the port's clients, and its advertised address.
-func (p *RedisPort) SetServer(server *Server, addr string) {
-	p.open.Store(&openRedisPort{server, addr})
+func (p *Port) SetServer(server *Server, addr string) {
+	p.open.Store(&openPort{server, addr})
 }
 
-// openRedisPort is a Redis port that serves clients.
-type openRedisPort struct {
+// openPort is a Redis port that serves clients.
+type openPort struct {
 	server *Server
 	addr   string // advertised
 }
 
 // Server returns the port's server, nil if the port is not open.
-func (p *RedisPort) Server() *Server {
+func (p *Port) Server() *Server {
 	if open := p.open.Load(); open != nil {
 		return open.server
 	}
@@ -79,7 +79,7 @@ func (p *RedisPort) Server() *Server {
 }
 
 // Addr returns the port's advertised address, empty if the port is not open.
-func (p *RedisPort) Addr() string {
+func (p *Port) Addr() string {
 	if open := p.open.Load(); open != nil {
 		return open.addr
 	}
@@ -95,7 +95,7 @@ var (
 )
 
 // RegisterPeerCalls serves the calls of the Redis ports of other nodes.
-func (p *RedisPort) RegisterPeerCalls(s *peer.Services) {
+func (p *Port) RegisterPeerCalls(s *peer.Services) {
 	callSubscribers.Register(s, func(_ context.Context, channels []string) ([]int, error) {
 		return p.localSubscribers(channels), p.cfg.Ready()
 	})
@@ -117,13 +117,13 @@ func (p *RedisPort) RegisterPeerCalls(s *peer.Services) {
 }
 
 // SendToFirstCell is a SendFunc.
-func (p *RedisPort) SendToFirstCell(ctx context.Context, wait time.Duration, req *wire.KeyForwardReq) (*wire.KeyForwardResp, error) {
+func (p *Port) SendToFirstCell(ctx context.Context, wait time.Duration, req *wire.KeyForwardReq) (*wire.KeyForwardResp, error) {
 	return cells.Try(ctx, p.cfg.Cells, wire.FirstCell, callKeys, wait, req)
 }
 
 // localSubscribers returns how many clients of the Redis protocol at this node have subscribed to each
 // channel.
-func (p *RedisPort) localSubscribers(channels []string) []int {
+func (p *Port) localSubscribers(channels []string) []int {
 	if p.Server() == nil {
 		return make([]int, len(channels))
 	}
@@ -131,7 +131,7 @@ func (p *RedisPort) localSubscribers(channels []string) []int {
 }
 
 // localChannels returns the channels that begin with prefix and have subscribers at this node.
-func (p *RedisPort) localChannels(prefix string) []string {
+func (p *Port) localChannels(prefix string) []string {
 	if p.Server() == nil {
 		return nil
 	}
@@ -139,7 +139,7 @@ func (p *RedisPort) localChannels(prefix string) []string {
 }
 
 // Subscribers returns how many clients of all nodes have subscribed to each channel.
-func (p *RedisPort) Subscribers(channels []string) []int {
+func (p *Port) Subscribers(channels []string) []int {
 	counts := make([]int, len(channels))
 	for _, counted := range gatherSubscribers(p, callSubscribers, channels) {
 		for i := range min(len(counted), len(counts)) {
@@ -150,7 +150,7 @@ func (p *RedisPort) Subscribers(channels []string) []int {
 }
 
 // AllChannels returns the channels that begin with prefix and have subscribers at any node.
-func (p *RedisPort) AllChannels(prefix string) []string {
+func (p *Port) AllChannels(prefix string) []string {
 	names := slices.Concat(slices.Collect(maps.Values(gatherSubscribers(p, callChannels, prefix)))...)
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -159,7 +159,7 @@ func (p *RedisPort) AllChannels(prefix string) []string {
 // gatherSubscribers sends a request about subscribers to all nodes that are not fenced. The
 // subscribers of a dead node reconnect to other nodes, so it retries for a few seconds until
 // all nodes respond. It does not wait for another cell of which no node responds.
-func gatherSubscribers[Q, A any](p *RedisPort, call peer.Method[Q, A], req Q) map[string]A {
+func gatherSubscribers[Q, A any](p *Port, call peer.Method[Q, A], req Q) map[string]A {
 	ctx, cancel := context.WithTimeout(p.ctx, roster.CallTimeout)
 	defer cancel()
 	_ = p.cfg.Barrier(ctx) // a node that has just joined may have subscribers; without a majority, count the reachable nodes
@@ -180,7 +180,7 @@ func gatherSubscribers[Q, A any](p *RedisPort, call peer.Method[Q, A], req Q) ma
 }
 
 // listUnfencedWorkers returns the workers that are not fenced, in one list for each cell.
-func (p *RedisPort) listUnfencedWorkers() [][]*wire.WorkerRow {
+func (p *Port) listUnfencedWorkers() [][]*wire.WorkerRow {
 	byCell := [][]*wire.WorkerRow{p.cfg.Roster.UnfencedWorkers()}
 	p.cfg.Roster.View(func(st *store.Reader) {
 		for _, r := range st.Cells().Others() {
@@ -194,7 +194,7 @@ func (p *RedisPort) listUnfencedWorkers() [][]*wire.WorkerRow {
 
 // RedirectClients sends the clients of the Redis protocol to another node. The channel is
 // closed when that is done.
-func (p *RedisPort) RedirectClients(ctx context.Context) <-chan struct{} {
+func (p *Port) RedirectClients(ctx context.Context) <-chan struct{} {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -202,7 +202,7 @@ func (p *RedisPort) RedirectClients(ctx context.Context) <-chan struct{} {
 			return
 		}
 		if to := p.findRedirectTarget(ctx); to != "" {
-			p.Server().RedirectClients(to, redisDrainTime, ctx.Done())
+			p.Server().RedirectClients(to, redirectTime, ctx.Done())
 		}
 	}()
 	return done
@@ -211,7 +211,7 @@ func (p *RedisPort) RedirectClients(ctx context.Context) <-chan struct{} {
 // findRedirectTarget returns the Redis address of another node that accepts
 // clients now, or "". Some clients wait ten seconds for each command if they
 // are redirected to an unreachable node.
-func (p *RedisPort) findRedirectTarget(ctx context.Context) string {
+func (p *Port) findRedirectTarget(ctx context.Context) string {
 	var others []*wire.WorkerRow
 	p.cfg.Roster.View(func(st *store.Reader) {
 		for _, w := range st.Workers() {
@@ -222,7 +222,7 @@ func (p *RedisPort) findRedirectTarget(ctx context.Context) string {
 	})
 	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	for _, w := range others {
-		probe, cancel := context.WithTimeout(ctx, redisProbeTimeout)
+		probe, cancel := context.WithTimeout(ctx, probeTimeout)
 		addr, err := callRedis.Call(probe, p.cfg.Roster.Peers, w.GetEndpoint().MgmtAddr(), struct{}{})
 		if err == nil && addr != "" && p.acceptsClients(probe, addr) {
 			cancel()
@@ -235,7 +235,7 @@ func (p *RedisPort) findRedirectTarget(ctx context.Context) string {
 
 // acceptsClients reports whether addr accepts connections and, if clients use
 // TLS, presents a certificate for its host, which clients require.
-func (p *RedisPort) acceptsClients(ctx context.Context, addr string) bool {
+func (p *Port) acceptsClients(ctx context.Context, addr string) bool {
 	c, err := p.cfg.Network.Dial(ctx, addr)
 	if err != nil {
 		return false

@@ -38,7 +38,7 @@ func TestRedisClientsAreSentToNamesInCertificates(t *testing.T) {
 			_ = c.Close()
 		}
 	}()
-	p := NewRedisPort(t.Context(), RedisPortConfig{Network: env.OSNetwork{}, Log: slog.New(slog.DiscardHandler), TLS: config})
+	p := NewPort(t.Context(), PortConfig{Network: env.OSNetwork{}, Log: slog.New(slog.DiscardHandler), TLS: config})
 	byIP := l.Addr().String()
 	if byName := strings.Replace(byIP, "127.0.0.1", "localhost", 1); !p.acceptsClients(t.Context(), byName) {
 		t.Errorf("no client is sent to %s, which the certificate names", byName)
