@@ -1,24 +1,10 @@
 package server
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
-	"encoding/hex"
-	"log/slog"
-	"slices"
-	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/cluster"
-	"github.com/baton-cluster/baton/internal/leader/cells"
-	"github.com/baton-cluster/baton/internal/net/peer"
-	"github.com/baton-cluster/baton/internal/node/admission"
-	"github.com/baton-cluster/baton/internal/node/roster"
-	"github.com/baton-cluster/baton/internal/operator"
-	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/internal/node/access"
 )
 
 // Access lists the clients of the whole cluster, disconnects them and revokes
@@ -26,39 +12,16 @@ import (
 // methods for programs that run no node. It is safe for concurrent use. All
 // methods fail with UNAVAILABLE if the node cannot reach a quorum, and with RETRY
 // if they need a cell that is down. Revocations of identities need the first cell.
-type Access struct {
-	node    string // this node's name
-	worker  *worker.Worker
-	gate    *admission.Gate
-	view    func(func(*store.Reader))
-	cells   *cells.Client
-	catchUp func(context.Context) error
-	// broadcast runs Access.serve on all workers that are not fenced and may have
-	// such clients. It returns their responses, and the names of the workers that failed.
-	broadcast func(context.Context, clientsRequest) (map[string]clientsResponse, []string)
-	wall      func() time.Time
-	log       *slog.Logger
-}
+type Access struct{ access *access.Access }
 
-// clientsRequest requests the list of clients that a worker serves. With
-// Enforce the worker instead catches up with the log, and then ends the streams
-// of revoked clients and of ClientFilter.Client.
-type clientsRequest struct {
-	admin.ClientFilter
-	Enforce bool
-}
-
-type clientsResponse struct {
-	admin.ClientList
-	Tokens   int   // the part of Total that has API tokens
-	NewestUS int64 // the latest time at which credentials of these clients were issued
-}
+// Access returns the API that lists and disconnects clients and revokes their
+// credentials.
+func (n *Node) Access() *Access { return n.access }
 
 // Clients lists the callers that f selects: attached clients, listeners, event streams and apps, and those that have
 // sent an HTTP request within the last minute.
 func (a *Access) Clients(ctx context.Context, f admin.ClientFilter) (admin.ClientList, error) {
-	all, err := a.gatherClients(ctx, clientsRequest{ClientFilter: f})
-	return all.ClientList, err
+	return a.access.Clients(ctx, f)
 }
 
 // Disconnect ends the connections of the clients that req selects, and revokes their credentials:
@@ -69,78 +32,7 @@ func (a *Access) Clients(ctx context.Context, f admin.ClientFilter) (admin.Clien
 // a missing session, unless an identity is given; TOO_MANY if the cluster has
 // 262,144 revocations.
 func (a *Access) Disconnect(ctx context.Context, req admin.DisconnectRequest) (admin.Disconnected, error) {
-	if err := checkDisconnect(req); err != nil {
-		return admin.Disconnected{}, err
-	}
-	req.By = cmp.Or(req.By, "operator")
-	var life wire.Life
-	if req.Session != "" {
-		var err error
-		life, err = operator.CommitAuditRecord(ctx, accessLog{a.cells}, &wire.NoteAct{Session: req.Session, Act: "disconnect", Detail: cmp.Or(req.Client, req.Identity), By: req.By})
-		if err != nil && (req.Identity == "" || !wire.CodeOf(err).EndsSession()) {
-			return admin.Disconnected{}, err
-		}
-	}
-	f, err := a.resolveClient(ctx, admin.ClientFilter{Session: req.Session, Identity: req.Identity, Client: req.Client, Limit: 1})
-	if err != nil {
-		return admin.Disconnected{}, err
-	}
-	before, err := a.gatherClients(ctx, clientsRequest{ClientFilter: f})
-	if err != nil {
-		return admin.Disconnected{}, err
-	}
-	out := admin.Disconnected{Clients: before.Total - before.Tokens, Revoked: f.Client == ""}
-	if out.Revoked {
-		// Also cover the credentials in use: their issuer's clock may be ahead of
-		// this node's.
-		revoke := &wire.Revoke{Session: f.Session, FirstEpoch: life.FirstEpoch, Identity: f.Identity, IssuedUs: max(a.wall().UnixMicro(), before.NewestUS), LifeUs: uint64(req.LifeUS), By: req.By}
-		if _, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Revoke{Revoke: revoke}}); err != nil {
-			return admin.Disconnected{}, err
-		}
-	}
-	a.log.Info("clients were disconnected", "session", f.Session, "identity", f.Identity, "clients", out.Clients, "revoked", out.Revoked, "by", req.By)
-	var lagging []string
-	if f.Session == "" {
-		lagging = a.cells.Labels(a.cells.SpreadSettings(ctx))
-	}
-	out.Unreachable = append(a.enforce(ctx, f), lagging...)
-	return out, nil
-}
-
-func checkDisconnect(req admin.DisconnectRequest) error {
-	switch {
-	case req.Session == "" && req.Identity == "", req.Session == "" && req.Client != "":
-		return wire.Errorf(wire.Code_BAD_REQUEST, "name a session, a client of a session, or an identity")
-	case !validIdentity(req.Identity):
-		return wire.Errorf(wire.Code_BAD_REQUEST, "an identity has at most %d bytes of UTF-8", wire.IdentityBytesMax)
-	case req.LifeUS < 0:
-		return wire.Errorf(wire.Code_BAD_REQUEST, "the life of a revocation must not be negative")
-	}
-	return nil
-}
-
-// resolveClient replaces the client id in f by that client's identity, because
-// a revocation applies to a user's credentials and not to one client instance.
-// The id of an anonymous client stays in f.
-func (a *Access) resolveClient(ctx context.Context, f admin.ClientFilter) (admin.ClientFilter, error) {
-	if f.Client == "" {
-		return f, nil
-	}
-	query := f
-	query.Limit = 2
-	found, err := a.Clients(ctx, query)
-	switch {
-	case err != nil:
-		return f, err
-	case found.Total == 0:
-		return f, wire.Errorf(wire.Code_NOT_ATTACHED, "no such client is attached to session %q: `baton clients list --session %s` lists them", f.Session, f.Session)
-	case found.Total > 1 && found.Clients[0].Identity != found.Clients[1].Identity:
-		return f, wire.Errorf(wire.Code_BAD_REQUEST, "several users have the client id %s: disconnect one by its identity", f.Client)
-	}
-	if f.Identity = found.Clients[0].Identity; f.Identity != "" {
-		f.Client = ""
-	}
-	return f, nil
+	return a.access.Disconnect(ctx, req)
 }
 
 // ReplaceSecret gives a session a new secret, and returns it. All the session's
@@ -150,249 +42,17 @@ func (a *Access) resolveClient(ctx context.Context, f admin.ClientFilter) (admin
 // errors for a missing session, and CHANGE_MISMATCH if another replacement came
 // first.
 func (a *Access) ReplaceSecret(ctx context.Context, req admin.ReplaceSecretRequest) (admin.ReplacedSecret, error) {
-	if len(req.Secret) == 0 {
-		req.Secret = make([]byte, wire.SecretBytes)
-		rand.Read(req.Secret)
-	}
-	if len(req.Secret) != wire.SecretBytes {
-		return admin.ReplacedSecret{}, wire.Errorf(wire.Code_BAD_SECRET, "a session's secret has %d bytes, this one %d", wire.SecretBytes, len(req.Secret))
-	}
-	life, err := operator.CommitAuditRecord(ctx, accessLog{a.cells}, &wire.NoteAct{Session: req.Session, Act: "replace secret", By: req.By})
-	if err != nil {
-		return admin.ReplacedSecret{}, err
-	}
-	res, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: req.Session}}})
-	if err == nil {
-		_, err = a.apply(ctx, &wire.Command{Kind: &wire.Command_ReplaceSecret{ReplaceSecret: &wire.ReplaceSecret{
-			Session: req.Session, FirstEpoch: life.FirstEpoch, Version: res.GetLocation().GetSecretVersion(), SecretHash: wire.HashSecret(req.Secret),
-		}}})
-	}
-	if err != nil {
-		return admin.ReplacedSecret{}, err
-	}
-	a.log.Info("a session's secret was replaced", "session", req.Session, "by", req.By)
-	return admin.ReplacedSecret{Secret: req.Secret, Unreachable: a.enforce(ctx, admin.ClientFilter{Session: req.Session})}, nil
+	return a.access.ReplaceSecret(ctx, req)
 }
 
 // Revocations returns a page of up to 1,000 revocations, ordered by session and
 // identity, starting after the given key. The zero key selects the first page.
 func (a *Access) Revocations(ctx context.Context, after admin.RevocationKey) ([]admin.Revocation, error) {
-	var members []*wire.CellMember
-	a.view(func(st *store.Reader) { members = st.Cells().List().GetMembers() })
-	start := &wire.Revocation{Session: after.Session, Identity: after.Identity}
-	own, err := a.serveRevocations(ctx, start)
-	if err != nil {
-		return nil, err
-	}
-	all := own.Revocations
-	for _, m := range members {
-		if m.GetId() != a.cells.ID() {
-			page, err := cells.Call(ctx, a.cells, m.GetId(), callRevocations, start)
-			if err != nil {
-				return nil, err
-			}
-			all = append(all, page.Revocations...)
-		}
-	}
-	list := make([]admin.Revocation, len(all))
-	for i, v := range all {
-		key := admin.RevocationKey{Session: v.GetSession(), Identity: v.GetIdentity()}
-		list[i] = admin.Revocation{RevocationKey: key, At: timeOf(v.GetIssuedUs()), By: v.GetBy(), EndsInUS: int64(v.GetUntilUs())}
-	}
-	slices.SortFunc(list, func(a, b admin.Revocation) int {
-		return cmp.Or(cmp.Compare(a.Session, b.Session), cmp.Compare(a.Identity, b.Identity))
-	})
-	// During a handoff two cells may have the same record.
-	list = slices.CompactFunc(list, func(a, b admin.Revocation) bool { return a.RevocationKey == b.RevocationKey })
-	return list[:min(len(list), admin.RevocationsPage)], nil
-}
-
-// serveRevocations returns a page of this cell's revocations, without its copies of the first cell's.
-func (a *Access) serveRevocations(ctx context.Context, after *wire.Revocation) (*wire.RevocationPage, error) {
-	if err := a.catchUp(ctx); err != nil {
-		return nil, err
-	}
-	page := &wire.RevocationPage{}
-	a.view(func(st *store.Reader) {
-		session := after.GetSession()
-		if st.Cells().ID() != wire.FirstCell {
-			session = cmp.Or(session, "\x00") // before all ids
-		}
-		page.Revocations = st.Revocations(session, after.GetIdentity(), admin.RevocationsPage)
-		for _, v := range page.Revocations {
-			if v.UntilUs != 0 {
-				v.UntilUs = uint64(max(1, int64(v.UntilUs-st.TimeUS())))
-			}
-		}
-	})
-	return page, nil
+	return a.access.Revocations(ctx, after)
 }
 
 // LiftRevocation removes a revocation, so that the credentials which it covered are accepted
 // again. It reports whether the revocation existed.
 func (a *Access) LiftRevocation(ctx context.Context, key admin.RevocationKey) (bool, error) {
-	lift := func(issuedUS uint64) (*wire.Result, error) {
-		return a.apply(ctx, &wire.Command{Kind: &wire.Command_LiftRevocation{LiftRevocation: &wire.LiftRevocation{
-			Session: key.Session, Identity: key.Identity, IssuedUs: int64(issuedUS),
-		}}})
-	}
-	res, err := lift(0) // its refusal names the revocation that is in force
-	if res.GetCode() == wire.Code_CHANGE_MISMATCH {
-		res, err = lift(res.GetCurrent())
-	}
-	if err != nil || res.GetDuplicate() {
-		return false, err
-	}
-	a.log.Info("a revocation was lifted", "session", key.Session, "identity", key.Identity)
-	if key.Session == "" {
-		a.cells.SpreadSettings(ctx)
-	}
-	return true, nil
-}
-
-// apply commits a command, and turns a refusal into an error.
-func (a *Access) apply(ctx context.Context, cmd *wire.Command) (*wire.Result, error) {
-	ctx, cancel := context.WithTimeout(ctx, leaderTime)
-	defer cancel()
-	res, err := accessLog{a.cells}.ProposeWait(ctx, cmd)
-	if err != nil {
-		code := wire.Code_UNAVAILABLE
-		if wire.CodeOf(err) == wire.Code_RETRY { // another cell is at fault, not this node
-			code = wire.Code_RETRY
-		}
-		return nil, wire.Errorf(code, "the change may or may not have been made: repeat it (%v)", err)
-	}
-	switch code := res[0].GetCode(); code {
-	case wire.Code_OK:
-		return res[0], nil
-	case wire.Code_TOO_MANY:
-		return nil, wire.Errorf(code, "the cluster has %d revocations, which is the most: lift some", wire.RevocationsMax)
-	default:
-		return res[0], wire.Errorf(code, "the session or its revocation has ended or changed in the meantime")
-	}
-}
-
-// enforce makes all workers disconnect the revoked clients that f selects. It
-// returns the names of the workers that could not be reached.
-func (a *Access) enforce(ctx context.Context, f admin.ClientFilter) []string {
-	all, _ := a.gatherClients(ctx, clientsRequest{ClientFilter: f, Enforce: true}) // f is known to be valid
-	return all.Unreachable
-}
-
-func (a *Access) gatherClients(ctx context.Context, req clientsRequest) (all clientsResponse, err error) {
-	if _, err := hex.DecodeString(req.Client); err != nil {
-		return all, wire.Errorf(wire.Code_BAD_REQUEST, "invalid client id %q: `baton clients list` lists them", req.Client)
-	}
-	responses, unreachable := a.broadcast(ctx, req)
-	all.Clients, all.Unreachable = []admin.ClientInfo{}, unreachable
-	for _, r := range responses {
-		all.Clients, all.Unreachable = append(all.Clients, r.Clients...), append(all.Unreachable, r.Unreachable...)
-		all.Total, all.Tokens = all.Total+r.Total, all.Tokens+r.Tokens
-		all.NewestUS = max(all.NewestUS, r.NewestUS)
-	}
-	all.Clients = firstClients(all.Clients, req.Limit)
-	slices.Sort(all.Unreachable)
-	return all, nil
-}
-
-// serve answers a clientsRequest for this node.
-func (a *Access) serve(ctx context.Context, req clientsRequest) (resp clientsResponse, _ error) {
-	instance, _ := hex.DecodeString(req.Client) // the sender has checked it
-	if req.Enforce {
-		if a.catchUp(ctx) != nil {
-			resp.Unreachable = []string{a.node}
-		}
-		a.worker.Enforce(req.Session, req.Identity, instance)
-		if req.Client == "" {
-			a.gate.Forget(req.Session, req.Identity)
-		}
-		return resp, nil
-	}
-	if req.Client == "" {
-		a.addUnattached(&resp, req.ClientFilter)
-	}
-	for _, c := range a.worker.Clients(req.Session, req.Identity) {
-		if req.Client != "" && string(c.Instance) != string(instance) {
-			continue
-		}
-		resp.NewestUS = max(resp.NewestUS, c.Grant.GetIssuedUs())
-		resp.Clients = append(resp.Clients, admin.ClientInfo{
-			Session: c.Session, Client: hex.EncodeToString(c.Instance), Identity: c.Grant.GetIdentity(), Permission: c.Permission.Label(),
-			Via: admin.ViaAttachment, Address: admission.FormatAddress(c.Grant.GetAddress()), Node: a.node, Expires: timeOf(c.Grant.GetExpiresUs()),
-		})
-	}
-	resp.Total, resp.Clients = len(resp.Clients), firstClients(resp.Clients, req.Limit)
-	return resp, nil
-}
-
-// addUnattached adds this node's callers that no owner knows.
-func (a *Access) addUnattached(resp *clientsResponse, f admin.ClientFilter) {
-	var list []admission.Listed
-	list, resp.NewestUS = a.gate.List(f.Session, f.Identity)
-	for _, c := range list {
-		info := admin.ClientInfo{
-			Session: c.Session, Identity: c.Grant.GetIdentity(), Token: c.Token.GetName(), Via: string(c.Port), Node: a.node,
-			Address: admission.FormatAddress(c.Grant.GetAddress()), Expires: timeOf(c.Grant.GetExpiresUs()), IdleUS: c.Idle.Microseconds(),
-		}
-		if c.Port == admission.HTTP {
-			info.Permission = c.Permission.Label()
-		}
-		resp.Clients = append(resp.Clients, info)
-		if c.Token != nil {
-			resp.Tokens++
-		}
-	}
-}
-
-// firstClients sorts list and cuts it to a ClientFilter's limit.
-func firstClients(list []admin.ClientInfo, limit int) []admin.ClientInfo {
-	slices.SortFunc(list, func(a, b admin.ClientInfo) int {
-		return cmp.Or(cmp.Compare(a.Session, b.Session), cmp.Compare(a.Identity, b.Identity), cmp.Compare(a.Token, b.Token), cmp.Compare(a.Client, b.Client))
-	})
-	if limit <= 0 {
-		limit = 1000
-	}
-	return list[:min(len(list), limit, admin.ClientsListMax)]
-}
-
-// Access returns the API that lists and disconnects clients and revokes their
-// credentials.
-func (n *Node) Access() *Access { return n.access }
-
-// callClients carries a clientsRequest to another node.
-var callClients = peer.Method[clientsRequest, clientsResponse]{Name: "node.clients", ServedBy: peer.AnyNode}
-
-// callRevocations requests a page of revocations from another cell.
-var callRevocations = peer.Method[*wire.Revocation, *wire.RevocationPage]{Name: "cell.revocations", ServedBy: peer.NodeOfCell}
-
-// accessLog commits each command in the cell of its session, or in the first cell if it names no session.
-type accessLog struct{ cells *cells.Client }
-
-func (l accessLog) ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error) {
-	cmd := cmds[0] // Access proposes one command at a time
-	if cmd.Session() == "" {
-		return l.cells.Propose(ctx, wire.FirstCell, cmd)
-	}
-	res, err := l.cells.ProposeForSession(ctx, cmd)
-	return []*wire.Result{res}, err
-}
-
-// cellsServing returns a filter for the cells that may serve callers of a session: its own and those that are up, or all
-// if its own does not respond. An empty id stands for all sessions.
-func (a *Access) cellsServing(ctx context.Context, session string) func(cell uint32) bool {
-	if session != "" && a.cells.Enabled() {
-		if res, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: session}}}); err == nil {
-			isUp := a.cells.UpCells()
-			return func(cell uint32) bool { return cell == res.GetCell() || isUp(cell) }
-		}
-	}
-	return func(uint32) bool { return true }
-}
-
-func newAccess(node string, c *cluster.Cluster, client *cells.Client, w *worker.Worker, gate *admission.Gate, nodes *roster.Roster, catchUp func(context.Context) error, wall func() time.Time, log *slog.Logger) *Access {
-	a := &Access{node: node, worker: w, gate: gate, view: c.FSM().View, cells: client, catchUp: catchUp, wall: wall, log: log}
-	a.broadcast = func(ctx context.Context, req clientsRequest) (map[string]clientsResponse, []string) {
-		return roster.CallWorkers(ctx, nodes, nodes.UnfencedWorkersOf(a.cellsServing(ctx, req.Session)), callClients, req)
-	}
-	return a
+	return a.access.LiftRevocation(ctx, key)
 }

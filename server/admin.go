@@ -7,6 +7,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/node/access"
 	"github.com/baton-cluster/baton/internal/observe/journal"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -25,10 +26,12 @@ func (n *Node) Connections() []admin.ConnectionInfo { return n.operator.Connecti
 
 // openOperator prepares the admin API on the management port.
 func (n *Node) openOperator(context.Context) error {
-	n.access = newAccess(n.cfg.Name, n.cluster, n.cells, n.worker, n.gate, n.roster, n.catchUpBriefly, n.wall, n.cfg.Log)
-	callClients.Register(n.services, n.access.serve)
-	callInUse.Register(n.services, n.serveInUse)
-	callRevocations.Register(n.services, n.access.serveRevocations)
+	clients := access.New(access.Config{
+		Name: n.cfg.Name, Worker: n.worker, Gate: n.gate, View: n.cluster.FSM().View, Roster: n.roster, Cells: n.cells,
+		CatchUp: n.catchUpBriefly, CommitTimeout: leaderTime, Wall: n.wall, Log: n.cfg.Log,
+	})
+	clients.RegisterPeerCalls(n.services)
+	n.access = &Access{clients}
 	client := peer.NewHTTPClient(n.cfg.Network, n.cfg.Clock, n.identity.PeerClient(rpcnet.ALPNAdmin))
 	n.onClose.add(client.Close)
 	n.operator = operator.New(operator.Config{

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/worker/app"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/room"
@@ -49,17 +49,9 @@ func (n *Node) reportApps(context.Context) error {
 // listWebPorts returns the web ports of the workers of all cells. It includes fenced workers, so that an app
 // reconnects to a restarted node before that node gets sessions.
 func listWebPorts(st *store.Reader, scheme string) (nodes []app.Node) {
-	for _, w := range append(st.Workers(), listForeignWorkers(st)...) {
+	for _, w := range append(st.Workers(), roster.ListForeignWorkers(st)...) {
 		e := w.GetEndpoint()
 		nodes = append(nodes, app.Node{Name: w.GetName(), URL: cmp.Or(e.GetWebUrl(), scheme+e.UserAddr())})
 	}
 	return nodes
-}
-
-// listForeignWorkers returns the workers of the other cells.
-func listForeignWorkers(st *store.Reader) (rows []*wire.WorkerRow) {
-	for _, r := range st.Cells().Others() {
-		rows = append(rows, r.GetWorkers()...)
-	}
-	return rows
 }

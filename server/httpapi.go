@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
+	"github.com/baton-cluster/baton/internal/node/access"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/store"
 )
@@ -22,10 +23,13 @@ func (n *Node) openGateways(context.Context) error {
 }
 
 // openHTTPAPI constructs the HTTP API of the web port.
-func (n *Node) openHTTPAPI(auth *authorizer) *httpapi.API {
+func (n *Node) openHTTPAPI(auth *access.Authorizer) *httpapi.API {
 	api := httpapi.New(httpapi.Config{
-		Sessions: n.backend, Views: n.web.views, Gate: n.gate, Authorize: auth.admitRequest, Signer: n.identity, Wall: n.wall, AwaitedToken: n.cfg.Web.AwaitedToken,
+		Sessions: n.backend, Views: n.web.views, Gate: n.gate, Signer: n.identity, Wall: n.wall, AwaitedToken: n.cfg.Web.AwaitedToken,
 		Logins: n.worker.Logins(), CreateOpenToken: n.keys.CreateOpenTokenFor, Revoke: n.access.Disconnect,
+		Authorize: func(ctx context.Context, c httpapi.Client) (worker.Admission, error) {
+			return admitRequest(ctx, auth, c)
+		},
 		List: func(ctx context.Context, o httpapi.ListOptions) ([]string, bool, error) {
 			return n.ListSessions(ctx, ListOptions(o))
 		},
@@ -37,15 +41,15 @@ func (n *Node) openHTTPAPI(auth *authorizer) *httpapi.API {
 }
 
 // admitRequest authorizes the sender of an HTTP request by the rules of the other transports.
-func (a *authorizer) admitRequest(ctx context.Context, c httpapi.Client) (worker.Admission, error) {
-	r := AuthRequest{
+func admitRequest(ctx context.Context, auth *access.Authorizer, c httpapi.Client) (worker.Admission, error) {
+	r := access.AuthRequest{
 		Credentials: c.Credentials, Remote: c.Remote, Transport: "http", Session: c.Session, Resume: c.Open == nil, Login: c.Login, Permission: baton.Permission(c.Permission),
 	}
 	if c.Open != nil {
 		r.TTL, r.Shared = c.Open.TTL, c.Open.Shared
 	}
 	if c.Counted {
-		return a.admitNew(ctx, r)
+		return auth.AdmitNew(ctx, r)
 	}
-	return a.checkCredentials(ctx, r)
+	return auth.CheckCredentials(ctx, r)
 }

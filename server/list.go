@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/node/access"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -41,7 +42,7 @@ func (n *Node) ListSessions(ctx context.Context, o ListOptions) (ids []string, m
 	switch {
 	case o.Limit < 0 || o.Limit > listLimitMax:
 		return nil, false, wire.Errorf(wire.Code_BAD_REQUEST, "a limit is 1 to %d", listLimitMax)
-	case !validIdentity(o.Identity) || max(len(o.Prefix), len(o.After)) > wire.SessionIDBytesMax || !utf8.ValidString(o.Prefix) || !utf8.ValidString(o.After):
+	case !access.ValidIdentity(o.Identity) || max(len(o.Prefix), len(o.After)) > wire.SessionIDBytesMax || !utf8.ValidString(o.Prefix) || !utf8.ValidString(o.After):
 		return nil, false, wire.Errorf(wire.Code_BAD_REQUEST, "an identity has at most %d bytes of UTF-8, and an id or its prefix %d", wire.IdentityBytesMax, wire.SessionIDBytesMax)
 	}
 	limit := cmp.Or(o.Limit, listLimitDefault)

@@ -22,6 +22,7 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/measure/meter"
 	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/node/access"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/node/departure"
 	"github.com/baton-cluster/baton/internal/node/incarnation"
@@ -98,7 +99,7 @@ type Node struct {
 	userPort   net.PacketConn
 	web        webPort
 	gate       *admission.Gate
-	losses     *lossWatch
+	callers    *access.Callers
 	foreign    foreignNodes
 	server     *rpcnet.Server
 	backups    *autobackup.Scheduler // nil without Config.Backups
@@ -420,7 +421,7 @@ func (n *Node) openWorker(context.Context) error {
 		ID: n.id, Self: n.nodeInfo, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
 		Cells: n.cells, Logins: loginCalls{n.peers, n.cells}, App: handlers, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, Alive: n.liveness.alive,
-		CatchUp: n.catchUpBriefly, Leader: n.cluster, Unused: n.findUnused, WaitApplied: n.cluster.WaitApplied, LogTime: n.cluster.LogTimeUS,
+		CatchUp: n.catchUpBriefly, Leader: n.cluster, Unused: n.callers.FindUnused, WaitApplied: n.cluster.WaitApplied, LogTime: n.cluster.LogTimeUS,
 		Signals: signalHandlers{n.cfg.Mux, n.apps, n.cfg.Log}, SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
 	})
 	n.backend = backend.New(n.ctx, backend.Config{
@@ -534,9 +535,10 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 	user := n.identity.UserServer(ring, rpcnet.ALPNUser, rpcnet.ALPNRelay)
 	token, reset := ring.AddressToken(), n.identity.ResetKey(n.id)
 	n.keys.SetTicketKeys(user)
-	auth := &authorizer{
-		authorize: n.cfg.Authorize, identity: n.identity, keys: n.keys, view: n.cluster.FSM().View, stale: n.stale, gate: n.gate, wall: n.wall, log: n.cfg.Log,
-	}
+	auth := access.NewAuthorizer(access.AuthorizerConfig{
+		Authorize: adaptAuthorize(n.cfg.Authorize), RedeemOpenToken: n.keys.RedeemOpenToken, ConfirmState: n.stale.confirm,
+		Identity: n.identity, View: n.cluster.FSM().View, Gate: n.gate, Wall: n.wall, Log: n.cfg.Log,
+	})
 	if err := n.openWeb(auth); err != nil {
 		return err
 	}
@@ -545,8 +547,8 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 		TokenKey: &token, ResetKey: &reset,
 		Hello: n.hello, ClusterID: n.record.ClusterID, Identify: pki.Identify,
 		Serve: func(st *rpcnet.Stream, first *wire.ClientFrame) {
-			if who, ok := auth.admit(st, first); ok {
-				n.serveClient(st, first, who)
+			if who, ok := auth.Admit(st, first); ok {
+				n.callers.ServeClient(st, first, who)
 			}
 		},
 	})

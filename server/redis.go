@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gateway/redis"
+	"github.com/baton-cluster/baton/internal/node/access"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -74,7 +75,7 @@ func (n *Node) appliedIndex() (index uint64) {
 // redisLogin calls Config.RedisLogin, and rejects a prefix that contains glob
 // characters.
 func (n *Node) redisLogin(user, password string) (prefix string, err error) {
-	ctx, cancel := context.WithTimeout(n.ctx, authorizeTime)
+	ctx, cancel := context.WithTimeout(n.ctx, access.AuthorizeTime)
 	defer cancel()
 	if prefix, err = n.cfg.RedisLogin(ctx, user, password); err != nil {
 		return "", err

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
 	"github.com/baton-cluster/baton/internal/gateway/web"
+	"github.com/baton-cluster/baton/internal/node/access"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/app"
@@ -88,7 +89,7 @@ func (w *webPort) bind(network env.Network, addr string, browsers bool) (packet 
 }
 
 // openWeb creates the gateway for browsers, if Config.Web is set.
-func (n *Node) openWeb(auth *authorizer) (err error) {
+func (n *Node) openWeb(auth *access.Authorizer) (err error) {
 	w := n.cfg.Web
 	if w == nil {
 		return nil

@@ -46,7 +46,7 @@ var access = []Mutant{
 	},
 	{
 		Name: "return-unchecked", Fault: "a client that returns is not authorized again", Package: "server", Tests: "TestRefusedUserDoesNotReturn",
-		Edits: []Edit{{"server/authorize.go", "if !last.GetByToken() {", "if false {"}},
+		Edits: []Edit{{"internal/node/access/authorize.go", "if !last.GetByToken() {", "if false {"}},
 	},
 	{
 		Name: "grant-never-expires", Fault: "a client stays attached after its identity has expired", Package: "internal/worker", Tests: "TestGrantExpires",

@@ -25,7 +25,7 @@ var cellRecovery = []Mutant{
 	},
 	{
 		Name: "c10-serves-clients", Fault: "a recovering cell judges clients by its backup", Package: "test/sim", Tests: "TestCellIsRestored",
-		Edits: []Edit{{"server/authorize.go", "err = s.Cells().CheckServing()", "_ = s"}, {"internal/leader/cells/client.go", "err = cells.CheckServing()", "_ = cells"}},
+		Edits: []Edit{{"internal/node/access/authorize.go", "err = s.Cells().CheckServing()", "_ = s"}, {"internal/leader/cells/client.go", "err = cells.CheckServing()", "_ = cells"}},
 	},
 	{
 		Name: "c10-old-revocations", Fault: "a restored cell serves before it has the revocations since its backup", Package: "store", Tests: "TestRecoveryWaitsForRevocations",

@@ -142,3 +142,11 @@ func CallWorkers[Req, Resp any](ctx context.Context, r *Roster, workers []*wire.
 	wg.Wait()
 	return responses, unreachable
 }
+
+// ListForeignWorkers returns the workers of the other cells.
+func ListForeignWorkers(st *store.Reader) (rows []*wire.WorkerRow) {
+	for _, r := range st.Cells().Others() {
+		rows = append(rows, r.GetWorkers()...)
+	}
+	return rows
+}

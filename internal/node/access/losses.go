@@ -1,10 +1,11 @@
-package server
+package access
 
 import (
 	"context"
 	"slices"
 	"sync"
 
+	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -49,7 +50,7 @@ func (w *lossWatch) check() {
 	w.view(func(st *store.Reader) {
 		ended = slices.ContainsFunc(w.valid, func(o *wire.Owner) bool { return !st.Cells().IsValidCaller(o) })
 		w.valid = w.valid[:0]
-		for _, row := range slices.Concat(st.Workers(), listForeignWorkers(st)) {
+		for _, row := range slices.Concat(st.Workers(), roster.ListForeignWorkers(st)) {
 			if o := (&wire.Owner{Worker: row.GetId(), Incarnation: row.GetIncarnation()}); st.Cells().IsValidCaller(o) {
 				w.valid = append(w.valid, o)
 			}

@@ -1,0 +1,260 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"runtime/debug"
+	"time"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/node/admission"
+	"github.com/baton-cluster/baton/internal/pki"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	// AuthorizeTime bounds a call of Config.Authorize.
+	AuthorizeTime = 5 * time.Second
+	// moveAuthorizeTime bounds Config.Authorize for a client whose session is
+	// moving. It is short because the move waits for the client.
+	moveAuthorizeTime = 250 * time.Millisecond
+)
+
+// AuthRequest has the fields of server.AuthRequest, which documents them.
+type AuthRequest struct {
+	Credentials       []byte
+	Remote, Transport string
+	Session           string
+	Resume            bool
+	Login             bool
+	Permission        baton.Permission
+	Previous          *Identity
+	TTL               time.Duration
+	Shared            bool
+	GeneratedID       bool
+	Now               time.Time
+}
+
+// Identity has the fields of server.Identity, which documents them.
+type Identity struct {
+	Name       string
+	Permission baton.Permission
+	IssuedAt   time.Time
+	Expires    time.Time
+}
+
+// ValidIdentity reports whether a client may have this name.
+func ValidIdentity(name string) bool {
+	return len(name) <= wire.IdentityBytesMax && utf8.ValidString(name)
+}
+
+func identityOf(g *wire.Grant) *Identity {
+	return &Identity{Name: g.GetIdentity(), Permission: baton.Permission(g.GetAllowed()), IssuedAt: timeOf(g.GetIssuedUs()), Expires: timeOf(g.GetExpiresUs())}
+}
+
+// timeOf converts Unix microseconds to a time, and 0 to the zero time.
+// unixMicro is its inverse.
+func timeOf(us int64) time.Time {
+	if us == 0 {
+		return time.Time{}
+	}
+	return time.UnixMicro(us).UTC()
+}
+
+func unixMicro(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixMicro()
+}
+
+// AuthorizerConfig holds the dependencies of an Authorizer. All fields are required.
+type AuthorizerConfig struct {
+	// Authorize is the application's authorization.
+	Authorize func(context.Context, AuthRequest) (Identity, error)
+	// RedeemOpenToken checks credentials that are an open token.
+	RedeemOpenToken func(token []byte, session string, resume bool) (worker.Admission, error)
+	// ConfirmState fails if the node must not judge credentials by its own replicated state.
+	ConfirmState func(context.Context) error
+	Identity     *pki.Identity // the node's; it verifies passes
+	View         func(func(*store.Reader))
+	Gate         *admission.Gate
+	Wall         func() time.Time
+	Log          *slog.Logger
+}
+
+// Authorizer checks the credentials in the first frame of a client's stream,
+// and produces a grant: the client's identity, permission and expiry.
+type Authorizer struct{ cfg AuthorizerConfig }
+
+// NewAuthorizer returns an Authorizer.
+func NewAuthorizer(cfg AuthorizerConfig) *Authorizer { return &Authorizer{cfg} }
+
+// Admit authorizes the client whose stream begins with first. If ok is false, it has ended the stream.
+func (a *Authorizer) Admit(st *rpcnet.Stream, first *wire.ClientFrame) (who worker.Admission, ok bool) {
+	var err error
+	a.cfg.View(func(s *store.Reader) { err = s.Cells().CheckServing() })
+	r := AuthRequest{Remote: st.Remote(), Transport: st.ALPN()}
+	switch open, attach := first.GetOpen(), first.GetAttach(); {
+	case err != nil:
+	case st.Relayed(): // the node that the client is connected to has authorized it
+		st.SetIdentity(attach.GetGrant().GetIdentity())
+		return worker.Admission{Grant: attach.GetGrant()}, true
+	case open != nil:
+		r.Credentials, r.Session, r.Permission = open.GetCredentials(), open.GetSession(), baton.PermitClose
+		r.Shared, r.GeneratedID = open.GetShared(), r.Session == wire.GeneratedID(open.GetNonce())
+		r.TTL = time.Duration(min(open.GetTtlUs(), wire.TTLNeverUS)) * time.Microsecond
+		open.Credentials = nil // the frame stays in memory as long as the stream
+		who, err = a.AdmitNew(st.Context(), r)
+	case attach != nil:
+		r.Credentials, r.Session, r.Resume, r.Login = attach.GetCredentials(), attach.GetSession(), true, attach.GetLogin()
+		who, err = a.admitAttach(st.Context(), r, attach)
+		attach.Credentials, attach.Pass = nil, nil
+	default: // a byte stream is authorized by its attachment's token
+		return who, true
+	}
+	if err != nil {
+		e := wire.AsError(err)
+		st.Bye(e.Code, e.Message)
+		return who, false
+	}
+	st.SetIdentity(who.Grant.GetIdentity())
+	if !r.Resume || who.Grant.GetIdentity() != "" { // an anonymous resume proves nothing yet: by default anyone may try a secret
+		st.MarkAuthenticated()
+	}
+	return who, true
+}
+
+func (a *Authorizer) admitAttach(ctx context.Context, r AuthRequest, f *wire.AttachReq) (who worker.Admission, err error) {
+	r.Permission = baton.Permission(f.RequestedPermission())
+	var pass *wire.Grant
+	if !f.GetFresh() {
+		pass = a.cfg.Identity.ReadPass(f.GetPass(), f.GetSession(), f.GetInstance())
+	}
+	switch {
+	case len(f.GetToken()) > 0:
+		who.Grant = a.renewForMove(ctx, r, pass)
+	case pass == nil:
+		who, err = a.AdmitNew(ctx, r)
+		pass = who.Grant
+	case f.GetStandby():
+		who.Grant = pass // a standby is authorized when it becomes attached
+	default:
+		who.Grant, err = a.renew(ctx, r, pass)
+	}
+	if f.GetStandby() && err == nil {
+		pass = proto.CloneOf(pass) // the worker changes who.Grant
+		who.Renew = func() (*wire.Grant, error) { return a.renew(ctx, r, pass) }
+	}
+	return who, err
+}
+
+// AdmitNew authorizes a client that has no pass (the signed grant of an earlier
+// attachment), and enforces the rate quotas of its address and its identity.
+func (a *Authorizer) AdmitNew(ctx context.Context, r AuthRequest) (who worker.Admission, err error) {
+	if err := a.cfg.Gate.CountOpen(wire.CallerKey{Kind: wire.CallerAddress, Name: string(admission.Address(r.Remote))}); err != nil {
+		return who, err
+	}
+	if who, err = a.CheckCredentials(ctx, r); err == nil && who.Grant.GetIdentity() != "" {
+		err = a.cfg.Gate.CountOpen(who.Grant.Key())
+	}
+	return who, err
+}
+
+// renew authorizes a reconnecting client again, given the grant of its last
+// attachment. An open token is not checked again: it was the back end's
+// decision, and only a revocation invalidates it.
+func (a *Authorizer) renew(ctx context.Context, r AuthRequest, last *wire.Grant) (*wire.Grant, error) {
+	g := proto.CloneOf(last)
+	if !last.GetByToken() {
+		r.Previous = identityOf(last)
+		who, err := a.CheckCredentials(ctx, r)
+		if err != nil {
+			return nil, err
+		}
+		if g = who.Grant; g.GetIdentity() != last.GetIdentity() {
+			return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "the credentials are of another user than before: resume the session as a new client")
+		}
+	}
+	g.Requested, g.Address = wire.Permission(r.Permission), admission.Address(r.Remote)
+	g.FirstEpoch, g.SecretVersion, g.Login = last.GetFirstEpoch(), last.GetSecretVersion(), last.GetLogin()
+	g.LockOut = last.GetLockOut()
+	return g, nil
+}
+
+// renewForMove returns the grant of a client whose session is moving here, or
+// nil if last is nil. The authorization never stops the move: a refused client
+// gets an expired grant, and receives the error when it attaches again. If the
+// authorization is unavailable, the client keeps its last grant.
+func (a *Authorizer) renewForMove(ctx context.Context, r AuthRequest, last *wire.Grant) *wire.Grant {
+	if last == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, moveAuthorizeTime)
+	defer cancel()
+	r.Permission = baton.Permission(last.GetRequested())
+	g, err := a.renew(ctx, r, last)
+	switch {
+	case err == nil && g.GetAllowed() != wire.Permission_PERMISSION_LISTEN:
+		return g
+	case !wire.CodeOf(err).Retryable():
+		last.ExpiresUs = 1
+	}
+	return last
+}
+
+// CheckCredentials verifies a client's credentials. All errors are *wire.Error.
+func (a *Authorizer) CheckCredentials(ctx context.Context, r AuthRequest) (who worker.Admission, err error) {
+	if err := a.cfg.ConfirmState(ctx); err != nil {
+		return who, wire.AsError(err)
+	}
+	lockOut := a.cfg.Identity.Succession().Tag()
+	if pki.IsOpenToken(r.Credentials) {
+		who, err = a.cfg.RedeemOpenToken(r.Credentials, r.Session, r.Resume)
+	} else {
+		who.Grant, err = a.callAuthorize(ctx, r)
+	}
+	if err == nil {
+		who.Grant.Address, who.Grant.LockOut = admission.Address(r.Remote), lockOut
+	}
+	return who, err
+}
+
+var errAuthorizeFailed = wire.Errorf(wire.Code_NOT_AUTHORISED, "the authorization failed; the node's log has the reason")
+
+// callAuthorize calls Config.Authorize. A panic only refuses the client,
+// because clients control the input.
+func (a *Authorizer) callAuthorize(ctx context.Context, r AuthRequest) (_ *wire.Grant, err error) {
+	ctx, cancel := context.WithTimeout(ctx, AuthorizeTime)
+	defer cancel()
+	defer func() {
+		if p := recover(); p != nil {
+			a.cfg.Log.Error("Config.Authorize panicked: the client was refused", "panic", p, "session", r.Session, "stack", string(debug.Stack()))
+			err = errAuthorizeFailed
+		}
+	}()
+	r.Now = a.cfg.Wall()
+	id, err := a.cfg.Authorize(ctx, r)
+	typed, isTyped := errors.AsType[*wire.Error](err)
+	switch {
+	case isTyped && (typed.Code.Retryable() || typed.Code.RefusesCredentials() || typed.Code.EndsSession()):
+		return nil, typed
+	case err != nil && ctx.Err() != nil:
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the authorization took too long: retry")
+	case err != nil:
+		return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "%v", err)
+	case !ValidIdentity(id.Name) || id.Permission > baton.PermitInternal:
+		a.cfg.Log.Error("Config.Authorize returned an invalid name or permission: the client was refused", "session", r.Session, "max_bytes", wire.IdentityBytesMax)
+		return nil, errAuthorizeFailed
+	case !id.Expires.IsZero() && !id.Expires.After(a.cfg.Wall()):
+		return nil, wire.Errorf(wire.Code_TOKEN_EXPIRED, "the credentials have expired: log in again")
+	}
+	return &wire.Grant{Identity: id.Name, Allowed: wire.Permission(id.Permission), IssuedUs: unixMicro(id.IssuedAt), ExpiresUs: unixMicro(id.Expires)}, nil
+}

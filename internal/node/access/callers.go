@@ -1,0 +1,129 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/leader/cells"
+	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/node/admission"
+	"github.com/baton-cluster/baton/internal/node/roster"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/store"
+)
+
+// CallersConfig holds the dependencies of Callers. All fields are required.
+type CallersConfig struct {
+	Gate *admission.Gate
+	View func(func(*store.Reader))
+	// Subscribe registers a receiver of the events of the replicated state.
+	Subscribe func(func(index uint64, events []store.Event))
+	// Serve serves a client's stream until it ends.
+	Serve  func(*rpcnet.Stream, *wire.ClientFrame, worker.Admission)
+	Roster *roster.Roster
+	Cells  *cells.Client
+}
+
+// Callers passes the streams of authorized clients through the gate, and finds out which sessions are in use.
+type Callers struct {
+	cfg    CallersConfig
+	losses *lossWatch
+}
+
+// NewCallers returns Callers. Run must follow.
+func NewCallers(cfg CallersConfig) *Callers {
+	losses := &lossWatch{view: cfg.View, lost: cfg.Gate.RecordLostNode, changed: make(chan struct{}, 1)}
+	cfg.Subscribe(losses.observe)
+	losses.check()
+	return &Callers{cfg, losses}
+}
+
+// Run tells the gate of lost nodes until ctx ends.
+func (c *Callers) Run(ctx context.Context) { c.losses.run(ctx) }
+
+// RegisterPeerCalls serves the requests of FindUnused.
+func (c *Callers) RegisterPeerCalls(s *peer.Services) { callInUse.Register(s, c.serveInUse) }
+
+// ServeClient serves the stream of an authorized client, within the limits of its user or address.
+func (c *Callers) ServeClient(st *rpcnet.Stream, first *wire.ClientFrame, who worker.Admission) {
+	if st.Relayed() || who.Grant == nil { // the client's own node limits it; a byte stream has its own flow control
+		c.cfg.Serve(st, first, who)
+		return
+	}
+	port, attach := admission.WebSocket, first.GetAttach()
+	if st.ALPN() == rpcnet.ALPNUser {
+		port = admission.QUIC
+	}
+	caller := c.cfg.Gate.Admit(admission.Credentials{Port: port, Grant: who.Grant, Session: cmp.Or(attach.GetSession(), first.GetOpen().GetSession())})
+	defer caller.Leave()
+	var err error
+	if attach.GetListen() {
+		err = caller.Listen(attach.GetInstance())
+	}
+	if err == nil && (caller.HasRate() || who.Grant.GetIdentity() != "") { // only a user's quota asks which sessions are in use
+		st.SetMeter(clientMeter{caller})
+		if len(attach.GetToken()) == 0 { // a move waits for its clients
+			err = caller.Await(st.Context(), attachWork(c.cfg.View, attach))
+		}
+	}
+	if err != nil {
+		st.Bye(wire.CodeOf(err), wire.AsError(err).Message)
+		return
+	}
+	c.cfg.Serve(st, first, who)
+}
+
+// attachWork returns the cost of an attach, or of an open if f is nil.
+func attachWork(view func(func(*store.Reader)), f *wire.AttachReq) int {
+	var s store.Summary
+	view(func(st *store.Reader) { s, _ = st.Session(f.GetSession()) })
+	loading := admission.WorkOfReading(int(s.Bytes - s.ItemBytes))
+	switch {
+	case !f.GetListen():
+		return admission.WorkAttach + loading
+	case s.Attached == 0:
+		return admission.WorkListen + loading
+	}
+	return admission.WorkListen
+}
+
+// clientMeter charges a client's frames to its caller's rate, and records the use of its session. Pushes are free, because other callers cause them.
+type clientMeter struct{ caller *admission.Caller }
+
+func (m clientMeter) AwaitFrame(ctx context.Context, f *wire.ClientFrame) error {
+	work, req := admission.WorkQuery, f.GetRequest()
+	if req != nil || f.GetSignal() != nil {
+		m.caller.Use()
+	}
+	if f.GetCancel() != nil || req != nil && !req.GetReadOnly() {
+		work = admission.WorkCall
+	}
+	return m.caller.Await(ctx, work+len(req.GetPayload())+len(f.GetSignal().GetPayload()))
+}
+
+func (m clientMeter) ChargeResponse(bytes int) { m.caller.Charge(admission.WorkOfReading(bytes)) }
+
+// callInUse requests those of some sessions that are in use at a node.
+var callInUse = peer.Method[[]string, []string]{Name: "node.in-use", ServedBy: peer.AnyNode}
+
+func (c *Callers) serveInUse(_ context.Context, sessions []string) ([]string, error) {
+	c.losses.check()
+	return c.cfg.Gate.InUse(sessions), nil
+}
+
+// FindUnused returns those of some sessions that no caller uses at any node. The nodes of a cell that is down are not
+// asked, because they reach none of these sessions.
+func (c *Callers) FindUnused(ctx context.Context, sessions []string) ([]string, error) {
+	responses, unreachable := roster.CallWorkers(ctx, c.cfg.Roster, c.cfg.Roster.UnfencedWorkersOf(c.cfg.Cells.UpCells()), callInUse, sessions)
+	if len(unreachable) > 0 {
+		return nil, wire.Errorf(wire.Code_RETRY, "the user is at the quota of sessions, and node %s does not tell which of them are in use: retry", unreachable[0])
+	}
+	unused := slices.Clone(sessions)
+	for _, used := range responses {
+		unused = slices.DeleteFunc(unused, func(id string) bool { return slices.Contains(used, id) })
+	}
+	return unused, nil
+}
