@@ -1,5 +1,5 @@
 // Package access decides which clients a node serves. An Authorizer checks their credentials, Callers keeps them
-// within their limits, and an Access lists them, disconnects them and revokes their credentials.
+// within their limits, and a Service lists them, disconnects them and revokes their credentials.
 //
 // It does not decide whether an access is still valid: CheckAccess in package store/state does.
 package access
@@ -24,13 +24,13 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Worker is the part of worker.Worker that an Access uses.
+// Worker is the part of worker.Worker that a Service uses.
 type Worker interface {
 	Clients(session, identity string) []worker.Client
 	Enforce(session, identity string, instance []byte)
 }
 
-// Config holds the dependencies of an Access. All fields are required.
+// Config holds the dependencies of a Service. All fields are required.
 type Config struct {
 	Name   string // this node's name
 	Worker Worker
@@ -46,17 +46,17 @@ type Config struct {
 	Log           *slog.Logger
 }
 
-// Access lists the clients of the whole cluster, disconnects them and revokes their credentials. It is safe for
+// Service lists the clients of the whole cluster, disconnects them and revokes their credentials. It is safe for
 // concurrent use.
-type Access struct{ cfg Config }
+type Service struct{ cfg Config }
 
-// New returns an Access.
-func New(cfg Config) *Access { return &Access{cfg} }
+// New returns a Service.
+func New(cfg Config) *Service { return &Service{cfg} }
 
-// RegisterPeerCalls serves the calls that the Access of other nodes makes.
-func (a *Access) RegisterPeerCalls(s *peer.Services) {
-	callClients.Register(s, a.serve)
-	callRevocations.Register(s, a.serveRevocations)
+// RegisterPeerCalls serves the calls that the Service of other nodes makes.
+func (s *Service) RegisterPeerCalls(services *peer.Services) {
+	callClients.Register(services, s.serve)
+	callRevocations.Register(services, s.serveRevocations)
 }
 
 // clientsRequest requests the list of clients that a worker serves. With
@@ -74,13 +74,13 @@ type clientsResponse struct {
 }
 
 // Clients implements the method of server.Access, which documents it.
-func (a *Access) Clients(ctx context.Context, f admin.ClientFilter) (admin.ClientList, error) {
-	all, err := a.gatherClients(ctx, clientsRequest{ClientFilter: f})
+func (s *Service) Clients(ctx context.Context, f admin.ClientFilter) (admin.ClientList, error) {
+	all, err := s.gatherClients(ctx, clientsRequest{ClientFilter: f})
 	return all.ClientList, err
 }
 
 // Disconnect implements the method of server.Access, which documents it.
-func (a *Access) Disconnect(ctx context.Context, req admin.DisconnectRequest) (admin.Disconnected, error) {
+func (s *Service) Disconnect(ctx context.Context, req admin.DisconnectRequest) (admin.Disconnected, error) {
 	if err := checkDisconnect(req); err != nil {
 		return admin.Disconnected{}, err
 	}
@@ -88,16 +88,16 @@ func (a *Access) Disconnect(ctx context.Context, req admin.DisconnectRequest) (a
 	var life wire.Life
 	if req.Session != "" {
 		var err error
-		life, err = operator.CommitAuditRecord(ctx, accessLog{a.cfg.Cells}, &wire.NoteAct{Session: req.Session, Act: "disconnect", Detail: cmp.Or(req.Client, req.Identity), By: req.By})
+		life, err = operator.CommitAuditRecord(ctx, accessLog{s.cfg.Cells}, &wire.NoteAct{Session: req.Session, Act: "disconnect", Detail: cmp.Or(req.Client, req.Identity), By: req.By})
 		if err != nil && (req.Identity == "" || !wire.CodeOf(err).EndsSession()) {
 			return admin.Disconnected{}, err
 		}
 	}
-	f, err := a.resolveClient(ctx, admin.ClientFilter{Session: req.Session, Identity: req.Identity, Client: req.Client, Limit: 1})
+	f, err := s.resolveClient(ctx, admin.ClientFilter{Session: req.Session, Identity: req.Identity, Client: req.Client, Limit: 1})
 	if err != nil {
 		return admin.Disconnected{}, err
 	}
-	before, err := a.gatherClients(ctx, clientsRequest{ClientFilter: f})
+	before, err := s.gatherClients(ctx, clientsRequest{ClientFilter: f})
 	if err != nil {
 		return admin.Disconnected{}, err
 	}
@@ -105,17 +105,17 @@ func (a *Access) Disconnect(ctx context.Context, req admin.DisconnectRequest) (a
 	if out.Revoked {
 		// Also cover the credentials in use: their issuer's clock may be ahead of
 		// this node's.
-		revoke := &wire.Revoke{Session: f.Session, FirstEpoch: life.FirstEpoch, Identity: f.Identity, IssuedUs: max(a.cfg.Wall().UnixMicro(), before.NewestUS), LifeUs: uint64(req.LifeUS), By: req.By}
-		if _, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Revoke{Revoke: revoke}}); err != nil {
+		revoke := &wire.Revoke{Session: f.Session, FirstEpoch: life.FirstEpoch, Identity: f.Identity, IssuedUs: max(s.cfg.Wall().UnixMicro(), before.NewestUS), LifeUs: uint64(req.LifeUS), By: req.By}
+		if _, err := s.apply(ctx, &wire.Command{Kind: &wire.Command_Revoke{Revoke: revoke}}); err != nil {
 			return admin.Disconnected{}, err
 		}
 	}
-	a.cfg.Log.Info("clients were disconnected", "session", f.Session, "identity", f.Identity, "clients", out.Clients, "revoked", out.Revoked, "by", req.By)
+	s.cfg.Log.Info("clients were disconnected", "session", f.Session, "identity", f.Identity, "clients", out.Clients, "revoked", out.Revoked, "by", req.By)
 	var lagging []string
 	if f.Session == "" {
-		lagging = a.cfg.Cells.Labels(a.cfg.Cells.SpreadSettings(ctx))
+		lagging = s.cfg.Cells.Labels(s.cfg.Cells.SpreadSettings(ctx))
 	}
-	out.Unreachable = append(a.enforce(ctx, f), lagging...)
+	out.Unreachable = append(s.enforce(ctx, f), lagging...)
 	return out, nil
 }
 
@@ -134,13 +134,13 @@ func checkDisconnect(req admin.DisconnectRequest) error {
 // resolveClient replaces the client id in f by that client's identity, because
 // a revocation applies to a user's credentials and not to one client instance.
 // The id of an anonymous client stays in f.
-func (a *Access) resolveClient(ctx context.Context, f admin.ClientFilter) (admin.ClientFilter, error) {
+func (s *Service) resolveClient(ctx context.Context, f admin.ClientFilter) (admin.ClientFilter, error) {
 	if f.Client == "" {
 		return f, nil
 	}
 	query := f
 	query.Limit = 2
-	found, err := a.Clients(ctx, query)
+	found, err := s.Clients(ctx, query)
 	switch {
 	case err != nil:
 		return f, err
@@ -156,7 +156,7 @@ func (a *Access) resolveClient(ctx context.Context, f admin.ClientFilter) (admin
 }
 
 // ReplaceSecret implements the method of server.Access, which documents it.
-func (a *Access) ReplaceSecret(ctx context.Context, req admin.ReplaceSecretRequest) (admin.ReplacedSecret, error) {
+func (s *Service) ReplaceSecret(ctx context.Context, req admin.ReplaceSecretRequest) (admin.ReplacedSecret, error) {
 	if len(req.Secret) == 0 {
 		req.Secret = make([]byte, wire.SecretBytes)
 		rand.Read(req.Secret)
@@ -164,36 +164,36 @@ func (a *Access) ReplaceSecret(ctx context.Context, req admin.ReplaceSecretReque
 	if len(req.Secret) != wire.SecretBytes {
 		return admin.ReplacedSecret{}, wire.Errorf(wire.Code_BAD_SECRET, "a session's secret has %d bytes, this one %d", wire.SecretBytes, len(req.Secret))
 	}
-	life, err := operator.CommitAuditRecord(ctx, accessLog{a.cfg.Cells}, &wire.NoteAct{Session: req.Session, Act: "replace secret", By: req.By})
+	life, err := operator.CommitAuditRecord(ctx, accessLog{s.cfg.Cells}, &wire.NoteAct{Session: req.Session, Act: "replace secret", By: req.By})
 	if err != nil {
 		return admin.ReplacedSecret{}, err
 	}
-	res, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: req.Session}}})
+	res, err := s.apply(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: req.Session}}})
 	if err == nil {
-		_, err = a.apply(ctx, &wire.Command{Kind: &wire.Command_ReplaceSecret{ReplaceSecret: &wire.ReplaceSecret{
+		_, err = s.apply(ctx, &wire.Command{Kind: &wire.Command_ReplaceSecret{ReplaceSecret: &wire.ReplaceSecret{
 			Session: req.Session, FirstEpoch: life.FirstEpoch, Version: res.GetLocation().GetSecretVersion(), SecretHash: wire.HashSecret(req.Secret),
 		}}})
 	}
 	if err != nil {
 		return admin.ReplacedSecret{}, err
 	}
-	a.cfg.Log.Info("a session's secret was replaced", "session", req.Session, "by", req.By)
-	return admin.ReplacedSecret{Secret: req.Secret, Unreachable: a.enforce(ctx, admin.ClientFilter{Session: req.Session})}, nil
+	s.cfg.Log.Info("a session's secret was replaced", "session", req.Session, "by", req.By)
+	return admin.ReplacedSecret{Secret: req.Secret, Unreachable: s.enforce(ctx, admin.ClientFilter{Session: req.Session})}, nil
 }
 
 // Revocations implements the method of server.Access, which documents it.
-func (a *Access) Revocations(ctx context.Context, after admin.RevocationKey) ([]admin.Revocation, error) {
+func (s *Service) Revocations(ctx context.Context, after admin.RevocationKey) ([]admin.Revocation, error) {
 	var members []*wire.CellMember
-	a.cfg.View(func(st *store.Reader) { members = st.Cells().List().GetMembers() })
+	s.cfg.View(func(st *store.Reader) { members = st.Cells().List().GetMembers() })
 	start := &wire.Revocation{Session: after.Session, Identity: after.Identity}
-	own, err := a.serveRevocations(ctx, start)
+	own, err := s.serveRevocations(ctx, start)
 	if err != nil {
 		return nil, err
 	}
 	all := own.Revocations
 	for _, m := range members {
-		if m.GetId() != a.cfg.Cells.ID() {
-			page, err := cells.Call(ctx, a.cfg.Cells, m.GetId(), callRevocations, start)
+		if m.GetId() != s.cfg.Cells.ID() {
+			page, err := cells.Call(ctx, s.cfg.Cells, m.GetId(), callRevocations, start)
 			if err != nil {
 				return nil, err
 			}
@@ -214,12 +214,12 @@ func (a *Access) Revocations(ctx context.Context, after admin.RevocationKey) ([]
 }
 
 // serveRevocations returns a page of this cell's revocations, without its copies of the first cell's.
-func (a *Access) serveRevocations(ctx context.Context, after *wire.Revocation) (*wire.RevocationPage, error) {
-	if err := a.cfg.CatchUp(ctx); err != nil {
+func (s *Service) serveRevocations(ctx context.Context, after *wire.Revocation) (*wire.RevocationPage, error) {
+	if err := s.cfg.CatchUp(ctx); err != nil {
 		return nil, err
 	}
 	page := &wire.RevocationPage{}
-	a.cfg.View(func(st *store.Reader) {
+	s.cfg.View(func(st *store.Reader) {
 		session := after.GetSession()
 		if st.Cells().ID() != wire.FirstCell {
 			session = cmp.Or(session, "\x00") // before all ids
@@ -235,9 +235,9 @@ func (a *Access) serveRevocations(ctx context.Context, after *wire.Revocation) (
 }
 
 // LiftRevocation implements the method of server.Access, which documents it.
-func (a *Access) LiftRevocation(ctx context.Context, key admin.RevocationKey) (bool, error) {
+func (s *Service) LiftRevocation(ctx context.Context, key admin.RevocationKey) (bool, error) {
 	lift := func(issuedUS uint64) (*wire.Result, error) {
-		return a.apply(ctx, &wire.Command{Kind: &wire.Command_LiftRevocation{LiftRevocation: &wire.LiftRevocation{
+		return s.apply(ctx, &wire.Command{Kind: &wire.Command_LiftRevocation{LiftRevocation: &wire.LiftRevocation{
 			Session: key.Session, Identity: key.Identity, IssuedUs: int64(issuedUS),
 		}}})
 	}
@@ -248,18 +248,18 @@ func (a *Access) LiftRevocation(ctx context.Context, key admin.RevocationKey) (b
 	if err != nil || res.GetDuplicate() {
 		return false, err
 	}
-	a.cfg.Log.Info("a revocation was lifted", "session", key.Session, "identity", key.Identity)
+	s.cfg.Log.Info("a revocation was lifted", "session", key.Session, "identity", key.Identity)
 	if key.Session == "" {
-		a.cfg.Cells.SpreadSettings(ctx)
+		s.cfg.Cells.SpreadSettings(ctx)
 	}
 	return true, nil
 }
 
 // apply commits a command, and turns a refusal into an error.
-func (a *Access) apply(ctx context.Context, cmd *wire.Command) (*wire.Result, error) {
-	ctx, cancel := context.WithTimeout(ctx, a.cfg.CommitTimeout)
+func (s *Service) apply(ctx context.Context, cmd *wire.Command) (*wire.Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.CommitTimeout)
 	defer cancel()
-	res, err := accessLog{a.cfg.Cells}.ProposeWait(ctx, cmd)
+	res, err := accessLog{s.cfg.Cells}.ProposeWait(ctx, cmd)
 	if err != nil {
 		code := wire.Code_UNAVAILABLE
 		if wire.CodeOf(err) == wire.Code_RETRY { // another cell is at fault, not this node
@@ -279,16 +279,16 @@ func (a *Access) apply(ctx context.Context, cmd *wire.Command) (*wire.Result, er
 
 // enforce makes all workers disconnect the revoked clients that f selects. It
 // returns the names of the workers that could not be reached.
-func (a *Access) enforce(ctx context.Context, f admin.ClientFilter) []string {
-	all, _ := a.gatherClients(ctx, clientsRequest{ClientFilter: f, Enforce: true}) // f is known to be valid
+func (s *Service) enforce(ctx context.Context, f admin.ClientFilter) []string {
+	all, _ := s.gatherClients(ctx, clientsRequest{ClientFilter: f, Enforce: true}) // f is known to be valid
 	return all.Unreachable
 }
 
-func (a *Access) gatherClients(ctx context.Context, req clientsRequest) (all clientsResponse, err error) {
+func (s *Service) gatherClients(ctx context.Context, req clientsRequest) (all clientsResponse, err error) {
 	if _, err := hex.DecodeString(req.Client); err != nil {
 		return all, wire.Errorf(wire.Code_BAD_REQUEST, "invalid client id %q: `baton clients list` lists them", req.Client)
 	}
-	responses, unreachable := a.broadcast(ctx, req)
+	responses, unreachable := s.broadcast(ctx, req)
 	all.Clients, all.Unreachable = []admin.ClientInfo{}, unreachable
 	for _, r := range responses {
 		all.Clients, all.Unreachable = append(all.Clients, r.Clients...), append(all.Unreachable, r.Unreachable...)
@@ -301,29 +301,29 @@ func (a *Access) gatherClients(ctx context.Context, req clientsRequest) (all cli
 }
 
 // serve answers a clientsRequest for this node.
-func (a *Access) serve(ctx context.Context, req clientsRequest) (resp clientsResponse, _ error) {
+func (s *Service) serve(ctx context.Context, req clientsRequest) (resp clientsResponse, _ error) {
 	instance, _ := hex.DecodeString(req.Client) // the sender has checked it
 	if req.Enforce {
-		if a.cfg.CatchUp(ctx) != nil {
-			resp.Unreachable = []string{a.cfg.Name}
+		if s.cfg.CatchUp(ctx) != nil {
+			resp.Unreachable = []string{s.cfg.Name}
 		}
-		a.cfg.Worker.Enforce(req.Session, req.Identity, instance)
+		s.cfg.Worker.Enforce(req.Session, req.Identity, instance)
 		if req.Client == "" {
-			a.cfg.Gate.Forget(req.Session, req.Identity)
+			s.cfg.Gate.Forget(req.Session, req.Identity)
 		}
 		return resp, nil
 	}
 	if req.Client == "" {
-		a.addUnattached(&resp, req.ClientFilter)
+		s.addUnattached(&resp, req.ClientFilter)
 	}
-	for _, c := range a.cfg.Worker.Clients(req.Session, req.Identity) {
+	for _, c := range s.cfg.Worker.Clients(req.Session, req.Identity) {
 		if req.Client != "" && string(c.Instance) != string(instance) {
 			continue
 		}
 		resp.NewestUS = max(resp.NewestUS, c.Grant.GetIssuedUs())
 		resp.Clients = append(resp.Clients, admin.ClientInfo{
 			Session: c.Session, Client: hex.EncodeToString(c.Instance), Identity: c.Grant.GetIdentity(), Permission: c.Permission.Label(),
-			Via: admin.ViaAttachment, Address: admission.FormatAddress(c.Grant.GetAddress()), Node: a.cfg.Name, Expires: timeOf(c.Grant.GetExpiresUs()),
+			Via: admin.ViaAttachment, Address: admission.FormatAddress(c.Grant.GetAddress()), Node: s.cfg.Name, Expires: timeOf(c.Grant.GetExpiresUs()),
 		})
 	}
 	resp.Total, resp.Clients = len(resp.Clients), firstClients(resp.Clients, req.Limit)
@@ -331,12 +331,12 @@ func (a *Access) serve(ctx context.Context, req clientsRequest) (resp clientsRes
 }
 
 // addUnattached adds this node's callers that no owner knows.
-func (a *Access) addUnattached(resp *clientsResponse, f admin.ClientFilter) {
+func (s *Service) addUnattached(resp *clientsResponse, f admin.ClientFilter) {
 	var list []admission.Listed
-	list, resp.NewestUS = a.cfg.Gate.List(f.Session, f.Identity)
+	list, resp.NewestUS = s.cfg.Gate.List(f.Session, f.Identity)
 	for _, c := range list {
 		info := admin.ClientInfo{
-			Session: c.Session, Identity: c.Grant.GetIdentity(), Token: c.Token.GetName(), Via: string(c.Port), Node: a.cfg.Name,
+			Session: c.Session, Identity: c.Grant.GetIdentity(), Token: c.Token.GetName(), Via: string(c.Port), Node: s.cfg.Name,
 			Address: admission.FormatAddress(c.Grant.GetAddress()), Expires: timeOf(c.Grant.GetExpiresUs()), IdleUS: c.Idle.Microseconds(),
 		}
 		if c.Port == admission.HTTP {
@@ -370,7 +370,7 @@ var callRevocations = peer.Method[*wire.Revocation, *wire.RevocationPage]{Name: 
 type accessLog struct{ cells *cells.Client }
 
 func (l accessLog) ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error) {
-	cmd := cmds[0] // Access proposes one command at a time
+	cmd := cmds[0] // Service proposes one command at a time
 	if cmd.Session() == "" {
 		return l.cells.Propose(ctx, wire.FirstCell, cmd)
 	}
@@ -380,10 +380,10 @@ func (l accessLog) ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*w
 
 // cellsServing returns a filter for the cells that may serve callers of a session: its own and those that are up, or all
 // if its own does not respond. An empty id stands for all sessions.
-func (a *Access) cellsServing(ctx context.Context, session string) func(cell uint32) bool {
-	if session != "" && a.cfg.Cells.Enabled() {
-		if res, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: session}}}); err == nil {
-			isUp := a.cfg.Cells.UpCells()
+func (s *Service) cellsServing(ctx context.Context, session string) func(cell uint32) bool {
+	if session != "" && s.cfg.Cells.Enabled() {
+		if res, err := s.apply(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: session}}}); err == nil {
+			isUp := s.cfg.Cells.UpCells()
 			return func(cell uint32) bool { return cell == res.GetCell() || isUp(cell) }
 		}
 	}
@@ -392,7 +392,7 @@ func (a *Access) cellsServing(ctx context.Context, session string) func(cell uin
 
 // broadcast runs serve on all workers that are not fenced and may have such clients. It returns their responses, and
 // the names of the workers that failed.
-func (a *Access) broadcast(ctx context.Context, req clientsRequest) (map[string]clientsResponse, []string) {
-	workers := a.cfg.Roster.UnfencedWorkersOf(a.cellsServing(ctx, req.Session))
-	return roster.CallWorkers(ctx, a.cfg.Roster, workers, callClients, req)
+func (s *Service) broadcast(ctx context.Context, req clientsRequest) (map[string]clientsResponse, []string) {
+	workers := s.cfg.Roster.UnfencedWorkersOf(s.cellsServing(ctx, req.Session))
+	return roster.CallWorkers(ctx, s.cfg.Roster, workers, callClients, req)
 }
