@@ -1,23 +1,16 @@
 package server
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
 	"encoding/hex"
 	"fmt"
 	"io"
-	"net"
-	"os"
-	"path/filepath"
 	"slices"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/cluster/datadir"
-	"github.com/baton-cluster/baton/fsm"
-	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/pki"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/store"
@@ -83,27 +76,15 @@ func snapshotInfo(s *store.Store) SnapshotInfo {
 // have each cell, and each slot in exactly one of them. An encrypted backup needs one of its keys.
 func InspectSnapshot(r io.Reader, keys ...backup.PrivateKey) (SnapshotInfo, error) {
 	var infos []SnapshotInfo
-	var sum uint64
-	err := backup.Read(r, keys, func(file backup.Info, r io.Reader) error {
-		s := store.NewOutline()
-		if err := fsm.ReadSnapshot(r, s); err != nil {
-			return err
-		}
+	err := recovery.InspectSnapshot(r, keys, func(file backup.Info, s *store.Store) {
 		info := snapshotInfo(s)
 		info.Bytes = file.Bytes
-		if file.Cell != "" {
-			sum += s.Snapshot().Part().Sum
-		}
 		if info.Cell == wire.FirstCellName {
 			infos = slices.Insert(infos, 0, info)
 		} else {
 			infos = append(infos, info)
 		}
-		return nil
 	})
-	if err == nil && (sum != 0 || len(infos) == 0) {
-		err = wire.Errorf(wire.Code_SNAPSHOT_BAD, "the archive lacks a cell, or its cells do not have each slot exactly once: use another backup")
-	}
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
@@ -183,36 +164,20 @@ type Recovery struct {
 // if it was interrupted.
 func Recover(c NewCluster, dry bool) (Recovery, error) {
 	var out Recovery
-	lock, err := datadir.LockDir(c.Data)
-	if err != nil {
-		return out, err
-	}
-	defer func() { _ = lock.Close() }()
-	off, err := cluster.OpenOffline(lock, nil)
-	if err != nil {
-		return out, err
-	}
-	s, err := off.Read()
-	if err != nil {
-		return out, err
-	}
-	defer s.Close()
-	out = Recovery{Node: s.Name, Lost: []string{}, Log: LogEnd{s.Term, s.Index}, Before: snapshotInfo(s.State)}
-	if s.Damage != nil {
-		out.Damage = wire.AsError(s.Damage).Message
-	}
-	for _, srv := range s.Servers {
-		out.Lost = append(out.Lost, srv.Addr)
-	}
-	id, err := pki.Load(c.PKI, s.Name)
-	if err != nil || dry {
-		return out, err
-	}
-	if err := off.Recover(s, c.recovery(), newRoot(id)); err != nil {
-		return out, err
-	}
-	out.After = snapshotInfo(s.State)
-	return out, nil
+	err := recovery.Recover(recovery.NewCluster(c), dry, func(s *cluster.Survivor, recovered bool) {
+		if recovered {
+			out.After = snapshotInfo(s.State)
+			return
+		}
+		out = Recovery{Node: s.Name, Lost: []string{}, Log: LogEnd{s.Term, s.Index}, Before: snapshotInfo(s.State)}
+		if s.Damage != nil {
+			out.Damage = wire.AsError(s.Damage).Message
+		}
+		for _, srv := range s.Servers {
+			out.Lost = append(out.Lost, srv.Addr)
+		}
+	})
+	return out, err
 }
 
 // Restore creates a single-node cluster from a backup, in an empty data
@@ -232,168 +197,18 @@ func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 // RestoreContext is like [Restore], but fails if ctx ends before the restore is complete. To end it promptly, also make
 // the reads of r fail.
 func RestoreContext(ctx context.Context, c NewCluster, r io.Reader) (SnapshotInfo, error) {
-	host, port, err := net.SplitHostPort(c.MgmtAddr)
-	if err != nil || host == "" || port == "" || port == "0" {
-		return SnapshotInfo{}, wire.Errorf(wire.Code_BAD_REQUEST, "the management address %q must be HOST:PORT as others reach it", c.MgmtAddr)
-	}
-	keys, err := c.prepareKeys(host)
-	if err != nil {
-		return SnapshotInfo{}, err
-	}
-	_, statErr := os.Stat(c.Data)
-	lock, err := datadir.LockDir(c.Data)
-	if err != nil {
-		return SnapshotInfo{}, err
-	}
-	defer func() {
-		if statErr != nil {
-			lock.RemoveIfUnused()
-		}
-		_ = lock.Close()
-	}()
-	off, err := cluster.OpenOffline(lock, nil)
-	if err != nil {
-		return SnapshotInfo{}, err
-	}
-	draft, err := c.newDraft(off)
-	if err != nil {
-		return SnapshotInfo{}, err
-	}
-	defer draft.Close()
-	st, recovery := draft.Store(), c.recovery()
-	if err := c.readCell(draft.UntilFailure(r), st); err != nil {
-		return SnapshotInfo{}, draft.Explain(err)
-	}
-	if recovery.ClusterID, err = c.checkClusterID(st); err != nil {
-		return SnapshotInfo{}, err
-	}
-	if lockOut := st.Trust().GetSuccession(); lockOut != nil && !c.InitPKI {
-		if keys, err = c.installLockOut(lockOut); err != nil {
-			return SnapshotInfo{}, err
-		}
-	}
-	draft.BeforeFinish = func() error { return cmp.Or(rememberLimits(lock, st.Reader), ctx.Err()) }
-	if err := off.Restore(draft, c.Name, c.MgmtAddr, recovery, keys); err != nil {
-		return SnapshotInfo{}, err
-	}
-	return snapshotInfo(st), nil
-}
-
-// newDraft returns the draft of a restore, which has claimed the files that this package adds to it.
-func (c NewCluster) newDraft(off *cluster.Offline) (*cluster.Draft, error) {
-	var existing []string
-	created := []string{filepath.Join(c.Data, limitsFile)}
-	if c.InitPKI {
-		created = append(created, c.PKI)
-	} else {
-		existing = append(existing, c.PKI)
-	}
-	draft, err := off.NewDraft(existing...)
-	if err != nil {
-		return nil, err
-	}
-	for _, path := range created {
-		if err := draft.Claim(path); err != nil {
-			draft.Close()
-			return nil, err
-		}
-	}
-	return draft, nil
-}
-
-// readCell fills an empty store with the state that Restore begins with.
-func (c NewCluster) readCell(r io.Reader, st *store.Store) error {
-	wanted, found, into := cmp.Or(c.Cell, wire.FirstCellName), false, st
-	if c.Empty {
-		into = store.NewOutline()
-	}
-	err := backup.Read(r, c.BackupKeys, func(file backup.Info, r io.Reader) error {
-		if found || file.Cell != "" && file.Cell != wanted && !c.Empty {
-			return nil
-		}
-		found = true
-		return fsm.ReadSnapshot(r, into)
+	var info SnapshotInfo
+	err := recovery.RestoreContext(ctx, recovery.NewCluster(c), r, recovery.LastStep{
+		Files: []string{limitsFile},
+		Run: func(lock *datadir.DirLock, st *store.Store) error {
+			info = snapshotInfo(st)
+			return rememberLimits(lock, st.Reader)
+		},
 	})
-	switch {
-	case err != nil:
-		return err
-	case found && c.Empty:
-		return st.BecomeEmptyCell(into, c.Cell)
-	case !found || c.Cell != "" && c.Cell != cmp.Or(st.Cells().Own().GetName(), wire.FirstCellName):
-		return wire.Errorf(wire.Code_UNKNOWN_CELL, "the backup does not have cell %s: use another, or --empty if that cell has none", wanted)
-	}
-	return nil
-}
-
-// checkClusterID returns the decoded ClusterID, or nil for a new cluster.
-func (c NewCluster) checkClusterID(st *store.Store) ([]byte, error) {
-	id, _ := hex.DecodeString(c.ClusterID)
-	switch former := st.Cluster().GetClusterId(); {
-	case c.ClusterID == "" && (st.Cells().ID() != wire.FirstCell || c.Empty):
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "this cell cannot begin a new cluster: to replace it in its cluster, add --cluster-id %x; "+
-			"to restore all cells, begin with the first, and give the others its new id", former)
-	case c.ClusterID == "":
-		return nil, nil
-	case !st.Cells().Enabled():
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the backup is older than the cluster's second cell, so it can only begin a new cluster: leave out --cluster-id, or use a later backup")
-	case c.InitPKI:
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a cell needs the certificates of its cluster: use --pki instead of --init")
-	case !slices.Equal(id, former) && !wire.SameLineage(id, former):
-		return nil, wire.Errorf(wire.Code_WRONG_CLUSTER, "the backup is of cluster %x, from which cluster %s was not restored: check --cluster-id", former, c.ClusterID)
-	}
-	return id, nil
-}
-
-// prepareKeys checks the certificates for Restore. With InitPKI the returned function creates
-// them, so that nothing is written unless the backup is valid and the data directory is empty.
-func (c NewCluster) prepareKeys(host string) (cluster.Keys, error) {
-	if !c.InitPKI {
-		id, err := pki.Load(c.PKI, c.Name)
-		return newRoot(id), err
-	}
-	return func(clusterID []byte, generation uint64) ([]byte, error) {
-		if err := pki.InitShared(c.PKI, c.Name, host); err != nil {
-			return nil, err
-		}
-		id, err := pki.Load(c.PKI, c.Name)
-		if err != nil {
-			return nil, err
-		}
-		return newRoot(id)(clusterID, generation)
-	}, pki.CheckRequest(c.Name, host)
-}
-
-// installLockOut updates certificates that were copied before the backup's last lock-out, so that the new cluster's
-// keys are not wrapped with a stolen secret.
-func (c NewCluster) installLockOut(lockOut *wire.Succession) (cluster.Keys, error) {
-	id, err := pki.Load(c.PKI, c.Name)
 	if err != nil {
-		return nil, err
+		return SnapshotInfo{}, err
 	}
-	if _, err = id.Install(lockOut); pki.KindOf(err) == pki.Foreign {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the keys of %s in %s were locked out before this backup: "+
-			"use the directory of a node that stayed, or create new certificates with --init", c.Name, c.PKI)
-	}
-	return newRoot(id), err
-}
-
-func (c NewCluster) recovery() store.Recovery {
-	by := c.By
-	if by == "" {
-		by = "an operator"
-	}
-	now := env.OSClock{}.Wall().UnixMicro()
-	return store.Recovery{Floor: max(c.EpochFloor, uint64(max(now, 0))), WallUS: now, By: by, ByteBudget: c.ByteBudget, DiskBudget: c.DiskBudget}
-}
-
-// newRoot returns the function that generates the root key of a new cluster;
-// see cluster.Keys.
-func newRoot(id interface {
-	NewRoot(clusterID []byte, generation uint64, rand io.Reader) ([]byte, error)
-}) func([]byte, uint64) ([]byte, error) {
-	return func(clusterID []byte, generation uint64) ([]byte, error) {
-		return id.NewRoot(clusterID, generation, rand.Reader)
-	}
+	return info, nil
 }
 
 func budgetOf(used, limit uint64) admin.ByteBudget { return admin.ByteBudget{Used: used, Limit: limit} }

@@ -34,6 +34,6 @@ var damaged = []Mutant{
 	},
 	{
 		Name: "second-cluster-founded", Fault: "--init founds a cluster although another calls it, or has written its backups", Package: "cli", Tests: "TestInitBesideALivingCluster",
-		Edits: []Edit{{"server/founding.go", "if len(cfg.Join) > 0 ||", "if len(cfg.Join) == 0 ||"}},
+		Edits: []Edit{{"internal/node/recovery/founding.go", "if len(cfg.Join) > 0 ||", "if len(cfg.Join) == 0 ||"}},
 	},
 }

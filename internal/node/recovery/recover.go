@@ -1,0 +1,266 @@
+// Package recovery has what happens to a node's files while no node runs on them: it obtains a new node's certificate,
+// keeps a node from founding a second cluster, replaces damaged files, and makes a new cluster from a survivor or a backup.
+//
+// It never opens a node. Package server does that afterwards.
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/pki"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/store"
+)
+
+// NewCluster has the fields of server.NewCluster, which documents them.
+type NewCluster struct {
+	Data                   string
+	PKI                    string
+	InitPKI                bool
+	EpochFloor             uint64
+	Name, MgmtAddr         string
+	By                     string
+	ByteBudget, DiskBudget uint64
+	BackupKeys             []backup.PrivateKey
+	Cell                   string
+	ClusterID              string
+	Empty                  bool
+}
+
+// InspectSnapshot verifies a whole backup, and calls visit with the outline of each cell's state. It returns
+// SNAPSHOT_BAD unless an archive has each slot in exactly one cell.
+func InspectSnapshot(r io.Reader, keys []backup.PrivateKey, visit func(backup.Info, *store.Store)) error {
+	var sum uint64
+	var found bool
+	err := backup.Read(r, keys, func(file backup.Info, r io.Reader) error {
+		s := store.NewOutline()
+		if err := fsm.ReadSnapshot(r, s); err != nil {
+			return err
+		}
+		found = true
+		visit(file, s)
+		if file.Cell != "" {
+			sum += s.Snapshot().Part().Sum
+		}
+		return nil
+	})
+	if err == nil && (sum != 0 || !found) {
+		return wire.Errorf(wire.Code_SNAPSHOT_BAD, "the archive lacks a cell, or its cells do not have each slot exactly once: use another backup")
+	}
+	return err
+}
+
+// Recover turns the data directory of one server into a single-node cluster; see server.Recover. It calls visit with the
+// survivor before the change, and again after it. With dry it changes nothing, and calls visit once.
+func Recover(c NewCluster, dry bool, visit func(s *cluster.Survivor, recovered bool)) error {
+	lock, err := datadir.LockDir(c.Data)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = lock.Close() }()
+	off, err := cluster.OpenOffline(lock, nil)
+	if err != nil {
+		return err
+	}
+	s, err := off.Read()
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	visit(s, false)
+	id, err := pki.Load(c.PKI, s.Name)
+	if err != nil || dry {
+		return err
+	}
+	if err := off.Recover(s, c.recovery(), newRoot(id)); err != nil {
+		return err
+	}
+	visit(s, true)
+	return nil
+}
+
+// LastStep is the caller's part of a restore. If it fails, the whole restore is undone.
+type LastStep struct {
+	// Files names the files that Run creates in the data directory.
+	Files []string
+	// Run gets the state of the new cluster, which it must not keep.
+	Run func(*datadir.DirLock, *store.Store) error
+}
+
+// RestoreContext creates a single-node cluster from a backup, in an empty data directory; see server.RestoreContext.
+func RestoreContext(ctx context.Context, c NewCluster, r io.Reader, last LastStep) error {
+	host, port, err := net.SplitHostPort(c.MgmtAddr)
+	if err != nil || host == "" || port == "" || port == "0" {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the management address %q must be HOST:PORT as others reach it", c.MgmtAddr)
+	}
+	keys, err := c.prepareKeys(host)
+	if err != nil {
+		return err
+	}
+	_, statErr := os.Stat(c.Data)
+	lock, err := datadir.LockDir(c.Data)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if statErr != nil {
+			lock.RemoveIfUnused()
+		}
+		_ = lock.Close()
+	}()
+	off, err := cluster.OpenOffline(lock, nil)
+	if err != nil {
+		return err
+	}
+	draft, err := c.newDraft(off, last.Files)
+	if err != nil {
+		return err
+	}
+	defer draft.Close()
+	st, recovery := draft.Store(), c.recovery()
+	if err := c.readCell(draft.UntilFailure(r), st); err != nil {
+		return draft.Explain(err)
+	}
+	if recovery.ClusterID, err = c.checkClusterID(st); err != nil {
+		return err
+	}
+	if lockOut := st.Trust().GetSuccession(); lockOut != nil && !c.InitPKI {
+		if keys, err = c.installLockOut(lockOut); err != nil {
+			return err
+		}
+	}
+	draft.BeforeFinish = func() error { return cmp.Or(last.Run(lock, st), ctx.Err()) }
+	return off.Restore(draft, c.Name, c.MgmtAddr, recovery, keys)
+}
+
+// newDraft returns the draft of a restore, which has claimed the new certificates, and the named files of the data directory.
+func (c NewCluster) newDraft(off *cluster.Offline, files []string) (*cluster.Draft, error) {
+	var existing, created []string
+	for _, name := range files {
+		created = append(created, filepath.Join(c.Data, name))
+	}
+	if c.InitPKI {
+		created = append(created, c.PKI)
+	} else {
+		existing = append(existing, c.PKI)
+	}
+	draft, err := off.NewDraft(existing...)
+	if err != nil {
+		return nil, err
+	}
+	for _, path := range created {
+		if err := draft.Claim(path); err != nil {
+			draft.Close()
+			return nil, err
+		}
+	}
+	return draft, nil
+}
+
+// readCell fills an empty store with the state that Restore begins with.
+func (c NewCluster) readCell(r io.Reader, st *store.Store) error {
+	wanted, found, into := cmp.Or(c.Cell, wire.FirstCellName), false, st
+	if c.Empty {
+		into = store.NewOutline()
+	}
+	err := backup.Read(r, c.BackupKeys, func(file backup.Info, r io.Reader) error {
+		if found || file.Cell != "" && file.Cell != wanted && !c.Empty {
+			return nil
+		}
+		found = true
+		return fsm.ReadSnapshot(r, into)
+	})
+	switch {
+	case err != nil:
+		return err
+	case found && c.Empty:
+		return st.BecomeEmptyCell(into, c.Cell)
+	case !found || c.Cell != "" && c.Cell != cmp.Or(st.Cells().Own().GetName(), wire.FirstCellName):
+		return wire.Errorf(wire.Code_UNKNOWN_CELL, "the backup does not have cell %s: use another, or --empty if that cell has none", wanted)
+	}
+	return nil
+}
+
+// checkClusterID returns the decoded ClusterID, or nil for a new cluster.
+func (c NewCluster) checkClusterID(st *store.Store) ([]byte, error) {
+	id, _ := hex.DecodeString(c.ClusterID)
+	switch former := st.Cluster().GetClusterId(); {
+	case c.ClusterID == "" && (st.Cells().ID() != wire.FirstCell || c.Empty):
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "this cell cannot begin a new cluster: to replace it in its cluster, add --cluster-id %x; "+
+			"to restore all cells, begin with the first, and give the others its new id", former)
+	case c.ClusterID == "":
+		return nil, nil
+	case !st.Cells().Enabled():
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the backup is older than the cluster's second cell, so it can only begin a new cluster: leave out --cluster-id, or use a later backup")
+	case c.InitPKI:
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a cell needs the certificates of its cluster: use --pki instead of --init")
+	case !slices.Equal(id, former) && !wire.SameLineage(id, former):
+		return nil, wire.Errorf(wire.Code_WRONG_CLUSTER, "the backup is of cluster %x, from which cluster %s was not restored: check --cluster-id", former, c.ClusterID)
+	}
+	return id, nil
+}
+
+// prepareKeys checks the certificates for Restore. With InitPKI the returned function creates
+// them, so that nothing is written unless the backup is valid and the data directory is empty.
+func (c NewCluster) prepareKeys(host string) (cluster.Keys, error) {
+	if !c.InitPKI {
+		id, err := pki.Load(c.PKI, c.Name)
+		return newRoot(id), err
+	}
+	return func(clusterID []byte, generation uint64) ([]byte, error) {
+		if err := pki.InitShared(c.PKI, c.Name, host); err != nil {
+			return nil, err
+		}
+		id, err := pki.Load(c.PKI, c.Name)
+		if err != nil {
+			return nil, err
+		}
+		return newRoot(id)(clusterID, generation)
+	}, pki.CheckRequest(c.Name, host)
+}
+
+// installLockOut updates certificates that were copied before the backup's last lock-out, so that the new cluster's
+// keys are not wrapped with a stolen secret.
+func (c NewCluster) installLockOut(lockOut *wire.Succession) (cluster.Keys, error) {
+	id, err := pki.Load(c.PKI, c.Name)
+	if err != nil {
+		return nil, err
+	}
+	if _, err = id.Install(lockOut); pki.KindOf(err) == pki.Foreign {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the keys of %s in %s were locked out before this backup: "+
+			"use the directory of a node that stayed, or create new certificates with --init", c.Name, c.PKI)
+	}
+	return newRoot(id), err
+}
+
+func (c NewCluster) recovery() store.Recovery {
+	by := c.By
+	if by == "" {
+		by = "an operator"
+	}
+	now := env.OSClock{}.Wall().UnixMicro()
+	return store.Recovery{Floor: max(c.EpochFloor, uint64(max(now, 0))), WallUS: now, By: by, ByteBudget: c.ByteBudget, DiskBudget: c.DiskBudget}
+}
+
+// newRoot returns the function that generates the root key of a new cluster;
+// see cluster.Keys.
+func newRoot(id interface {
+	NewRoot(clusterID []byte, generation uint64, rand io.Reader) ([]byte, error)
+}) func([]byte, uint64) ([]byte, error) {
+	return func(clusterID []byte, generation uint64) ([]byte, error) {
+		return id.NewRoot(clusterID, generation, rand.Reader)
+	}
+}
