@@ -198,7 +198,7 @@ func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 // the reads of r fail.
 func RestoreContext(ctx context.Context, c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	var info SnapshotInfo
-	err := recovery.RestoreContext(ctx, recovery.NewCluster(c), r, recovery.LastStep{
+	err := recovery.Restore(ctx, recovery.NewCluster(c), r, recovery.LastStep{
 		Files: []string{limitsFile},
 		Run: func(lock *datadir.DirLock, st *store.Store) error {
 			info = snapshotInfo(st)

@@ -100,8 +100,8 @@ type LastStep struct {
 	Run func(*datadir.DirLock, *store.Store) error
 }
 
-// RestoreContext creates a single-node cluster from a backup, in an empty data directory; see server.RestoreContext.
-func RestoreContext(ctx context.Context, c NewCluster, r io.Reader, last LastStep) error {
+// Restore creates a single-node cluster from a backup, in an empty data directory; see server.RestoreContext.
+func Restore(ctx context.Context, c NewCluster, r io.Reader, last LastStep) error {
 	host, port, err := net.SplitHostPort(c.MgmtAddr)
 	if err != nil || host == "" || port == "" || port == "0" {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the management address %q must be HOST:PORT as others reach it", c.MgmtAddr)
