@@ -108,7 +108,7 @@ func (t *Target) registerIncoming(m *wire.Migration, sourceCell *uint32) *incomi
 }
 
 // findOrRegisterIncoming returns an undecided migration to this incarnation, known from the
-// director or from the log, or nil. session is empty in requests of release 0.1.
+// director or from the log, or nil. An empty session matches any session.
 func (t *Target) findOrRegisterIncoming(id uint64, session string) *incoming {
 	t.mu.RLock()
 	in := cmp.Or(t.incoming[incomingKey{id, session}], t.incoming[incomingKey{id: id}])

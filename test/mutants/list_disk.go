@@ -112,8 +112,8 @@ func (unsyncedFile) Sync() error { return nil }
 		Edits: []Edit{{"internal/raft/transport/prevote.go", "\t\tclose(p.repeat)\n", ""}},
 	},
 	{
-		Name: "stream-not-negotiated", Fault: "an append stream is sent to a server of release 0.1", Package: "internal/raft/transport", Tests: "TestServersWithoutAppendStreams",
-		Edits: []Edit{{"internal/raft/transport/layer.go", "if appendStream && !theirs.GetAppendStream() {", "if false {"}},
+		Name: "stream-not-confirmed", Fault: "a server does not confirm the append stream of a leader of release 0.2", Package: "internal/raft/transport", Tests: "TestPreambleConfirmsAppendStream",
+		Edits: []Edit{{"internal/raft/transport/layer.go", ", AppendStream: theirs.GetAppendStream()}", "}"}},
 	},
 	{
 		Name: "stream-always-succeeds", Fault: "an append stream acknowledges a rejected request", Package: "internal/raft/transport", Tests: "TestAppendStream",

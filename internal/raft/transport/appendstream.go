@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"errors"
 	"net"
 	"sync"
 	"time"
@@ -13,15 +12,12 @@ import (
 
 // An append stream is a connection that carries only the pipelined AppendEntries of a leader. It
 // replaces raft's own pipeline, whose encoding by reflection takes a tenth of the processor time of a
-// small entry. The preamble negotiates it.
-
-// errNoAppendStream means that a server does not support append streams.
-var errNoAppendStream = errors.New("the server does not support append streams")
+// small entry. The preamble announces it.
 
 // bufferKeepBytes is the largest buffer that a pipeline keeps between two requests.
 const bufferKeepBytes = 256 << 10
 
-// streamTransport opens pipelines as append streams where it can.
+// streamTransport opens pipelines as append streams.
 type streamTransport struct {
 	raftNetwork
 	layer *streamLayer
@@ -32,21 +28,18 @@ type streamTransport struct {
 }
 
 // AppendEntriesPipeline dials in the background, so that a new leader's first entries do not wait
-// for a handshake. Meanwhile raft sends single requests, and calls this method again after each.
-func (t *streamTransport) AppendEntriesPipeline(to raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
-	conn, done := t.pollDial(to)
-	switch {
-	case !done:
+// for a handshake. Until a dial succeeds, raft sends single requests, and calls this method again after each.
+func (t *streamTransport) AppendEntriesPipeline(to raft.ServerID, _ raft.ServerAddress) (raft.AppendPipeline, error) {
+	conn := t.pollDial(to)
+	if conn == nil {
 		return nil, raft.ErrPipelineReplicationNotSupported
-	case conn == nil:
-		return t.raftNetwork.AppendEntriesPipeline(to, addr)
 	}
 	return newStreamPipeline(conn, t.layer.timeout), nil
 }
 
-// pollDial returns the result of the dial to a server if that is done. It starts a dial if there is
-// none.
-func (t *streamTransport) pollDial(to raft.ServerID) (conn net.Conn, done bool) {
+// pollDial returns the connection to a server if its dial has succeeded, and otherwise nil. It starts a
+// dial if there is none.
+func (t *streamTransport) pollDial(to raft.ServerID) net.Conn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	result := t.dials[to]
@@ -54,16 +47,16 @@ func (t *streamTransport) pollDial(to raft.ServerID) (conn net.Conn, done bool) 
 		result = make(chan net.Conn, 1)
 		t.dials[to] = result
 		t.dialing.Go(func() {
-			conn, _ := t.layer.dialByID(string(to), t.layer.timeout, true) // raft reports the errors of its own pipeline
+			conn, _ := t.layer.dialByID(string(to), t.layer.timeout, true) // raft reports the errors of its single requests
 			result <- conn
 		})
 	}
 	select {
 	case conn := <-result:
 		delete(t.dials, to)
-		return conn, true
+		return conn
 	default:
-		return nil, false
+		return nil
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 func sampleRequest() *raft.AppendEntriesRequest {
@@ -66,19 +68,15 @@ func TestAppendStream(t *testing.T) {
 	})
 }
 
-func TestServersWithoutAppendStreams(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		leader, _ := startServers(t, threeVoters, serveAsRelease01)
-		if _, err := leader.trans.streams.dialByID("a", testTime, true); err == nil {
-			t.Error("got an append stream to a")
-		}
-		if _, err := leader.trans.streams.dialByID("b", testTime, true); err == nil {
-			t.Error("got an append stream to b")
-		}
-		if _, longest := leader.commit(t, 50); longest > 2*diskTime {
-			t.Errorf("a commit took %v", longest)
-		}
-	})
+// A leader of release 0.2 uses an append stream only if the server's preamble repeats the request.
+func TestPreambleConfirmsAppendStream(t *testing.T) {
+	id := make([]byte, wire.IDBytes)
+	conn := connect(t, member(t, Members{Self: "me", ClusterID: id}, nil))
+	must(t, writePreamble(conn, &wire.PeerHello{Version: wire.Version, Node: "b", ClusterId: id, AppendStream: true}))
+	got, err := readPreamble(conn)
+	if err != nil || !got.GetAppendStream() {
+		t.Errorf("the server responds with %v, %v", got, err)
+	}
 }
 
 func FuzzReadRequest(f *testing.F) {

@@ -2,7 +2,6 @@ package transport
 
 import (
 	"context"
-	"io"
 	"net"
 	"slices"
 	"sync/atomic"
@@ -104,25 +103,4 @@ func (s *raftServer) commit(t *testing.T, n int) (delayed int, longest time.Dura
 		}
 	}
 	return delayed, longest
-}
-
-// serveAsRelease01 serves a connection like a server that does not know append streams.
-func serveAsRelease01(tr *Transport, conn net.Conn) {
-	defer conn.Close()
-	hello, err := readPreamble(conn)
-	if err != nil {
-		return
-	}
-	hello.AppendStream = false
-	near, far := net.Pipe()
-	defer near.Close()
-	go tr.Handle(far)
-	if writePreamble(near, hello) != nil {
-		return
-	}
-	go func() {
-		_, _ = io.Copy(conn, near)
-		_ = conn.Close()
-	}()
-	_, _ = io.Copy(near, conn)
 }

@@ -216,9 +216,6 @@ func (s *streamLayer) offerPreamble(c net.Conn, a Members, id, addr string, appe
 		s.onRefused(refusal)
 		return refusal
 	}
-	if appendStream && !theirs.GetAppendStream() {
-		return errNoAppendStream
-	}
 	return c.SetDeadline(time.Time{})
 }
 
