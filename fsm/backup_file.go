@@ -33,7 +33,7 @@ import (
 // from another file.
 const (
 	fileMagic   = "BATONSNP"
-	fileVersion = 6 // 1 to 5 were never released
+	fileVersion = 6
 
 	blockHeaderBytes = 4 + 4 + 8
 	// blockBytes is the size at which a block is flushed: large enough to compress
@@ -232,7 +232,7 @@ func (b *blockReader) readHeader() error {
 	case version > fileVersion:
 		return errNewerFile(fmt.Errorf("format %d, this build reads %d", version, fileVersion))
 	case version < fileVersion:
-		return errBadFile("format %d is from before release 0.2, and only the build that wrote it can read it", version)
+		return errBadFile("unknown format %d", version)
 	}
 	return nil
 }

@@ -54,8 +54,6 @@ func cutManifest(b []byte) (m *manifest, rest []byte, err error) {
 	header, b := b[:manifestHeaderBytes], b[manifestHeaderBytes:]
 	size := int(binary.BigEndian.Uint32(header[len(manifestMagic):]))
 	switch {
-	case string(header[:len(fileMagic)]) == fileMagic:
-		return nil, nil, errors.New("its format is from before release 0.2, and only the build that wrote it can read it")
 	case string(header[:len(manifestMagic)]) != manifestMagic || size > manifestBytesMax:
 		return nil, nil, errors.New("it has no manifest")
 	case len(b) < size:

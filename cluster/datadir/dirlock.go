@@ -22,7 +22,7 @@ const (
 	LockFile = "lock"
 	// NodeFile holds the Identity.
 	NodeFile = "node.json"
-	// dirFormat is the format version of the data directory. Lower versions were never released.
+	// dirFormat is the format version of the data directory.
 	dirFormat = 4
 )
 
@@ -82,17 +82,14 @@ func (l *DirLock) RemoveIfUnused() {
 // checkFormat refuses a data directory that this build cannot read. It changes nothing.
 func checkFormat(dir string) error {
 	id, found, err := ReadIdentity(dir)
-	if errors.Is(err, errNoChecksum) { // as in the formats that were never released
+	if errors.Is(err, errNoChecksum) { // another format may have none, and must not count as damage
 		found, err = readJSON(dir, NodeFile, &id)
 	}
 	switch {
 	case err != nil || !found || !idPattern.MatchString(id.ID): // LoadOrCreateIdentity reports damage
 		return nil
-	case id.Format < dirFormat:
-		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s is from before release 0.2, whose formats differ, and was left unchanged: "+
-			"run it with the build that wrote it, or start a new cluster in an empty directory", dir)
-	case id.Format > dirFormat:
-		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s has format %d, this build reads %d: use the version that wrote it, or a later one", dir, id.Format, dirFormat)
+	case id.Format != dirFormat:
+		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s has format %d, this build reads %d, and nothing was changed: use the version that wrote it", dir, id.Format, dirFormat)
 	}
 	if record, _, err := ReadRecord(dir); err == nil && record.Level > wire.FeatureLevel { // OpenRecord reports damage
 		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s has feature level %d, this build reads up to %d, and nothing was changed: "+
