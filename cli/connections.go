@@ -51,14 +51,7 @@ func newConnectionsCmd(con *console) *cobra.Command {
 }
 
 func printConnections(con *console, list []admin.ConnectionInfo) {
-	if con.global.json {
-		for _, c := range list {
-			con.printJSON(c)
-		}
-		return
-	}
-	var rows [][]string
-	for _, c := range list {
+	printList(con, list, printTable, "NODE ID REMOTE HANDSHAKE AGE SESSIONS RTT RECEIVED SENT LOST WHICH WHO", func(c admin.ConnectionInfo) []string {
 		how := "full"
 		switch {
 		case c.Relay:
@@ -72,12 +65,11 @@ func printConnections(con *console, list []admin.ConnectionInfo) {
 		if n := len(c.Sessions) - sessionsShown; n > 0 {
 			shown += fmt.Sprintf(" and %d more", n)
 		}
-		rows = append(rows, []string{
+		return []string{
 			c.Node, formatInt(c.ID), c.Remote, how, (time.Duration(c.AgeUS) * time.Microsecond).Round(time.Second).String(),
 			formatInt(len(c.Sessions)), formatMicros(int64(c.RTTUS)), formatInt(c.BytesReceived), formatInt(c.BytesSent), formatInt(c.PacketsLost), shown, strings.Join(c.Identities[:min(len(c.Identities), sessionsShown)], ","),
-		})
-	}
-	printTable(con.Stdout, "NODE ID REMOTE HANDSHAKE AGE SESSIONS RTT RECEIVED SENT LOST WHICH WHO", rows)
+		}
+	})
 }
 
 func newMoveConnectionCmd(con *console) *cobra.Command {

@@ -29,6 +29,22 @@ func printTable(w io.Writer, head string, rows [][]string) {
 	_ = tw.Flush()
 }
 
+// printList prints one JSON object per line with --json. Otherwise it calls table, which is printTable or
+// printTableByCell, with one row for each item.
+func printList[T any](con *console, list []T, table func(io.Writer, string, [][]string), head string, row func(T) []string) {
+	if con.global.json {
+		for _, item := range list {
+			con.printJSON(item)
+		}
+		return
+	}
+	var rows [][]string
+	for _, item := range list {
+		rows = append(rows, row(item))
+	}
+	table(con.Stdout, head, rows)
+}
+
 // printTableByCell is printTable for rows that begin with a cell's name. It omits that column if it is empty.
 func printTableByCell(w io.Writer, head string, rows [][]string) {
 	if len(rows) > 0 && rows[0][0] != "" {

@@ -55,26 +55,18 @@ func newJobsCmd(con *console) *cobra.Command {
 }
 
 func printJobs(con *console, list []admin.JobInfo) {
-	if con.global.json {
-		for _, j := range list {
-			con.printJSON(j)
-		}
-		return
-	}
-	var rows [][]string
-	for _, j := range list {
+	printList(con, list, printTableByCell, "JOB KIND NODE STATE PRIORITY MOVED FAILED LEFT ACTIVE P99 TOOK BY WHY", func(j admin.JobInfo) []string {
 		why := j.Reason
 		for _, alt := range []string{j.Waiting, j.Trouble} {
 			if why == "" {
 				why = alt
 			}
 		}
-		rows = append(rows, []string{
+		return []string{
 			j.Cell, formatInt(j.Job), j.Kind, j.Node, j.State, formatInt(j.Priority), formatInt(j.Moved), formatInt(j.Failed), formatInt(j.Remaining), formatInt(j.Active),
 			formatMicros(j.PauseUS.P99), formatMicros(j.TookUS), j.By, why,
-		})
-	}
-	printTableByCell(con.Stdout, "JOB KIND NODE STATE PRIORITY MOVED FAILED LEFT ACTIVE P99 TOOK BY WHY", rows)
+		}
+	})
 }
 
 func newJobActionCmd(con *console, action, short string) *cobra.Command {

@@ -118,21 +118,13 @@ func newJoinTokenRevokeCmd(con *console) *cobra.Command {
 
 // printJoinTokens prints a table, or with --json one object per line.
 func printJoinTokens(con *console, list []admin.JoinTokenInfo) {
-	if con.global.json {
-		for _, t := range list {
-			con.printJSON(t)
-		}
-		return
-	}
-	rows := make([][]string, 0, len(list))
-	for _, t := range list {
+	printList(con, list, printTable, "ID STATE FOR NODES USED-BY GOOD-FOR MADE BY", func(t admin.JoinTokenInfo) []string {
 		left := ""
 		if t.State == "pending" {
 			left = formatDays(t.ExpiresInUS)
 		}
-		rows = append(rows, []string{t.ID, t.State, t.Name, strconv.Itoa(t.Nodes), t.Node, left, t.At.Local().Format(time.DateTime), t.By})
-	}
-	printTable(con.Stdout, "ID STATE FOR NODES USED-BY GOOD-FOR MADE BY", rows)
+		return []string{t.ID, t.State, t.Name, strconv.Itoa(t.Nodes), t.Node, left, t.At.Local().Format(time.DateTime), t.By}
+	})
 }
 
 // enrolNode obtains the node's certificate with a join token. It does nothing if the node already

@@ -140,17 +140,9 @@ func newMigrationsCmd(con *console) *cobra.Command {
 // differs from the state recorded in seen, oldest first, and updates seen.
 func printMigrations(con *console, list []admin.MigrationInfo, watch bool, seen map[string]string) {
 	if !watch {
-		if con.global.json {
-			for _, m := range list {
-				con.printJSON(m)
-			}
-			return
-		}
-		var rows [][]string
-		for _, m := range list {
-			rows = append(rows, []string{m.Cell, formatInt(m.Migration), m.Session, m.State, m.From, m.To, formatInt(m.Epoch), formatMicros(m.PauseUS), m.Reason, m.By, m.Why})
-		}
-		printTableByCell(con.Stdout, "MIGRATION SESSION STATE FROM TO EPOCH PAUSE REASON BY WHY", rows)
+		printList(con, list, printTableByCell, "MIGRATION SESSION STATE FROM TO EPOCH PAUSE REASON BY WHY", func(m admin.MigrationInfo) []string {
+			return []string{m.Cell, formatInt(m.Migration), m.Session, m.State, m.From, m.To, formatInt(m.Epoch), formatMicros(m.PauseUS), m.Reason, m.By, m.Why}
+		})
 		return
 	}
 	for i := len(list) - 1; i >= 0; i-- {

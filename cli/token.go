@@ -90,21 +90,13 @@ func newTokenRevokeCmd(con *console) *cobra.Command {
 
 // printAPITokens prints a table, or with --json one object per line.
 func printAPITokens(con *console, list []admin.APITokenInfo) {
-	if con.global.json {
-		for _, t := range list {
-			con.printJSON(t)
-		}
-		return
-	}
-	rows := make([][]string, 0, len(list))
-	for _, t := range list {
+	printList(con, list, printTable, "NAME ROLE SESSIONS PERMISSION LIMITS GOOD-FOR MADE BY", func(t admin.APITokenInfo) []string {
 		left := ""
 		if t.ExpiresInUS != 0 {
 			left = formatDays(t.ExpiresInUS)
 		}
-		rows = append(rows, []string{t.Name, t.Role, t.Prefix + "*", t.Permission, formatTokenLimits(t.Limits), left, t.At.Local().Format(time.DateTime), t.By})
-	}
-	printTable(con.Stdout, "NAME ROLE SESSIONS PERMISSION LIMITS GOOD-FOR MADE BY", rows)
+		return []string{t.Name, t.Role, t.Prefix + "*", t.Permission, formatTokenLimits(t.Limits), left, t.At.Local().Format(time.DateTime), t.By}
+	})
 }
 
 func formatTokenLimits(l admin.TokenLimits) string {
