@@ -45,7 +45,7 @@ var access = []Mutant{
 		Edits: []Edit{{"store/revocation.go", "case s.SecretVersion != c.GetVersion():", "case false:"}},
 	},
 	{
-		Name: "return-unchecked", Fault: "a client that returns is not authorized again", Package: "server", Tests: "TestRefusedUserDoesNotReturn",
+		Name: "return-unchecked", Fault: "a client that returns is not authorized again", Package: "internal/node/access", Tests: "TestReturningClientIsAuthorizedAgain",
 		Edits: []Edit{{"internal/node/access/authorize.go", "if !last.GetByToken() {", "if false {"}},
 	},
 	{

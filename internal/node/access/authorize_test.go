@@ -1,0 +1,86 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/lab/pkitest"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+func newTestAuthorizer(t *testing.T, authorize func(context.Context, AuthRequest) (Identity, error)) *Authorizer {
+	p := newParts(t)
+	return NewAuthorizer(AuthorizerConfig{
+		Authorize: authorize, ConfirmState: func(context.Context) error { return nil },
+		Identity: pkitest.Node(t, "n1"), View: p.log.View, Gate: p.gate, Wall: wall, Log: quiet,
+	})
+}
+
+func returns(id Identity, err error) func(context.Context, AuthRequest) (Identity, error) {
+	return func(context.Context, AuthRequest) (Identity, error) { return id, err }
+}
+
+func TestAuthorizeFails(t *testing.T) {
+	for name, c := range map[string]struct {
+		authorize func(context.Context, AuthRequest) (Identity, error)
+		want      wire.Code
+	}{
+		"a valid user":           {returns(Identity{Name: "ada", Expires: wall().Add(time.Second)}, nil), wire.Code_OK},
+		"an untyped error":       {returns(Identity{}, errors.New("no")), wire.Code_NOT_AUTHORISED},
+		"a retryable error":      {returns(Identity{}, wire.Errorf(wire.Code_UNAVAILABLE, "later")), wire.Code_UNAVAILABLE},
+		"an unrelated code":      {returns(Identity{}, wire.Errorf(wire.Code_BAD_REQUEST, "no")), wire.Code_NOT_AUTHORISED},
+		"a name that is long":    {returns(Identity{Name: strings.Repeat("a", wire.IdentityBytesMax+1)}, nil), wire.Code_NOT_AUTHORISED},
+		"a name that is no text": {returns(Identity{Name: "\xff"}, nil), wire.Code_NOT_AUTHORISED},
+		"an unknown permission":  {returns(Identity{Permission: baton.PermitInternal + 1}, nil), wire.Code_NOT_AUTHORISED},
+		"expired credentials":    {returns(Identity{Name: "ada", Expires: wall()}, nil), wire.Code_TOKEN_EXPIRED},
+		"a panic":                {func(context.Context, AuthRequest) (Identity, error) { panic("bad input") }, wire.Code_NOT_AUTHORISED},
+	} {
+		t.Run(name, func(t *testing.T) {
+			who, err := newTestAuthorizer(t, c.authorize).AdmitNew(t.Context(), AuthRequest{Remote: "192.0.2.1:1"})
+			wantCode(t, err, c.want)
+			if (who.Grant != nil) != (c.want == wire.Code_OK) {
+				t.Errorf("the client gets the grant %v", who.Grant)
+			}
+		})
+	}
+}
+
+func TestAuthorizeTimesOut(t *testing.T) {
+	a := newTestAuthorizer(t, func(ctx context.Context, _ AuthRequest) (Identity, error) { return Identity{}, ctx.Err() })
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err := a.CheckCredentials(ctx, AuthRequest{})
+	wantCode(t, err, wire.Code_UNAVAILABLE)
+}
+
+func TestStaleNodeJudgesNoCredentials(t *testing.T) {
+	a := newTestAuthorizer(t, returns(Identity{Name: "ada"}, nil))
+	a.cfg.ConfirmState = func(context.Context) error { return wire.Errorf(wire.Code_UNAVAILABLE, "the disk is full") }
+	_, err := a.CheckCredentials(t.Context(), AuthRequest{})
+	wantCode(t, err, wire.Code_UNAVAILABLE)
+}
+
+func TestReturningClientIsAuthorizedAgain(t *testing.T) {
+	refuse := returns(Identity{}, errors.New("banned"))
+	_, err := newTestAuthorizer(t, refuse).renew(t.Context(), AuthRequest{}, &wire.Grant{Identity: "ada"})
+	wantCode(t, err, wire.Code_NOT_AUTHORISED)
+	_, err = newTestAuthorizer(t, returns(Identity{Name: "bob"}, nil)).renew(t.Context(), AuthRequest{}, &wire.Grant{Identity: "ada"})
+	wantCode(t, err, wire.Code_NOT_AUTHORISED)
+	_, err = newTestAuthorizer(t, refuse).renew(t.Context(), AuthRequest{}, &wire.Grant{Identity: "ada", ByToken: true})
+	wantCode(t, err, wire.Code_OK)
+}
+
+// A refused client moves with an expired grant. While the authorization is unavailable, a client keeps its grant.
+func TestAuthorizationStopsNoMove(t *testing.T) {
+	for code, wantExpiresUS := range map[wire.Code]int64{wire.Code_NOT_AUTHORISED: 1, wire.Code_UNAVAILABLE: 0} {
+		a := newTestAuthorizer(t, returns(Identity{}, wire.Errorf(code, "no")))
+		g := a.renewForMove(t.Context(), AuthRequest{}, &wire.Grant{Identity: "ada"})
+		if g.GetIdentity() != "ada" || g.GetExpiresUs() != wantExpiresUS {
+			t.Errorf("after %v the grant is %v", code, g)
+		}
+	}
+}
