@@ -33,7 +33,7 @@ var damaged = []Mutant{
 		Edits: []Edit{{"cluster/damaged.go", "case !a.GetLeads() || len", "case len"}},
 	},
 	{
-		Name: "second-cluster-founded", Fault: "--init founds a cluster although another calls it, or has written its backups", Package: "cli", Tests: "TestInitBesideALivingCluster",
+		Name: "second-cluster-founded", Fault: "--init founds a cluster although another calls it, or has written its backups", Package: "internal/node/recovery", Tests: "TestNoFoundingBesideBackups",
 		Edits: []Edit{{"internal/node/recovery/founding.go", "if len(cfg.Join) > 0 ||", "if len(cfg.Join) == 0 ||"}},
 	},
 }

@@ -5,9 +5,13 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"strings"
 	"testing"
+	"time"
 
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/server/backup"
 )
 
 // A script starts the first node, and at once runs `baton status --wait-healthy`.
@@ -26,5 +30,27 @@ func TestFoundingWaitRefusesNoCallerForGood(t *testing.T) {
 	}()
 	if host := awaitCaller(ctx, listener, []string{rpcnet.ALPNRaft}); host != "" {
 		t.Errorf("the caller from %s counts as a node", host)
+	}
+}
+
+func TestNoFoundingBesideBackups(t *testing.T) {
+	target := backup.Folder(t.TempDir())
+	cfg := FoundingConfig{Data: t.TempDir(), MgmtAddr: "127.0.0.1:0", Backups: target}
+	wantCode(t, CheckFounding(t.Context(), cfg, nil), wire.Code_OK)
+	file := backup.Info{Time: time.Unix(1e9, 0), ClusterID: strings.Repeat("ab", wire.IDBytes), Index: 1}
+	wantCode(t, target.Put(t.Context(), file.Name(), strings.NewReader("data")), wire.Code_OK)
+	wantCode(t, CheckFounding(t.Context(), cfg, nil), wire.Code_WRONG_CLUSTER)
+	cfg.Join = []string{"n2:7401"}
+	wantCode(t, CheckFounding(t.Context(), cfg, nil), wire.Code_OK)
+}
+
+func TestFoundingWaitNoticesANode(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	wantCode(t, err, wire.Code_OK)
+	go func() {
+		_, _ = tls.Dial("tcp", listener.Addr().String(), &tls.Config{NextProtos: []string{rpcnet.ALPNRaft}})
+	}()
+	if host := awaitCaller(t.Context(), listener, []string{rpcnet.ALPNRaft}); host != "127.0.0.1" {
+		t.Errorf("the caller is %q", host)
 	}
 }
