@@ -63,11 +63,12 @@ var operations = []operation{
 	{name: "move", attached: true, run: (*scene).move},
 }
 
-func (op operation) record(t *testing.T) recording {
+// record runs the operation, so many rounds, in a cluster with so many sessions.
+func (op operation) record(t *testing.T, sessions, rounds int) recording {
 	r := recording{cold: op.cold}
 	batontest.Run(t, newWorkMux, func(t *testing.T, c *batontest.Cluster) {
 		s := &scene{Cluster: c, t: t, client: c.Client("")}
-		for range workSessions {
+		for range sessions {
 			s.addSession(op.attached)
 		}
 		if op.prepare != nil {
@@ -75,7 +76,9 @@ func (op operation) record(t *testing.T) recording {
 		}
 		c.Settle()
 		r.setup = c.Log().Entries()
-		r.times = op.run(s)
+		for range rounds {
+			r.times += op.run(s)
+		}
 		c.Settle()
 		r.counted = c.Log().Entries()[len(r.setup):]
 		c.Log().View(func(st *store.Reader) { r.hash = st.Hash() })

@@ -37,7 +37,7 @@ func TestWorkBudgets(t *testing.T) {
 	}
 	for _, op := range operations {
 		t.Run(op.name, func(t *testing.T) {
-			log := op.record(t)
+			log := op.record(t, workSessions, 1)
 			got := log.replay(t)
 			// Pebble's goroutines also allocate, at times that depend on the machine.
 			for range 2 {
