@@ -19,7 +19,7 @@ import (
 var (
 	// benchOps are the values of --op.
 	benchOps = []string{"put", "get", "mixed", "echo"}
-	// scenarios are the benchmarks in test/scenario. Passing one to --op yields a usage error that
+	// scenarios are the benchmarks in test/bench/scenario. Passing one to --op yields a usage error that
 	// names the right command.
 	scenarios = []string{"pivot", "drain", "failover", "herd"}
 )
@@ -31,7 +31,7 @@ They call as fast as responses arrive, or at the rate of --target. The operation
   mixed      80 % get, 20 % put
   echo       a round trip that touches no state
 
-Moves, drains and failovers are measured by "go run ./test/scenario" in Baton's repository.`
+Moves, drains and failovers are measured by "go run ./test/bench/scenario" in Baton's repository.`
 
 func newBenchCmd(con cliext.Console) *cobra.Command {
 	var b demo.BenchOptions
@@ -85,7 +85,7 @@ func rejectScenario(op string) error {
 	if !slices.Contains(scenarios, op) {
 		return nil
 	}
-	return fmt.Errorf("--op %[1]s is a scenario benchmark: run `go run ./test/scenario %[1]s` in Baton's repository", op)
+	return fmt.Errorf("--op %[1]s is a scenario benchmark: run `go run ./test/bench/scenario %[1]s` in Baton's repository", op)
 }
 
 // checkBenchOptions reports all invalid flags at once.

@@ -1,10 +1,10 @@
-module github.com/baton-cluster/baton/test/bench
+module github.com/baton-cluster/baton/test/bench/restate
 
 go 1.26.0
 
-replace github.com/baton-cluster/baton => ../..
+replace github.com/baton-cluster/baton => ../../..
 
-replace github.com/baton-cluster/baton/test/jepsen-lite => ../jepsen-lite
+replace github.com/baton-cluster/baton/test/jepsen-lite => ../../jepsen-lite
 
 require (
 	github.com/HdrHistogram/hdrhistogram-go v1.4.0

@@ -2,7 +2,7 @@
 // nodes, writes to them at a steady rate, and compares the latency of the writes in quiet times
 // with that under --rate attempts a second to open a session:
 //
-//	make build && go run ./test/strangers
+//	make build && go run ./test/bench/strangers
 //
 // The strangers are a process of low priority: elsewhere they would have machines of their own.
 // Nodes slow them down, so the report has how many attempts were in fact made and refused.

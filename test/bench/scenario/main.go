@@ -1,6 +1,6 @@
 // Command scenario measures moves, drains and failovers under load, and the cost of a write as a cluster grows:
 //
-//	go run ./test/scenario pivot|drain|failover|herd|grow|handoff [flags]
+//	go run ./test/bench/scenario pivot|drain|failover|herd|grow|handoff [flags]
 //
 // It starts nodes by running itself with the argument "start", or the program that --baton names.
 package main
@@ -21,7 +21,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
-const usage = `Usage: go run ./test/scenario SCENARIO [flags]
+const usage = `Usage: go run ./test/bench/scenario SCENARIO [flags]
 
   pivot      moves all sessions at once, repeatedly, while they are called
   drain      moves --sessions off a node while they are called

@@ -6,11 +6,11 @@
 # within seconds. Needs redis-server from 7.2 on PATH, and make build. Takes about five minutes.
 set -e
 cd "$(dirname "$0")"
-baton=$PWD/../../bin/baton dir=$(mktemp -d) rounds=${ROUNDS:-11} port=${PORT:-7600}
+baton=$PWD/../../../bin/baton dir=$(mktemp -d) rounds=${ROUNDS:-11} port=${PORT:-7600}
 trap 'kill $(jobs -p) 2>/dev/null; wait 2>/dev/null; rm -rf "$dir"' EXIT
 redis-server --version | grep -qE 'v=(7\.[2-9]|[89]|[1-9][0-9])' ||
   { echo "speed.sh: put a redis-server from 7.2 on PATH, for example conda-forge's" >&2; exit 1; }
-go build -o "$dir/speed" ./speed
+go build -o "$dir/speed" .
 
 # load OP N PORT…
 load() { local ports=("${@:3}"); "$dir/speed" "$1" "$2" "${ports[@]/#/127.0.0.1:}"; }
