@@ -32,15 +32,12 @@ bench-restate: build ## HTTP calls of a TypeScript handler beside Restate's, wit
 	test/bench/restate/setup.sh
 	cd test/bench/restate && PATH="$(CURDIR)/bin/node-env/bin:$$PATH" $(GO) run . $(PEER)
 
-# Older commits have the program in cmd/node. Many short turns cancel out a noisy machine.
 COMMIT ?= HEAD
+NEW    ?=
 
 .PHONY: bench-against
-bench-against: build ## processor time of a write beside that of the build of COMMIT=HEAD, for one client and for 64
-	rm -rf bin/against && mkdir bin/against && git archive $(COMMIT) | tar -x -C bin/against
-	cd bin/against && $(GO) build -o ../baton-against $$(test -d cmd/baton && echo ./cmd/baton || echo ./cmd/node)
-	rm -rf bin/against
-	cd test/bench/etcd && $(GO) run . -baton ../../../bin/baton -against ../../../bin/baton-against -ops put1,put -turns 25 -duration 600ms -warm-up 100ms -limit 3m -q $(PEER)
+bench-against: sdk ## the working tree, or NEW=…, beside COMMIT=HEAD: writes, HTTP calls, a move, a drain, a failover, Apply's instructions; flags in PEER="-turns 3"
+	$(GO) run ./test/bench/against -old '$(COMMIT)' -new '$(NEW)' $(PEER)
 
 # Not among MODULES, because its peer is large to compile.
 .PHONY: bench-etcd

@@ -14,12 +14,15 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 // etcdSide is three members of etcd, each this program run once more, with the
 // settings that etcd's own program has by default.
 type etcdSide struct {
-	nodes
+	processes
 	clientURLs []string
 	run        int // numbers the loads, so that their keys differ
 }
@@ -34,25 +37,25 @@ func (e *etcdSide) start(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	ports, err := freePorts(2 * clusterSize)
+	ports, err := localcluster.FindPorts(0)
 	if err != nil {
 		return err
 	}
 	var cluster []string
 	for i := range clusterSize {
-		e.clientURLs = append(e.clientURLs, "http://"+ports[i])
-		cluster = append(cluster, fmt.Sprintf("m%d=http://%s", i+1, ports[clusterSize+i]))
+		e.clientURLs = append(e.clientURLs, "http://"+localcluster.HostPort(ports[i].User))
+		cluster = append(cluster, fmt.Sprintf("m%d=http://%s", i+1, localcluster.HostPort(ports[i].Mgmt)))
 	}
 	for i := range clusterSize {
 		name, peer, _ := strings.Cut(cluster[i], "=")
-		if err := e.spawn(bin, []string{
-			memberArg, "-name", name, "-dir", filepath.Join(dir, name),
+		if _, err := e.Start(filepath.Join(dir, name+".log"), nil,
+			bin, memberArg, "-name", name, "-dir", filepath.Join(dir, name),
 			"-client", e.clientURLs[i], "-peer", peer, "-cluster", strings.Join(cluster, ","),
-		}, filepath.Join(dir, name+".log")); err != nil {
+		); err != nil {
 			return err
 		}
 	}
-	return awaitReady(ctx, e.alive, func(ctx context.Context) error {
+	return e.awaitReady(ctx, func(ctx context.Context) error {
 		_, err := e.leader(ctx)
 		return err
 	})
@@ -90,27 +93,29 @@ func (e *etcdSide) leader(ctx context.Context) (int, error) {
 	return led, nil
 }
 
-// counters reads the members' metrics. A transaction of etcd's table of keys is
+func (e *etcdSide) meters() []harness.Meter { return append(e.processes.meters(), e.readLogWrites) }
+
+// readLogWrites reads the members' metrics. A transaction of etcd's table of keys is
 // synced too, but no request waits for it; both kinds are counted.
-func (e *etcdSide) counters(ctx context.Context) (counters, error) {
-	var c counters
+func (e *etcdSide) readLogWrites(ctx context.Context) (harness.Figures, error) {
+	var writes uint64
 	for _, url := range e.clientURLs {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/metrics", nil)
 		if err != nil {
-			return c, err
+			return nil, err
 		}
 		resp, err := http.DefaultClient.Do(req)
 		if err != nil {
-			return c, err
+			return nil, err
 		}
 		n, err := sumMetrics(resp.Body, "etcd_disk_wal_fsync_duration_seconds_count", "etcd_disk_backend_commit_duration_seconds_count")
 		_ = resp.Body.Close()
 		if err != nil {
-			return c, err
+			return nil, err
 		}
-		c.LogWrites += n
+		writes += n
 	}
-	return c, nil
+	return harness.Figures{{Name: "log_writes", Value: float64(writes)}}, nil
 }
 
 // sumMetrics adds up the values of metrics without labels.
@@ -165,11 +170,11 @@ func (e *etcdSide) load(ctx context.Context, clients, conns, after int, value []
 	return l, nil
 }
 
-func (l *etcdLoad) do(op string) func(ctx context.Context, client int) error {
+func (l *etcdLoad) do(op string) harness.Operation {
 	switch op {
-	case opPut, opPut1, opPutFollower:
+	case opPut:
 		return l.put
-	case opGet, opGetLog:
+	case opGet:
 		return l.get
 	}
 	return nil

@@ -13,6 +13,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 // echoArg as the first argument makes this program the echo server that Baton's
@@ -24,7 +27,7 @@ const echoMethod = "/bench.Echo/Echo"
 // grpcSide is one grpc-go server, this program run once more: unary calls,
 // without encryption. (Baton's calls are encrypted, and reach a session.)
 type grpcSide struct {
-	nodes
+	processes
 	addr string
 }
 
@@ -38,15 +41,15 @@ func (g *grpcSide) start(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	ports, err := freePorts(1)
+	ports, err := localcluster.FindPorts(0)
 	if err != nil {
 		return err
 	}
-	g.addr = ports[0]
-	if err := g.spawn(bin, []string{echoArg, "-listen", g.addr}, filepath.Join(dir, "echo.log")); err != nil {
+	g.addr = localcluster.HostPort(ports[0].User)
+	if _, err := g.Start(filepath.Join(dir, "echo.log"), nil, bin, echoArg, "-listen", g.addr); err != nil {
 		return err
 	}
-	return awaitReady(ctx, g.alive, func(ctx context.Context) error {
+	return g.awaitReady(ctx, func(ctx context.Context) error {
 		l, err := g.load(ctx, 1, 1, 0, []byte("hello"))
 		if err != nil {
 			return err
@@ -57,8 +60,6 @@ func (g *grpcSide) start(ctx context.Context, dir string) error {
 		return l.do(opEcho)(ctx, 0)
 	})
 }
-
-func (g *grpcSide) counters(context.Context) (counters, error) { return counters{}, nil }
 
 // grpcLoad is clients that share connections.
 type grpcLoad struct {
@@ -79,7 +80,7 @@ func (g *grpcSide) load(_ context.Context, _, conns, _ int, value []byte) (load,
 	return l, nil
 }
 
-func (l *grpcLoad) do(op string) func(ctx context.Context, client int) error {
+func (l *grpcLoad) do(op string) harness.Operation {
 	if op != opEcho {
 		return nil
 	}

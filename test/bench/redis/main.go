@@ -1,29 +1,34 @@
-// Speed loads servers of the Redis protocol from 64 connections for some seconds, with
-// values of 300 bytes, and prints how many operations they did in a second:
-//
-//	speed set|durable|get SECONDS ADDR…
-//	speed fill KEYS ADDR…
-//
-// durable is a SET that waits until it is on the disks of a Redis and of a replica. fill sets so many
-// keys once each. The others use the first 100,000.
+// Command redis compares running nodes with a running Redis: operations a second from 64 connections, with values of
+// 300 bytes, and the memory of one server with a million keys. speed.sh starts the servers, and runs it.
 package main
 
 import (
 	"bufio"
+	"context"
+	"errors"
+	"flag"
 	"fmt"
-	"log"
+	"math"
 	"net"
-	"os"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
+
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 const (
 	conns = 64
-	keys  = 100_000
+	// keys is the number of keys under load, and keysInMemory that of which the memory is measured.
+	keys         = 100_000
+	keysInMemory = 1_000_000
+)
+
+var (
+	redisAddr = flag.String("redis", "", "the address of Redis's master")
+	redisPID  = flag.String("redis-pid", "", "its process; without it, memory is not measured")
+	nodeAddrs = flag.String("nodes", "", "the Redis addresses of Baton's nodes, the leader first, separated by commas")
+	nodePIDs  = flag.String("node-pids", "", "their processes")
 )
 
 var value = strings.Repeat("v", 300)
@@ -39,21 +44,19 @@ func command(args ...string) string {
 
 func key(n int) string { return "sess:" + strconv.Itoa(n) }
 
-// request returns a request for key n, and how many replies it brings.
-func request(op string, n int) (text string, replies int) {
-	switch op {
-	case "fill":
-		return command("SET", key(n), value, "EX", "3600"), 1
-	case "set":
-		return command("SET", key(n%keys), strconv.Itoa(n)+value, "EX", "3600"), 1
-	case "durable":
-		set, _ := request("set", n)
-		return set + command("WAITAOF", "1", "1", "0"), 2
-	case "get":
-		return command("GET", key(n%keys)), 1
-	}
-	log.Fatalf("unknown operation %q: want set, durable, get or fill", op)
-	return "", 0
+// request returns the request for the number n, and how many replies it brings.
+type request func(n int) (text string, replies int)
+
+func get(n int) (string, int) { return command("GET", key(n%keys)), 1 }
+
+func set(n int) (string, int) {
+	return command("SET", key(n%keys), strconv.Itoa(n)+value, "EX", "3600"), 1
+}
+
+// setDurably waits until the value is on the disks of a Redis and of a replica.
+func setDurably(n int) (string, int) {
+	text, _ := set(n)
+	return text + command("WAITAOF", "1", "1", "0"), 2
 }
 
 // skip reads a reply.
@@ -79,51 +82,113 @@ func skip(r *bufio.Reader) error {
 }
 
 func main() {
-	if len(os.Args) < 4 {
-		log.Fatal("usage: speed set|durable|get SECONDS ADDR… or speed fill KEYS ADDR…")
-	}
-	op, addrs := os.Args[1], os.Args[3:]
-	amount, err := strconv.Atoi(os.Args[2])
-	if err != nil {
-		log.Fatal(err)
-	}
-	var done atomic.Int64
-	var load sync.WaitGroup
-	begun := time.Now()
-	more := func(int) bool { return time.Since(begun) < time.Duration(amount)*time.Second }
-	if op == "fill" {
-		more = func(n int) bool { return n < amount }
-	}
-	for i := range conns {
-		load.Go(func() {
-			if err := use(addrs[i%len(addrs)], op, i, more, &done); err != nil {
-				log.Fatal(err)
-			}
-		})
-	}
-	load.Wait()
-	fmt.Println(int(float64(done.Load()) / time.Since(begun).Seconds()))
+	harness.Main(harness.Options{Turns: 11, Duration: 2 * time.Second}, compare)
 }
 
-// use sends one request after the other while more reports true for its number.
-func use(addr, op string, first int, more func(n int) bool, done *atomic.Int64) error {
-	c, err := net.Dial("tcp", addr)
-	if err != nil {
+func compare(ctx context.Context, r *harness.Run) error {
+	redis := []string{*redisAddr}
+	nodes := strings.Split(*nodeAddrs, ",")
+	if *redisAddr == "" || len(nodes) != 3 {
+		return errors.New("-redis needs an address, and -nodes three: run speed.sh")
+	}
+	side := func(name string, addrs []string, next request) harness.Side {
+		return harness.Side{Name: name, Turn: func(ctx context.Context) (figures harness.Figures, err error) {
+			err = withLoad(addrs, next, math.MaxInt, func(load harness.Load) error {
+				figures, err = r.Measure(ctx, load)
+				return err
+			})
+			return figures, err
+		}}
+	}
+	if err := fill(ctx, keys, *redisAddr, nodes[0]); err != nil {
 		return err
 	}
-	defer c.Close()
-	r := bufio.NewReader(c)
-	for n := first; more(n); n += conns {
-		text, replies := request(op, n)
-		if _, err := c.Write([]byte(text)); err != nil {
+	for _, b := range []struct {
+		name       string
+		ours, peer harness.Side
+	}{
+		{"GET, leader", side("baton", nodes[:1], get), side("redis", redis, get)},
+		{"GET, another node", side("baton", nodes[1:2], get), side("redis", redis, get)},
+		{"SET, leader", side("baton", nodes[:1], set), side("redis", redis, setDurably)},
+		{"SET, all nodes", side("baton", nodes, set), side("redis", redis, setDurably)},
+	} {
+		if err := r.Compare(ctx, b.name, b.ours, b.peer); err != nil {
 			return err
 		}
-		for range replies {
-			if err := skip(r); err != nil {
-				return err
+	}
+	if *redisPID == "" {
+		return nil
+	}
+	if err := fill(ctx, keysInMemory, *redisAddr, nodes[0]); err != nil {
+		return err
+	}
+	if err := harness.Sleep(ctx, 20*time.Second); err != nil { // snapshots end, and memory goes back to the system
+		return err
+	}
+	return r.CompareOnce(ctx, "a million keys", memorySide("baton", *nodePIDs), memorySide("redis", *redisPID))
+}
+
+// memorySide reads the resident memory of the largest of some processes.
+func memorySide(name, pids string) harness.Side {
+	return harness.Side{Name: name, Turn: func(context.Context) (harness.Figures, error) {
+		most := 0
+		for text := range strings.SplitSeq(pids, ",") {
+			pid, err := strconv.Atoi(text)
+			if err != nil {
+				return nil, err
 			}
+			kB, err := harness.ResidentMemory(pid)
+			if err != nil {
+				return nil, err
+			}
+			most = max(most, kB)
 		}
-		done.Add(1)
+		return harness.Figures{{Name: "memory_mb", Value: float64(most) / 1000}}, nil
+	}}
+}
+
+// fill sets so many keys at each server.
+func fill(ctx context.Context, count int, addrs ...string) error {
+	setOnce := func(n int) (string, int) { return command("SET", key(n), value, "EX", "3600"), 1 }
+	for _, addr := range addrs {
+		if err := withLoad([]string{addr}, setOnce, count, func(load harness.Load) error {
+			_, err := load.Run(ctx, nil)
+			return err
+		}); err != nil {
+			return err
+		}
 	}
 	return nil
+}
+
+// withLoad connects to the servers in turn, and passes use a load that sends the requests with the numbers below limit.
+func withLoad(addrs []string, next request, limit int, use func(harness.Load) error) error {
+	var links [conns]struct {
+		net.Conn
+		replies *bufio.Reader
+		sent    int
+	}
+	for i := range links {
+		c, err := net.Dial("tcp", addrs[i%len(addrs)])
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		links[i].Conn = c
+		links[i].replies = bufio.NewReader(c)
+	}
+	return use(harness.Load{Clients: conns, Do: func(_ context.Context, i int) error {
+		link := &links[i]
+		n := link.sent*conns + i
+		if n >= limit {
+			return harness.ErrDone
+		}
+		link.sent++
+		text, replies := next(n)
+		_, err := link.Write([]byte(text))
+		for ; replies > 0 && err == nil; replies-- {
+			err = skip(link.replies)
+		}
+		return err
+	}})
 }

@@ -10,13 +10,10 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/signal"
-	"path/filepath"
-	"runtime"
-	"slices"
-	"strings"
-	"syscall"
 	"time"
+
+	"github.com/baton-cluster/baton/test/bench/counter"
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 // A system is a cluster of three nodes with the counter's app.
@@ -24,9 +21,9 @@ type system interface {
 	// start starts the nodes and the app, with their data and logs in dir.
 	start(ctx context.Context, dir string) error
 	// endpoints returns the address of the counter's method at each node.
-	endpoints() []endpoint
-	// pids returns the processes of the nodes and of the app, without their children.
-	pids() (nodes, apps []int)
+	endpoints() []counter.Endpoint
+	// meters count the processor time of the nodes and of the app.
+	meters() []harness.Meter
 	// findLeader returns a function that sends SIGKILL to a leader's process.
 	findLeader(ctx context.Context) (kill func(), err error)
 	// close kills all processes. It may follow a failed start.
@@ -39,86 +36,45 @@ type deployer interface {
 	deploy(ctx context.Context) error
 }
 
-type options struct {
-	systems, parts   []string
-	baton            string
-	keys             int
-	warmup, duration time.Duration
-}
+var (
+	allSystems = []string{"baton", "restate"}
+	allParts   = []string{"speed", "deploy", "kill"}
+
+	systems      = harness.ListFlag("systems", allSystems, allSystems, "the systems to run, one after the other")
+	parts        = harness.ListFlag("parts", allParts, allParts, "the measurements; only Baton has deploy")
+	batonProgram = flag.String("baton", "../../../bin/baton", "the program of Baton's nodes")
+	keyCount     = flag.Int("keys", 64, "the number of counters, each with one call in flight")
+)
 
 func main() {
-	o, err := parseFlags()
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(2)
-	}
-	if err := run(o); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-}
-
-func parseFlags() (o options, err error) {
-	systems := listFlag("systems", "baton,restate", "the systems to run, one after the other")
-	parts := listFlag("parts", "speed,deploy,kill", "the measurements; only Baton has deploy")
-	flag.StringVar(&o.baton, "baton", "../../../bin/baton", "the program of Baton's nodes")
-	flag.IntVar(&o.keys, "keys", 64, "the number of counters, each with one call in flight")
-	flag.DurationVar(&o.warmup, "warmup", 5*time.Second, "the time of full load before the measurements")
-	flag.DurationVar(&o.duration, "duration", 10*time.Second, "the time for which speed is measured")
-	flag.Parse()
-	if flag.NArg() > 0 || o.keys < 1 || o.duration <= 0 {
-		return o, errors.New("-keys and -duration must be positive, and there are no arguments: see -help")
-	}
-	if o.systems, err = systems(); err == nil {
-		o.parts, err = parts()
-	}
-	return o, err
-}
-
-// listFlag defines a flag whose value is a subset of the comma-separated choices. The returned
-// function parses the value.
-func listFlag(name, choices, usage string) func() ([]string, error) {
-	value := flag.String(name, choices, usage)
-	return func() ([]string, error) {
-		items := strings.Split(*value, ",")
-		for _, item := range items {
-			if !slices.Contains(strings.Split(choices, ","), item) {
-				return nil, fmt.Errorf("invalid -%s %q: choose from %s", name, item, choices)
-			}
+	harness.Main(harness.Options{Turns: 1, Duration: 10 * time.Second, WarmUp: 5 * time.Second}, func(ctx context.Context, r *harness.Run) error {
+		if *keyCount < 1 {
+			return errors.New("-keys must be positive")
 		}
-		return items, nil
-	}
+		var sides []harness.Side
+		for _, name := range *systems {
+			sides = append(sides, harness.Side{Name: name, Turn: func(ctx context.Context) (harness.Figures, error) {
+				return runSystem(ctx, r.Options, name)
+			}})
+		}
+		return r.Compare(ctx, "counter", sides...)
+	})
 }
 
-func run(o options) error {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
+// runSystem is one turn. It starts a system anew, because a killed node stays down, and an idle system takes processor time.
+func runSystem(ctx context.Context, o harness.Options, name string) (harness.Figures, error) {
 	dir, err := os.MkdirTemp("", "bench-restate-")
 	if err != nil {
-		return err
+		return nil, err
 	}
-	loadAverage, _ := os.ReadFile("/proc/loadavg")
-	fmt.Printf("%d keys, %s after a warm-up of %s, %d processors, load average %.4s\n", o.keys, o.duration, o.warmup, runtime.NumCPU(), loadAverage)
-
-	var results []result
-	for _, name := range o.systems {
-		var s system = &restateSystem{}
-		if name == "baton" {
-			s = &batonSystem{program: o.baton}
-		}
-		fmt.Fprintf(os.Stderr, "running %s\n", name)
-		r := result{name: name}
-		err = r.measure(ctx, s, filepath.Join(dir, name), o)
-		s.close()
-		results = append(results, r)
-		if err != nil {
-			err = fmt.Errorf("%s: %w\nThe logs are in %s", name, err, dir)
-			break
-		}
+	var s system = &restateSystem{}
+	if name == "baton" {
+		s = &batonSystem{}
 	}
-	printResults(os.Stdout, results)
+	figures, err := measure(ctx, o, s, dir)
+	s.close()
 	if err != nil {
-		return err
+		return nil, fmt.Errorf("%w\nThe logs are in %s", err, dir)
 	}
-	return os.RemoveAll(dir)
+	return figures, os.RemoveAll(dir)
 }

@@ -11,21 +11,22 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
-	"github.com/baton-cluster/baton/test/jepsen-lite/proc"
+	"github.com/baton-cluster/baton/test/bench/counter"
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 // restateSystem is three restate-server nodes and restate.ts. Logs and partitions have two replicas,
 // so that a write is on two disks before it is acknowledged, as in Baton. Timing, partitions and
 // retention have their defaults.
 type restateSystem struct {
-	children
-	nodes []restateNode
-	app   *proc.Process
+	programs localcluster.Programs
+	nodes    []restateNode
+	app      *localcluster.Process
 }
 
 type restateNode struct {
 	peerPort, adminPort, ingressPort int
-	process                          *proc.Process
+	process                          *localcluster.Process
 }
 
 func (r *restateSystem) start(ctx context.Context, dir string) error {
@@ -39,17 +40,17 @@ func (r *restateSystem) start(ctx context.Context, dir string) error {
 	}
 	for i := range r.nodes {
 		log := filepath.Join(dir, fmt.Sprintf("n%d.log", i+1))
-		if r.nodes[i].process, err = r.spawn(log, r.nodeSettings(i, dir), programs[0]); err != nil {
+		if r.nodes[i].process, err = r.programs.Start(log, r.nodeSettings(i, dir), programs[0]); err != nil {
 			return err
 		}
 	}
 	// By default the SDK logs each call.
-	if r.app, err = r.spawnApp(ctx, filepath.Join(dir, "app.log"), "restate.ts", "PORT="+strconv.Itoa(appPort), "RESTATE_LOGGING=WARN"); err != nil {
+	if r.app, err = counter.StartScript(ctx, &r.programs, filepath.Join(dir, "app.log"), "restate.ts", "PORT="+strconv.Itoa(appPort), "RESTATE_LOGGING=WARN"); err != nil {
 		return err
 	}
-	return retryUntil(ctx, 250*time.Millisecond, func(ctx context.Context) error {
+	return harness.Retry(ctx, 250*time.Millisecond, func(ctx context.Context) error {
 		deployment := fmt.Sprintf(`{"uri":%q}`, loopbackURL(appPort))
-		_, err := postJSON(ctx, http.DefaultClient, loopbackURL(r.nodes[0].adminPort)+"/deployments", http.Header{}, deployment)
+		_, err := counter.PostJSON(ctx, http.DefaultClient, loopbackURL(r.nodes[0].adminPort)+"/deployments", http.Header{}, deployment)
 		return err
 	})
 }
@@ -99,18 +100,19 @@ func (r *restateSystem) nodeSettings(i int, dir string) []string {
 	return env
 }
 
-func (r *restateSystem) endpoints() (endpoints []endpoint) {
+func (r *restateSystem) endpoints() (endpoints []counter.Endpoint) {
 	for _, n := range r.nodes {
-		endpoints = append(endpoints, endpoint{urlPrefix: loopbackURL(n.ingressPort) + "/counter/", urlSuffix: "/add"})
+		endpoints = append(endpoints, counter.Endpoint{URLPrefix: loopbackURL(n.ingressPort) + "/counter/", URLSuffix: "/add"})
 	}
 	return endpoints
 }
 
-func (r *restateSystem) pids() (nodes, apps []int) {
+func (r *restateSystem) meters() []harness.Meter {
+	var nodes []int
 	for _, n := range r.nodes {
-		nodes = append(nodes, n.process.Pid())
+		nodes = append(nodes, n.process.PID())
 	}
-	return nodes, []int{r.app.Pid()}
+	return []harness.Meter{harness.ProcessorMeter("node", nodes...), harness.ProcessorMeter("app", r.app.PID())}
 }
 
 // findLeader chooses the first node. Restate has a leader for each partition, and spreads them over
@@ -119,6 +121,6 @@ func (r *restateSystem) findLeader(context.Context) (kill func(), err error) {
 	return r.nodes[0].process.Kill, nil
 }
 
-func (r *restateSystem) close() { r.killAll() }
+func (r *restateSystem) close() { r.programs.Close() }
 
 func loopbackURL(port int) string { return "http://" + localcluster.HostPort(port) }

@@ -17,6 +17,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/demo"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/lab/workload"
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 const (
@@ -120,10 +121,11 @@ func benchDrain(ctx context.Context, o *options) error {
 	if err := d.prepareSessions(ctx); err != nil {
 		return err
 	}
-	stop := d.startLoad(ctx)
-	report, err := d.runDrain(ctx)
-	stop()
-	if err != nil {
+	var report admin.DrainReport
+	if _, err := d.load().Run(ctx, func(ctx context.Context) (err error) {
+		report, err = d.runDrain(ctx)
+		return err
+	}); err != nil {
 		return err
 	}
 	out, err := d.checkOutcome(ctx, report)
@@ -193,40 +195,15 @@ func (d *drainBench) incrementCounter(ctx context.Context, i int) error {
 	return d.ledger.RunAndRecord(s.ID(), checker.KindIncr, func() (int64, baton.Reply, error) { return s.Incr(ctx, checker.KeyCounter, 1) })
 }
 
-// startLoad calls the sessions in turn at the rate of --target, with at most one call in flight per
-// session. The returned function stops the load and waits for the pending calls.
-func (d *drainBench) startLoad(ctx context.Context) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	loop := make(chan struct{})
-	var calls sync.WaitGroup
-	busy := make([]atomic.Bool, len(d.sessions))
-	go func() {
-		defer close(loop)
-		if d.target == 0 {
-			return
-		}
-		tick := time.NewTicker(time.Second / time.Duration(d.target))
-		defer tick.Stop()
-		for i := 0; ; i = (i + 1) % len(d.sessions) {
-			select {
-			case <-ctx.Done():
-				return
-			case <-tick.C:
-			}
-			if busy[i].Swap(true) {
-				continue
-			}
-			calls.Go(func() {
-				defer busy[i].Store(false)
-				_ = d.incrementCounter(context.WithoutCancel(ctx), i) // the ledger records the outcome
-			})
-		}
-	}()
-	return func() {
-		cancel()
-		<-loop
-		calls.Wait()
+// load calls the sessions in turn at the rate of --target, with at most one call in flight per session.
+func (d *drainBench) load() harness.Load {
+	if d.target == 0 {
+		return harness.Load{}
 	}
+	return harness.Load{Clients: len(d.sessions), Rate: d.target, Do: func(ctx context.Context, i int) error {
+		_ = d.incrementCounter(ctx, i) // the ledger records the outcome
+		return nil
+	}}
 }
 
 // runDrain runs the drain to its end, and meanwhile kills leaders if --kill-leader is set.
@@ -407,9 +384,9 @@ func (d *drainBench) buildResult(h *checker.History, r admin.DrainReport, found 
 			}
 		}
 	}
-	out.Moves, out.PauseUS = len(pauses), checker.QuantilesOf(pauses)
-	out.Calls, out.CallUS = len(calls), checker.QuantilesOf(calls)
-	out.Crossed, out.CrossedUS = len(crossed), checker.QuantilesOf(crossed)
+	out.Moves, out.PauseUS = len(pauses), harness.HistogramOf(pauses).Quantiles()
+	out.Calls, out.CallUS = len(calls), harness.HistogramOf(calls).Quantiles()
+	out.Crossed, out.CrossedUS = len(crossed), harness.HistogramOf(crossed).Quantiles()
 	return out
 }
 

@@ -12,10 +12,10 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/checker"
 	"github.com/baton-cluster/baton/internal/lab/demo"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/lab/workload"
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 const (
@@ -162,7 +162,7 @@ func (b *failoverBench) killNode(ctx context.Context, machine bool) (killJSON, e
 	took, missing := b.survivors.WaitServed(wait, owned, at)
 	heard, missingListeners := b.survivors.WaitServed(wait, listeners, at)
 	cancel()
-	k.ServedUS, k.HeardUS, k.Unserved = checker.QuantilesOf(took), checker.QuantilesOf(heard), missing+missingListeners
+	k.ServedUS, k.HeardUS, k.Unserved = harness.HistogramOf(took).Quantiles(), harness.HistogramOf(heard).Quantiles(), missing+missingListeners
 	request, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
 	defer cancel()
 	_ = b.cluster.WithAdmin(request, func(ctx context.Context, a *admin.Client) error {

@@ -10,11 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 const (
@@ -188,15 +187,18 @@ func (g *growBench) measure(ctx context.Context, out *growSizeJSON) error {
 	if err != nil {
 		return err
 	}
-	load, stop := context.WithCancel(ctx)
-	defer stop()
-	var writers errgroup.Group
-	for _, s := range sessions {
-		writers.Go(func() error { return g.write(ctx, load.Done(), s, &writes) })
-	}
-	busy, err := g.observe(ctx, &writes)
-	stop()
-	if err := errors.Join(err, writers.Wait()); err != nil {
+	value := g.makeValue()
+	// Each write is one log entry.
+	writers := harness.Load{Clients: len(sessions), Rate: g.target * len(sessions), Do: func(ctx context.Context, i int) error {
+		_, err := sessions[i].Put(ctx, "k", value)
+		writes.Add(1)
+		return err
+	}}
+	var busy period
+	if _, err := writers.Run(ctx, func(ctx context.Context) (err error) {
+		busy, err = g.observe(ctx, &writes)
+		return err
+	}); err != nil {
 		return err
 	}
 	if busy.writes == 0 {
@@ -204,22 +206,6 @@ func (g *growBench) measure(ctx context.Context, out *growSizeJSON) error {
 	}
 	out.summarize(idle, busy)
 	return nil
-}
-
-// write writes at the rate of --target until stop is closed. Each write is one log entry.
-func (g *growBench) write(ctx context.Context, stop <-chan struct{}, s *baton.Session, writes *atomic.Int64) error {
-	tick := time.NewTicker(time.Second / time.Duration(g.target))
-	defer tick.Stop()
-	for value := g.makeValue(); ; writes.Add(1) {
-		select {
-		case <-stop:
-			return nil
-		case <-tick.C:
-		}
-		if _, err := s.Put(ctx, "k", value); err != nil {
-			return err
-		}
-	}
 }
 
 // period holds the nodes' counters at both ends of a measurement, and the writes in between.

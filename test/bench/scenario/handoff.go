@@ -2,19 +2,16 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/checker"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 // handoffClients is the default of --clients. A handoff then moves about two sessions.
@@ -30,9 +27,8 @@ type handoffJSON struct {
 
 // handoffBench compares the pauses of moves across cells with those of moves within a cell, under the same load.
 type handoffBench struct {
-	mu     sync.Mutex
-	across bool // the current moves
-	pauses [2][]int64
+	crossesCells   atomic.Bool // the current moves
+	within, across harness.Histogram
 }
 
 func benchHandoff(ctx context.Context, o *options) error {
@@ -47,24 +43,22 @@ func benchHandoff(ctx context.Context, o *options) error {
 	}
 	defer client.Close()
 	var b handoffBench
-	var callers errgroup.Group
+	var sessions []*baton.Session
 	var ids []string
-	load, stop := context.WithCancel(ctx)
-	defer stop()
 	for i := range o.clients {
 		s, err := client.Open(ctx, baton.OpenOptions{ID: fmt.Sprint("handoff-", i)})
 		if err != nil {
 			return err
 		}
 		ids = append(ids, s.ID())
-		callers.Go(func() error { return b.call(ctx, load.Done(), s, o.makeValue()) })
+		sessions = append(sessions, s)
 	}
-	err = b.moveAll(ctx, cluster, ids)
-	stop()
-	if err := errors.Join(err, callers.Wait()); err != nil {
+	value := o.makeValue()
+	callers := harness.Load{Clients: len(sessions), Do: func(ctx context.Context, i int) error { return b.call(ctx, sessions[i], value) }}
+	if _, err := callers.Run(ctx, func(ctx context.Context) error { return b.moveAll(ctx, cluster, ids) }); err != nil {
 		return err
 	}
-	out := handoffJSON{o.op, checker.QuantilesOf(b.pauses[0]), checker.QuantilesOf(b.pauses[1]), [2]int{len(b.pauses[0]), len(b.pauses[1])}}
+	out := handoffJSON{o.op, b.within.Quantiles(), b.across.Quantiles(), [2]int{b.within.Count(), b.across.Count()}}
 	o.print(out, func(w io.Writer) {
 		fmt.Fprintf(w, "%d callers without a break; pauses in ms\n", o.clients)
 		for i, q := range []admin.Quantiles{out.WithinUS, out.AcrossUS} {
@@ -74,39 +68,19 @@ func benchHandoff(ctx context.Context, o *options) error {
 	return nil
 }
 
-// call writes until stop is closed, and records the latency of each call that a move has crossed.
-func (b *handoffBench) call(ctx context.Context, stop <-chan struct{}, s *baton.Session, value []byte) error {
-	for epoch := s.Epoch(); ; {
-		select {
-		case <-stop:
-			return nil
-		default:
-		}
-		begun := time.Now()
-		if _, err := s.Put(ctx, "k", value); err != nil {
-			return err
-		}
-		if now := s.Epoch(); now != epoch {
-			epoch = now
-			b.record(time.Since(begun))
-		}
+// call writes once, and records the latency if a move has crossed the call.
+func (b *handoffBench) call(ctx context.Context, s *baton.Session, value []byte) error {
+	epoch := s.Epoch()
+	begun := time.Now()
+	_, err := s.Put(ctx, "k", value)
+	switch {
+	case err != nil || s.Epoch() == epoch:
+	case b.crossesCells.Load():
+		b.across.Record(time.Since(begun))
+	default:
+		b.within.Record(time.Since(begun))
 	}
-}
-
-func (b *handoffBench) record(pause time.Duration) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	i := 0
-	if b.across {
-		i = 1
-	}
-	b.pauses[i] = append(b.pauses[i], pause.Microseconds())
-}
-
-func (b *handoffBench) setAcross(across bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.across = across
+	return err
 }
 
 // moveAll adds a cell, moves each session within its cell, and removes the cell again.
@@ -115,7 +89,7 @@ func (b *handoffBench) moveAll(ctx context.Context, cluster *localcluster.Cluste
 	if _, err := cluster.AddCell(cell); err != nil {
 		return err
 	}
-	b.setAcross(true)
+	b.crossesCells.Store(true)
 	if err := cluster.Run(ctx); err != nil {
 		return err
 	}
@@ -123,13 +97,13 @@ func (b *handoffBench) moveAll(ctx context.Context, cluster *localcluster.Cluste
 		return err
 	}
 	return cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-		b.setAcross(false)
+		b.crossesCells.Store(false)
 		for _, id := range ids {
 			if _, err := a.Migrate(ctx, admin.MigrateRequest{Session: id}); err != nil {
 				return err
 			}
 		}
-		b.setAcross(true)
+		b.crossesCells.Store(true)
 		for err := a.RemoveCell(ctx, cell); ; time.Sleep(100 * time.Millisecond) {
 			var st admin.CellsStatus
 			if err == nil {

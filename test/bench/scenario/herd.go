@@ -14,10 +14,10 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/checker"
 	"github.com/baton-cluster/baton/internal/lab/demo"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/lab/workload"
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 const (
@@ -202,7 +202,7 @@ func (b *herdBench) killAndMeasure(ctx context.Context) {
 	v.CallNow(owned)
 	took, missing := v.WaitServed(wait, owned, at)
 	cancel()
-	out.ServedUS, out.Unserved, out.StalledUS = checker.QuantilesOf(took), missing, stalls().Microseconds()
+	out.ServedUS, out.Unserved, out.StalledUS = harness.HistogramOf(took).Quantiles(), missing, stalls().Microseconds()
 	out.ClientCPUUS, out.NodeCPUUS = (demo.ProcessCPU() - cpu).Microseconds(), (f.CPUExcept(b.victim) - nodes).Microseconds()
 	since := sumDialStats(v)
 	out.DialsFailed, out.DialsRefused = since.Failed-dials.Failed, since.Refused-dials.Refused

@@ -7,7 +7,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/baton-cluster/baton/cli"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 const usage = `Usage: go run ./test/bench/scenario SCENARIO [flags]
@@ -117,9 +117,7 @@ func (o *options) print(result any, text func(io.Writer)) {
 		text(o.stdout)
 		return
 	}
-	enc := json.NewEncoder(o.stdout)
-	enc.SetEscapeHTML(false)
-	_ = enc.Encode(result)
+	_ = harness.WriteJSON(o.stdout, result)
 }
 
 // logf prints a line of progress to standard error, unless --quiet is set.

@@ -8,12 +8,11 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/checker"
 	"github.com/baton-cluster/baton/internal/lab/demo"
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 // pivotJSON is the result of the pivot scenario. PauseUS is the latency of the call that was in
@@ -44,46 +43,34 @@ type pivotParts struct {
 // pivotCaller calls one session continuously.
 type pivotCaller struct {
 	s       *baton.Session
+	epoch   uint64             // of the last reply
 	crossed chan time.Duration // latency of the first call that returns under a new epoch
-
-	mu       sync.Mutex
-	ordinary []int64
 }
 
-// callLoop calls the session until ctx ends or a call fails.
-func (c *pivotCaller) callLoop(ctx context.Context, value []byte, pace demo.Pacer) error {
-	epoch := c.s.Epoch()
-	for {
-		begun, ok := pace.Next(ctx, time.Now().Add(time.Hour)) // no deadline in practice: ctx ends the loop
-		if !ok {
-			return nil
-		}
-		r, err := c.s.Put(ctx, checker.KeyRegister, value)
-		took := time.Since(begun)
-		switch {
-		case err != nil && ctx.Err() == nil:
-			return err
-		case err != nil:
-			return nil
-		case r.Epoch == epoch:
-			c.mu.Lock()
-			c.ordinary = append(c.ordinary, took.Microseconds())
-			c.mu.Unlock()
-		default:
-			epoch = r.Epoch
-			select {
-			case c.crossed <- took:
-			default: // the latency from an abandoned earlier move is still unread
-			}
+// call writes once. If no move has crossed the call, it adds its latency to ordinary.
+func (c *pivotCaller) call(ctx context.Context, value []byte, ordinary *harness.Histogram) error {
+	begun := time.Now()
+	r, err := c.s.Put(ctx, checker.KeyRegister, value)
+	took := time.Since(begun)
+	switch {
+	case err != nil:
+	case r.Epoch == c.epoch:
+		ordinary.Record(took)
+	default:
+		c.epoch = r.Epoch
+		select {
+		case c.crossed <- took:
+		default: // the latency from an abandoned earlier move is still unread
 		}
 	}
+	return err
 }
 
 // pivotSample is the measurement of one move.
 type pivotSample struct {
-	pause int64
+	pause time.Duration
 	info  admin.MigrationInfo
-	took  int64
+	took  time.Duration
 }
 
 // benchPivot moves sessions repeatedly under load, and measures the pauses that their callers see.
@@ -128,32 +115,34 @@ func measurePivots(ctx context.Context, o *options, sessions []*baton.Session) (
 		return pivotJSON{}, err
 	}
 	defer a.Close()
-	calls, stop := context.WithCancel(ctx)
-	defer stop()
 	callers := make([]*pivotCaller, len(sessions))
-	begun := time.Now()
-	var loops errgroup.Group
 	for i, s := range sessions {
-		callers[i] = &pivotCaller{s: s, crossed: make(chan time.Duration, 1)}
-		loops.Go(func() error {
-			return callers[i].callLoop(calls, o.makeValue(), demo.NewPacer(begun, o.target, len(callers), i))
-		})
+		callers[i] = &pivotCaller{s: s, epoch: s.Epoch(), crossed: make(chan time.Duration, 1)}
 	}
+	value := o.makeValue()
+	var ordinary harness.Histogram
+	load := harness.Load{Clients: len(callers), Rate: o.target, Do: func(ctx context.Context, i int) error {
+		return callers[i].call(ctx, value, &ordinary)
+	}}
 	var all []pivotSample
 	out := pivotJSON{Op: o.op, Clients: len(callers)}
-	for time.Since(begun) < o.duration && ctx.Err() == nil {
-		samples, errs := moveAllOnce(ctx, a, callers)
-		all = append(all, samples...)
-		for _, f := range errs {
-			out.Failed, out.Why = out.Failed+1, f.Error()
+	result, err := load.Run(ctx, func(ctx context.Context) error {
+		for begun := time.Now(); time.Since(begun) < o.duration && ctx.Err() == nil; {
+			samples, errs := moveAllOnce(ctx, a, callers)
+			all = append(all, samples...)
+			for _, f := range errs {
+				out.Failed++
+				out.Why = f.Error()
+			}
 		}
-	}
-	stop()
-	if err := loops.Wait(); err != nil {
+		return nil
+	})
+	if err != nil && ctx.Err() == nil { // an interrupted run reports what it has
 		return out, err
 	}
-	out.DurationUS = time.Since(begun).Microseconds()
-	out.summarize(all, callers)
+	out.DurationUS = result.Took.Microseconds()
+	out.OrdinaryUS = ordinary.Quantiles()
+	out.summarize(all)
 	return out, nil
 }
 
@@ -194,7 +183,7 @@ func (c *pivotCaller) moveSession(ctx context.Context, a *admin.Client) (pivotSa
 	took := time.Since(begun)
 	select {
 	case pause := <-c.crossed:
-		return pivotSample{pause.Microseconds(), info, took.Microseconds()}, nil
+		return pivotSample{pause, info, took}, nil
 	case <-c.s.Done():
 		return pivotSample{}, c.s.Err()
 	case <-ctx.Done():
@@ -202,23 +191,22 @@ func (c *pivotCaller) moveSession(ctx context.Context, a *admin.Client) (pivotSa
 	}
 }
 
-func (out *pivotJSON) summarize(all []pivotSample, callers []*pivotCaller) {
+func (out *pivotJSON) summarize(all []pivotSample) {
 	out.Pivots = len(all)
-	var pause, freeze, transfer, commit, client, took, ordinary []int64
+	var pause, freeze, transfer, commit, client, took harness.Histogram
 	for _, s := range all {
-		pause, took = append(pause, s.pause), append(took, s.took)
+		pause.Record(s.pause)
+		took.Record(s.took)
 		if p := s.info.Parts; p != nil {
-			freeze = append(freeze, int64(p.FreezeUS))
-			transfer = append(transfer, int64(p.TransferUS))
-			commit = append(commit, int64(p.CommitUS))
-			client = append(client, max(0, s.pause-int64(p.TransferUS+p.CommitUS)))
+			freeze.Record(time.Duration(p.FreezeUS) * time.Microsecond)
+			transfer.Record(time.Duration(p.TransferUS) * time.Microsecond)
+			commit.Record(time.Duration(p.CommitUS) * time.Microsecond)
+			client.Record(s.pause - time.Duration(p.TransferUS+p.CommitUS)*time.Microsecond)
 		}
 	}
-	for _, c := range callers {
-		ordinary = append(ordinary, c.ordinary...)
-	}
-	out.PauseUS, out.TookUS, out.OrdinaryUS = checker.QuantilesOf(pause), checker.QuantilesOf(took), checker.QuantilesOf(ordinary)
-	out.Parts = pivotParts{checker.QuantilesOf(freeze), checker.QuantilesOf(transfer), checker.QuantilesOf(commit), checker.QuantilesOf(client)}
+	out.PauseUS = pause.Quantiles()
+	out.TookUS = took.Quantiles()
+	out.Parts = pivotParts{freeze.Quantiles(), transfer.Quantiles(), commit.Quantiles(), client.Quantiles()}
 }
 
 func printPivots(w io.Writer, out pivotJSON) {

@@ -7,15 +7,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 // httpSessions is the number of sessions that an HTTP caller abuses, and httpParallel that of its requests at once.
@@ -44,30 +42,22 @@ func beHTTPCaller(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Println(0)
-	ctx, stop := context.WithCancel(ctx)
-	var answered atomic.Int64
-	var all sync.WaitGroup
-	client, nodes := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: httpParallel}}, strings.Split(*attack, ",")
-	for i := range httpParallel {
-		s, node := sessions[i%httpSessions], nodes[i/httpSessions%len(nodes)]
-		all.Go(func() {
-			for ctx.Err() == nil {
-				req, _ := http.NewRequestWithContext(ctx, a.method, "http://"+node+"/v1/sessions/"+s.id+a.path, bytes.NewReader(a.body))
-				req.Header = http.Header{"Authorization": {"Bearer " + s.bearer}, "Baton-Credentials": {s.credentials}}
-				if resp, err := client.Do(req); err == nil {
-					_, _ = io.Copy(io.Discard, resp.Body)
-					_ = resp.Body.Close()
-					answered.Add(1)
-				}
+	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: httpParallel}}
+	nodes := strings.Split(*attack, ",")
+	return runUntilInputEnds(ctx, harness.Load{Clients: httpParallel, Do: func(ctx context.Context, i int) error {
+		s := sessions[i%httpSessions]
+		url := "http://" + nodes[i/httpSessions%len(nodes)] + "/v1/sessions/" + s.id + a.path
+		return harness.Retry(ctx, 0, func(ctx context.Context) error { // nodes may close an abuser's connection
+			req, _ := http.NewRequestWithContext(ctx, a.method, url, bytes.NewReader(a.body))
+			req.Header = http.Header{"Authorization": {"Bearer " + s.bearer}, "Baton-Credentials": {s.credentials}}
+			resp, err := client.Do(req)
+			if err != nil {
+				return err
 			}
+			_, _ = io.Copy(io.Discard, resp.Body)
+			return resp.Body.Close()
 		})
-	}
-	_, _ = io.Copy(io.Discard, os.Stdin)
-	stop()
-	all.Wait()
-	fmt.Println(answered.Load())
-	return nil
+	}})
 }
 
 type httpSession struct{ id, bearer, credentials string }

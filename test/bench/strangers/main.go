@@ -22,15 +22,10 @@ import (
 	"os"
 	"os/exec"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/quic-go/quic-go"
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
-
-	"github.com/HdrHistogram/hdrhistogram-go"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
@@ -38,6 +33,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 var (
@@ -45,8 +41,6 @@ var (
 	rate     = flag.Int("rate", 10_000, "attempts a second, of all strangers together")
 	writers  = flag.Int("writers", 32, "clients with a session each")
 	writes   = flag.Int("writes", 300, "writes a second, of all writers together")
-	phase    = flag.Duration("phase", 5*time.Second, "how long each measurement lasts")
-	rounds   = flag.Int("rounds", 4, "how often it is quiet, and then not")
 	attack   = flag.String("attack", "", "only be the strangers, of the nodes at these addresses, until standard input ends")
 	certs    = flag.String("pki", "", "with --attack: directory with the cluster's ca.crt")
 	sources  = flag.Int("addresses", 50, "loopback addresses of the strangers, up to 250; each has a connection to each node")
@@ -59,23 +53,23 @@ var (
 )
 
 func main() {
-	flag.Parse()
-	do := run
-	switch {
-	case *attack != "" && *overHTTP != "":
-		do = beHTTPCaller
-	case *attack != "" && *user != "":
-		do = beUser
-	case *attack != "":
-		do = beStrangers
-	}
-	if err := do(context.Background()); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
+	harness.Main(harness.Options{Turns: 4, Duration: 5 * time.Second}, func(ctx context.Context, r *harness.Run) error {
+		switch {
+		case *attack != "" && *overHTTP != "":
+			return beHTTPCaller(ctx)
+		case *attack != "" && *user != "":
+			return beUser(ctx)
+		case *attack != "":
+			return beStrangers(ctx)
+		}
+		return compare(ctx, r)
+	})
 }
 
-func run(ctx context.Context) error {
+func compare(ctx context.Context, r *harness.Run) error {
+	if *writers < 1 || *writes < 1 {
+		return errors.New("--writers and --writes must be positive")
+	}
 	nodes, err := localcluster.New(*binary, "", 0)
 	if err != nil {
 		return err
@@ -89,17 +83,12 @@ func run(ctx context.Context) error {
 	if c.admin, err = admin.Dial(ctx, admin.Config{Addrs: c.MgmtAddrs(), PKI: c.PKI}); err != nil {
 		return err
 	}
-	m := &measurement{}
+	m := &measurement{options: r.Options}
 	if err := m.open(ctx, c); err != nil {
 		return err
 	}
-	for range *rounds {
-		m.write(ctx, &m.quiet)
-		if err := m.disturb(ctx, c); err != nil {
-			return err
-		}
-	}
-	return m.report()
+	disturbed := func(ctx context.Context) (harness.Figures, error) { return m.disturb(ctx, c) }
+	return r.Compare(ctx, "write", harness.Side{Name: "disturbed", Turn: disturbed}, harness.Side{Name: "quiet", Turn: m.write})
 }
 
 // cluster is three nodes, and an operator's client of them.
@@ -109,24 +98,8 @@ type cluster struct {
 }
 
 type measurement struct {
-	sessions         []*baton.Session
-	quiet, disturbed latencies
-	attempts         int
-	took             time.Duration // with strangers
-}
-
-type latencies struct {
-	mu   sync.Mutex
-	hist *hdrhistogram.Histogram
-}
-
-func (l *latencies) add(d time.Duration) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.hist == nil {
-		l.hist = hdrhistogram.New(1, time.Minute.Microseconds(), 3)
-	}
-	_ = l.hist.RecordValue(d.Microseconds())
+	options  harness.Options
+	sessions []*baton.Session
 }
 
 // open opens a session for each writer, with a token from the back end.
@@ -142,28 +115,20 @@ func (m *measurement) open(ctx context.Context, c *cluster) error {
 }
 
 // write measures writes, from when each was due.
-func (m *measurement) write(ctx context.Context, to *latencies) {
-	var all sync.WaitGroup
-	begun, every := time.Now(), time.Second*time.Duration(*writers)/time.Duration(*writes)
-	for i, s := range m.sessions {
-		all.Go(func() {
-			for due := begun.Add(every * time.Duration(i) / time.Duration(*writers)); due.Before(begun.Add(*phase)); due = due.Add(every) {
-				time.Sleep(time.Until(due))
-				if _, err := s.Put(ctx, "k", []byte("v")); err != nil {
-					fmt.Fprintln(os.Stderr, "a write failed:", err)
-				}
-				to.add(time.Since(due))
-			}
-		})
-	}
-	all.Wait()
+func (m *measurement) write(ctx context.Context) (harness.Figures, error) {
+	return m.options.Measure(ctx, harness.Load{Clients: len(m.sessions), Rate: *writes, Do: func(ctx context.Context, i int) error {
+		if _, err := m.sessions[i].Put(ctx, "k", []byte("v")); err != nil {
+			fmt.Fprintln(os.Stderr, "a write failed:", err)
+		}
+		return nil
+	}})
 }
 
 // disturb measures writes while strangers try to open sessions.
-func (m *measurement) disturb(ctx context.Context, c *cluster) error {
+func (m *measurement) disturb(ctx context.Context, c *cluster) (harness.Figures, error) {
 	self, err := os.Executable()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	cmd := exec.CommandContext(ctx, "nice", "-n", "19", self, "--attack", strings.Join(c.UserAddrs(0), ","), "--pki", c.PKI, "--rate", fmt.Sprint(*rate),
 		"--addresses", fmt.Sprint(*sources), "--waiting", fmt.Sprint(*waiting), fmt.Sprintf("--resume=%v", *resume),
@@ -171,28 +136,30 @@ func (m *measurement) disturb(ctx context.Context, c *cluster) error {
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	out, err := cmd.StdoutPipe()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := cmd.Start(); err != nil {
-		return err
+		return nil, err
 	}
 	var attempts int
 	if _, err := fmt.Fscanln(out, &attempts); err != nil { // they are connected
-		return fmt.Errorf("the strangers cannot connect: %w", err)
+		return nil, fmt.Errorf("the strangers cannot connect: %w", err)
 	}
 	begun := time.Now()
-	m.write(ctx, &m.disturbed)
+	figures, err := m.write(ctx)
 	_ = in.Close()
-	if _, err := fmt.Fscanln(out, &attempts); err != nil {
-		return fmt.Errorf("the strangers gave up: %w", err)
+	if err != nil {
+		return nil, err
 	}
-	m.attempts += attempts
-	m.took += time.Since(begun)
-	return cmd.Wait()
+	if _, err := fmt.Fscanln(out, &attempts); err != nil {
+		return nil, fmt.Errorf("the strangers gave up: %w", err)
+	}
+	answered := harness.Figure{Name: "attempts_answered_per_s", Value: float64(attempts) / time.Since(begun).Seconds()}
+	return append(figures, answered), cmd.Wait()
 }
 
 // beStrangers tries to open sessions without credentials, at the rate, until standard input
@@ -202,32 +169,25 @@ func beStrangers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	return runUntilInputEnds(ctx, harness.Load{Clients: len(conns) * *waiting, Rate: *rate, Do: func(ctx context.Context, i int) error {
+		return attempt(ctx, conns[i%len(conns)])
+	}})
+}
+
+// runUntilInputEnds prints 0, drives a load until standard input ends, and prints how many operations were answered.
+func runUntilInputEnds(ctx context.Context, load harness.Load) error {
 	fmt.Println(0)
 	ctx, stop := context.WithCancel(ctx)
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		stop()
 	}()
-	var attempts, refused atomic.Int64
-	begun, g := time.Now(), errgroup.Group{}
-	for i := range len(conns) * *waiting {
-		g.Go(func() error {
-			for ctx.Err() == nil {
-				due := begun.Add(time.Second * time.Duration(attempts.Add(1)) / time.Duration(*rate))
-				time.Sleep(time.Until(due))
-				if err := attempt(ctx, conns[i%len(conns)]); err != nil && ctx.Err() == nil {
-					return err
-				}
-				if ctx.Err() == nil {
-					refused.Add(1)
-				}
-			}
-			return nil
-		})
+	result, err := load.Run(ctx, nil)
+	if ctx.Err() == nil {
+		return err
 	}
-	err = g.Wait()
-	fmt.Println(refused.Load())
-	return err
+	fmt.Println(result.Latency.Count())
+	return nil
 }
 
 // connect makes a connection from each address to each node.
@@ -290,18 +250,6 @@ func attempt(ctx context.Context, conn *quic.Conn) error {
 	}
 	if code := answer.GetBye().GetCode(); code != want {
 		return fmt.Errorf("a stranger got %v: %v", code, &answer)
-	}
-	return nil
-}
-
-func (m *measurement) report() error {
-	if m.quiet.hist == nil || m.disturbed.hist == nil {
-		return errors.New("nothing was measured")
-	}
-	fmt.Printf("%.0f attempts a second were answered\n", float64(m.attempts)/m.took.Seconds())
-	for _, q := range []float64{50, 90, 99} {
-		quiet, disturbed := m.quiet.hist.ValueAtQuantile(q), m.disturbed.hist.ValueAtQuantile(q)
-		fmt.Printf("write p%.0f: %d us without them, %d us with them, ratio %.2f\n", q, quiet, disturbed, float64(disturbed)/float64(quiet))
 	}
 	return nil
 }

@@ -2,16 +2,12 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"os"
 	"strings"
-	"sync"
-	"sync/atomic"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 // abuse is a way in which one user with credentials tries to slow the others down.
@@ -77,31 +73,10 @@ func beUser(ctx context.Context) error {
 			}
 		}
 	}
-	fmt.Println(0)
-	ctx, stop := context.WithCancelCause(ctx)
-	go func() {
-		_, _ = io.Copy(io.Discard, os.Stdin)
-		stop(io.EOF)
-	}()
-	var answered atomic.Int64
-	var all sync.WaitGroup
-	for i := range a.sessions * a.parallel {
-		all.Go(func() {
-			for ctx.Err() == nil {
-				if err := a.request(ctx, client, sessions[i%a.sessions]); err != nil {
-					stop(err)
-					return
-				}
-				answered.Add(1)
-			}
-		})
-	}
-	all.Wait()
-	if err := context.Cause(ctx); !errors.Is(err, io.EOF) {
-		return err
-	}
-	fmt.Println(answered.Load())
-	return client.Close()
+	defer client.Close()
+	return runUntilInputEnds(ctx, harness.Load{Clients: a.sessions * a.parallel, Do: func(ctx context.Context, i int) error {
+		return a.request(ctx, client, sessions[i%a.sessions])
+	}})
 }
 
 // openTokens returns credentials that the back end makes for each session of a user.

@@ -9,7 +9,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,6 +20,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 const (
@@ -61,7 +61,7 @@ func listen(ctx context.Context, p peer, addr string, pid int) error {
 	}
 	h.crowd.hear = h.count
 	go h.hear(ctx, speaker, false)
-	before, err := memory(pid)
+	before, err := harness.ResidentMemory(pid)
 	if err != nil {
 		return err
 	}
@@ -84,11 +84,11 @@ func listen(ctx context.Context, p peer, addr string, pid int) error {
 	}
 	go func() { h.lost <- h.crowd.serve(settle + 2*broadcasts*time.Second) }()
 	time.Sleep(settle)
-	after, err := memory(pid)
+	after, err := harness.ResidentMemory(pid)
 	if err != nil {
 		return err
 	}
-	busy, err := processorTime(pid)
+	busy, err := harness.ProcessorTime(pid)
 	if err != nil {
 		return err
 	}
@@ -96,11 +96,11 @@ func listen(ctx context.Context, p peer, addr string, pid int) error {
 	if err != nil {
 		return err
 	}
-	spent, err := processorTime(pid)
+	spent, err := harness.ProcessorTime(pid)
 	if err != nil {
 		return err
 	}
-	fmt.Println(float64(after-before)/float64(listeners), float64(took[len(took)/2].Microseconds())/1000,
+	fmt.Println(float64(after-before)/float64(listeners), float64(took.Percentile(50))/1000,
 		(spent-busy).Microseconds()/int64(listeners*broadcasts))
 	return nil
 }
@@ -152,9 +152,9 @@ func (h *hall) hear(ctx context.Context, l link, listens bool) {
 }
 
 // broadcast sends messages one after the other, and returns how long each took to reach the
-// last listener, the shortest first.
-func (h *hall) broadcast(ctx context.Context, speaker link, r room) ([]time.Duration, error) {
-	var took []time.Duration
+// last listener.
+func (h *hall) broadcast(ctx context.Context, speaker link, r room) (*harness.Histogram, error) {
+	took := new(harness.Histogram)
 	for n := range broadcasts {
 		begun := time.Now()
 		if err := speaker.Write(ctx, h.peer.kind, h.peer.say(uint64(n+1), r)); err != nil {
@@ -162,7 +162,7 @@ func (h *hall) broadcast(ctx context.Context, speaker link, r room) ([]time.Dura
 		}
 		select {
 		case t := <-h.last:
-			took = append(took, t.Sub(begun))
+			took.Record(t.Sub(begun))
 		case err := <-h.lost:
 			return nil, fmt.Errorf("a client was lost: %w", err)
 		case <-time.After(10 * time.Second):
@@ -170,7 +170,6 @@ func (h *hall) broadcast(ctx context.Context, speaker link, r room) ([]time.Dura
 		}
 		time.Sleep(broadcastPause)
 	}
-	slices.Sort(took)
 	return took, nil
 }
 

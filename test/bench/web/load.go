@@ -5,14 +5,13 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/coder/websocket"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
 const (
@@ -26,7 +25,7 @@ const (
 // load prints the memory that a server takes for a client in kB, calls a second, and the
 // processor time that the server takes for a call in µs: the load needs processors, too.
 func load(ctx context.Context, p peer, addr string, pid int) error {
-	before, err := memory(pid)
+	before, err := harness.ResidentMemory(pid)
 	if err != nil {
 		return err
 	}
@@ -57,7 +56,7 @@ func load(ctx context.Context, p peer, addr string, pid int) error {
 	if err := w.serve(settle); err != nil {
 		return err
 	}
-	after, err := memory(pid)
+	after, err := harness.ResidentMemory(pid)
 	if err != nil {
 		return err
 	}
@@ -65,7 +64,7 @@ func load(ctx context.Context, p peer, addr string, pid int) error {
 		return err
 	}
 	begun := time.Now()
-	busy, err := processorTime(pid)
+	busy, err := harness.ProcessorTime(pid)
 	if err != nil {
 		return err
 	}
@@ -73,7 +72,7 @@ func load(ctx context.Context, p peer, addr string, pid int) error {
 		return err
 	}
 	calls, took := float64(w.replies), time.Since(begun)
-	spent, err := processorTime(pid)
+	spent, err := harness.ProcessorTime(pid)
 	if err != nil {
 		return err
 	}
@@ -120,30 +119,4 @@ func (p peer) dialWebSocket(ctx context.Context, addr string, i int) (link, erro
 type webLink struct {
 	*websocket.Conn
 	tcp *net.TCPConn
-}
-
-// memory returns the resident memory of a process in kB.
-func memory(pid int) (int, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, err
-	}
-	_, rest, _ := strings.Cut(string(b), "VmRSS:")
-	return strconv.Atoi(strings.Fields(rest)[0])
-}
-
-// processorTime returns what a process has used of all processors.
-func processorTime(pid int) (time.Duration, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, err
-	}
-	_, rest, _ := strings.Cut(string(b), ") ") // the name, which may have spaces
-	fields := strings.Fields(rest)
-	user, err := strconv.Atoi(fields[11])
-	if err != nil {
-		return 0, err
-	}
-	system, err := strconv.Atoi(fields[12])
-	return time.Duration(user+system) * 10 * time.Millisecond, err // a tick is 10 ms on Linux
 }

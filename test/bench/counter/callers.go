@@ -1,0 +1,143 @@
+// Package counter is the workload of the HTTP benchmarks: counters in TypeScript, and calls with idempotency keys.
+package counter
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/baton-cluster/baton/test/bench/harness"
+)
+
+const (
+	// attemptTimeout is how long a caller waits for a node, and retryDelay how long it then waits
+	// before it repeats the call at the next node.
+	attemptTimeout = 2 * time.Second
+	retryDelay     = 10 * time.Millisecond
+)
+
+// Endpoint is the address of the counter's method at one node.
+type Endpoint struct {
+	URLPrefix, URLSuffix string // the counter's key goes between them
+	Token                string // empty: no authorization
+}
+
+// add adds 1 to a counter in one attempt, and returns the total.
+func (e Endpoint) add(ctx context.Context, client *http.Client, key, idempotencyKey string) (total int64, err error) {
+	header := http.Header{"Idempotency-Key": {idempotencyKey}}
+	if e.Token != "" {
+		header.Set("Authorization", "Bearer "+e.Token)
+	}
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	body, err := PostJSON(ctx, client, e.URLPrefix+key+e.URLSuffix, header, "1")
+	if err == nil {
+		err = json.Unmarshal(body, &total)
+	}
+	return total, err
+}
+
+// PostJSON returns the body of a successful response.
+func PostJSON(ctx context.Context, client *http.Client, url string, header http.Header, body string) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	req.Header = header
+	req.Header.Set("Content-Type", "application/json")
+	resp, err := client.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	reply, err := io.ReadAll(resp.Body)
+	if err == nil && resp.StatusCode/100 != 2 {
+		err = fmt.Errorf("%s: %s: %s", url, resp.Status, reply)
+	}
+	return reply, err
+}
+
+// A counter has one caller, so each reply must be the previous reply plus 1.
+type counter struct {
+	key   string
+	node  int   // index of the endpoint that gets the next attempt
+	total int64 // the previous reply
+}
+
+// Callers call a fixed set of counters, which begin at 0.
+type Callers struct {
+	client    *http.Client
+	endpoints []Endpoint
+	counters  []counter
+	// Calls counts the calls that have returned, and Retries their failed attempts.
+	Calls, Retries atomic.Int64
+}
+
+// NewCallers returns a caller for each key. They take the endpoints in turn.
+func NewCallers(endpoints []Endpoint, keys []string) *Callers {
+	c := &Callers{client: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: len(keys)}}, endpoints: endpoints}
+	for i, key := range keys {
+		c.counters = append(c.counters, counter{key: key, node: i % len(endpoints)})
+	}
+	return c
+}
+
+// Load returns the callers as a load with a rate, which may be 0. It fails if a call is lost or doubled.
+func (c *Callers) Load(rate int) harness.Load {
+	return harness.Load{Clients: len(c.counters), Rate: rate, Do: c.call}
+}
+
+// CallEach calls each counter once, which reveals a loss of its earlier calls.
+func (c *Callers) CallEach(ctx context.Context) error {
+	for i := range c.counters {
+		if err := c.call(ctx, i); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Close closes the connections.
+func (c *Callers) Close() { c.client.CloseIdleConnections() }
+
+// call adds 1 to a counter, with retries at the other nodes, and checks the reply.
+func (c *Callers) call(ctx context.Context, i int) error {
+	counter := &c.counters[i]
+	idempotencyKey := rand.Text()
+	var total int64
+	if err := harness.Retry(ctx, retryDelay, func(ctx context.Context) (err error) {
+		total, err = c.endpoints[counter.node].add(ctx, c.client, counter.key, idempotencyKey)
+		if err != nil {
+			c.Retries.Add(1)
+			counter.node = (counter.node + 1) % len(c.endpoints)
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	c.Calls.Add(1)
+	counter.total++
+	if total != counter.total {
+		return fmt.Errorf("a call was lost or doubled: the counter %s is %d after %d calls", counter.key, total, counter.total)
+	}
+	return nil
+}
+
+// AwaitEndpoints returns when each endpoint has served a call.
+func AwaitEndpoints(ctx context.Context, endpoints []Endpoint) error {
+	for _, e := range endpoints {
+		if err := harness.Retry(ctx, 100*time.Millisecond, func(ctx context.Context) error {
+			_, err := e.add(ctx, http.DefaultClient, "probe", rand.Text())
+			return err
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}

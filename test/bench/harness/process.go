@@ -1,0 +1,81 @@
+package harness
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// ProcessorTime returns the user and system time that a process has used. It needs Linux.
+func ProcessorTime(pid int) (time.Duration, error) {
+	clock := int32(^pid<<3 | 2) // as clock_getcpuclockid(3) makes it; /proc has only steps of 10 ms
+	var t unix.Timespec
+	if err := unix.ClockGettime(clock, &t); err != nil {
+		return 0, fmt.Errorf("the processor time of process %d: %w", pid, err)
+	}
+	return time.Duration(t.Nano()), nil
+}
+
+// ResidentMemory returns the memory of a process in kB. It needs Linux.
+func ResidentMemory(pid int) (kB int, err error) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		return 0, err
+	}
+	_, rest, _ := bytes.Cut(status, []byte("VmRSS:"))
+	_, err = fmt.Sscan(string(rest), &kB)
+	return kB, err
+}
+
+// ProcessorMeter counts the processor time of processes and of their present children, such as supervisors, as
+// NAME_cpu_us.
+func ProcessorMeter(name string, pids ...int) Meter {
+	return meterProcesses(name, slices.Concat(pids, findChildren(pids)))
+}
+
+// ClientMeter counts the processor time of this process, which makes the load.
+func ClientMeter() Meter { return meterProcesses("client", []int{os.Getpid()}) }
+
+func meterProcesses(name string, pids []int) Meter {
+	return func(context.Context) (Figures, error) {
+		var sum time.Duration
+		for _, pid := range pids {
+			used, err := ProcessorTime(pid)
+			if err != nil {
+				return nil, err
+			}
+			sum += used
+		}
+		return Figures{{name + "_cpu_us", float64(sum.Microseconds())}}, nil
+	}
+}
+
+func findChildren(parents []int) (children []int) {
+	dirs, _ := filepath.Glob("/proc/[0-9]*")
+	for _, dir := range dirs {
+		stat, _ := os.ReadFile(dir + "/stat") // empty if the process has ended
+		if slices.Contains(parents, parseParent(stat)) {
+			pid, _ := strconv.Atoi(filepath.Base(dir))
+			children = append(children, pid)
+		}
+	}
+	return children
+}
+
+// parseParent returns the parent in a line of /proc/PID/stat, or 0. The program's name stands in parentheses, and may
+// hold anything.
+func parseParent(stat []byte) int {
+	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
+	if len(fields) < 2 {
+		return 0
+	}
+	parent, _ := strconv.Atoi(string(fields[1]))
+	return parent
+}
