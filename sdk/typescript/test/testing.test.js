@@ -17,7 +17,7 @@ test('calls commit together or not at all', async () => {
   assert.deepEqual(session.state, { count: 3 })
   assert.deepEqual(session.pushes, [{ topic: 'count', value: 2 }, { topic: 'count', value: 3 }])
   await session.call('close')
-  await assert.rejects(session.query('get'), { code: 'unknown_session' })
+  await assert.rejects(session.query('get'), { code: 'session_closed' })
 })
 
 test('alarms and tasks run when the test lets them', async () => {

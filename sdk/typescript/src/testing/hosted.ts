@@ -123,7 +123,7 @@ export class HostedSession {
     try {
       if (stored.type.hooks.onExpiry) await stored.run({ kind: 'expiry', name: 'onExpiry' })
     } finally {
-      if (!isBusy()) stored.close()
+      if (!isBusy()) stored.close('session_expired')
       this.#passOn({})
     }
   }

@@ -1,4 +1,4 @@
-import { type Arguments, BatonError, type Calls, type Queries, type Reply } from '../client.js'
+import { type Arguments, type Calls, type Queries, type Reply } from '../client.js'
 import type { Collection, ListPage, MapPage } from '../collections.js'
 import type { Member } from '../context.js'
 import type { SessionType } from '../define.js'
@@ -20,7 +20,7 @@ export class TestApp {
 
   /**
    * Lets time pass, and runs each alarm and tick that is due. An alarm that throws is retried without delay, and then
-   * goes to `onFailure`. Where a node would keep the failure, `advance` rejects, and the next call runs the alarm again.
+   * goes to `onFailure`. Where a node would keep the failure, `advance` rejects, and the next call runs the alarm once more.
    */
   advance(ms: number): Promise<void> { return this.#world.advance(ms) }
 
@@ -69,7 +69,7 @@ export class TestSession<T extends SessionType> extends TestApp {
   get members(): Member[] { return this.#session.audience.members.map(memberOf) }
 
   /** The alarms that are set, earliest first. `dueMs` counts from the start of the test. */
-  get alarms(): TestAlarm[] { return this.#session.stored.alarms.map(({ request, ...alarm }) => structuredClone(alarm)) }
+  get alarms(): TestAlarm[] { return this.#session.stored.alarms.map(({ request, kept, ...alarm }) => structuredClone(alarm)) }
 
   /** The tasks that have been started, and have not ended. */
   get tasks(): TestTask[] { return this.#session.stored.tasks.map(describeTask) }
@@ -120,7 +120,7 @@ export class TestSession<T extends SessionType> extends TestApp {
   #attach(identity: string, permission: Permission, isLogin: boolean): Promise<TestTab<T>> {
     const session = this.#session, { background } = this.#world
     return background.step(() => {
-      if (this.closed) throw new BatonError('unknown_session', 'the session was closed')
+      session.stored.checkOpen()
       return new TestTab(session.attach(identity, permission, isLogin), session, background)
     })
   }

@@ -17,10 +17,12 @@ export interface TestAlarm { name: string; key?: string; dueMs: number; everyMs?
 
 export interface TestTask { name: string; key: string; input?: unknown; attempts: number; outputs: number; checkpoint?: unknown }
 
-export interface AlarmRecord extends TestAlarm { request: string }
+/** An alarm or a task. `kept` is the error with which its failure is kept. */
+interface Work { request: string; kept?: Failure }
 
-export interface TaskRecord extends TestTask {
-  request: string
+export interface AlarmRecord extends TestAlarm, Work {}
+
+export interface TaskRecord extends TestTask, Work {
   emitted: number
   failures: number
   /** Is set while an attempt runs. */
@@ -41,6 +43,8 @@ export interface Surroundings {
 
 // How often a node runs a failing alarm or `done` handler.
 const maxRuns = 6
+// How much a node stores of the message of such a failure, or of a returned message.
+const maxFailureBytes = 256
 
 /** The state, collections, alarms and tasks of a session. It runs handlers one after the other, and commits them as a node does. */
 export class StoredSession {
@@ -48,7 +52,8 @@ export class StoredSession {
   /** Earliest first. */
   alarms: AlarmRecord[] = []
   tasks: TaskRecord[] = []
-  closed = false
+  /** The code with which requests fail, once the session has ended. */
+  #end: 'session_closed' | 'session_expired' | undefined
   memory = new Memory()
   /** Resolves when all runs that were requested have ended. */
   idle: Promise<unknown> = Promise.resolve()
@@ -61,13 +66,19 @@ export class StoredSession {
 
   get state(): Record<string, unknown> { return { ...this.type.shape.createObject(new Draft(this.#state)) } }
 
+  get closed(): boolean { return this.#end !== undefined }
+
+  checkOpen(): void {
+    if (this.#end) throw new BatonError(this.#end, 'the session has ended')
+  }
+
   get lacksMemory(): boolean { return this.type.memory !== undefined && !this.memory.isValidFor(this.#version) }
 
   /** Resolves to a handler's reply. `beforeCommit` runs if the handler has succeeded. */
   run(request: Request, beforeCommit?: () => void): Promise<any> {
     const input = decode(encode(request.input, 'the input')) ?? null, members = this.around.members()
     const reply = this.idle.then(async () => {
-      if (this.closed) throw new BatonError('unknown_session', 'the session was closed')
+      this.checkOpen()
       let effects: Effects | undefined
       try {
         const outcome = await this.#transact({ ...request, input }, members, beforeCommit)
@@ -81,24 +92,27 @@ export class StoredSession {
     return reply
   }
 
-  /** Runs an alarm or a `done` handler with its retries, and then `onFailure`, whose request also has the fields in `failure`. */
-  async runUntilApplied(request: Request, failure: Partial<Request>, beforeCommit?: () => void): Promise<void> {
+  /**
+   * Runs an alarm or a `done` handler with its retries, and then `onFailure`, whose request also has the fields in `failure`.
+   * If the failure is kept already, the handler runs once, as in an operator's retry.
+   */
+  async runUntilApplied(work: Work, request: Request, failure: Partial<Request>, beforeCommit?: () => void): Promise<void> {
     for (let runs = 1; ; runs++) {
       try {
         return await this.run(request, beforeCommit)
       } catch (thrown) {
-        const { code, message, permanent } = failureOf(thrown)
-        if (runs < maxRuns && !permanent) continue
+        if (runs < maxRuns && !work.kept && !isPermanent(failureOf(thrown))) continue
+        work.kept ??= storedFailureOf(thrown)
         if (!this.type.hooks.onFailure) throw thrown
-        return this.run({ ...request, ...failure, kind: 'failure', error: { code, message }, request: `failure-of-${request.request}` }, beforeCommit)
+        return this.run({ ...request, ...failure, kind: 'failure', error: work.kept, request: `failure-of-${request.request}` }, beforeCommit)
       }
     }
   }
 
   runAlarm(alarm: AlarmRecord): Promise<void> {
-    const { name, key, input, request, dueMs, everyMs } = alarm
-    return this.runUntilApplied({ kind: 'alarm', name, key, input, request }, {}, () =>
-      this.#setAlarm(alarm, everyMs ? { ...alarm, dueMs: dueMs + everyMs } : undefined))
+    const { request, kept, ...plan } = alarm, { name, key, input, dueMs, everyMs } = plan
+    return this.runUntilApplied(alarm, { kind: 'alarm', name, key, input, request }, {}, () =>
+      this.#setAlarm(alarm, everyMs ? { ...plan, dueMs: dueMs + everyMs } : undefined))
   }
 
   keepOutput(list: string, value: object): void {
@@ -106,8 +120,8 @@ export class StoredSession {
     this.items.apply([JSON.stringify({ op: 'append', list, value })])
   }
 
-  close(): void {
-    this.closed = true
+  close(end: 'session_closed' | 'session_expired'): void {
+    this.#end ??= end
     this.alarms = []
     this.#setTasks([])
   }
@@ -145,7 +159,7 @@ export class StoredSession {
     if (changes.size > 0 || effects.advance) this.#version = next
     for (const text of effects.alarms ?? []) this.#changeAlarm(JSON.parse(text))
     this.#setTasks(tasksAfter)
-    if (effects.close) this.close()
+    if (effects.close) this.close('session_closed')
     return outcome
   }
 
@@ -196,3 +210,13 @@ export function failureOf(thrown: unknown): Failure {
   const { cause, code, message } = thrown as BatonError
   return cause === undefined ? { code, message } : toFailure(cause)
 }
+
+/** Is failureOf for `onFailure`. The stored message begins with the application's code, if it has one. */
+export function storedFailureOf(thrown: unknown): Failure {
+  const { code, message } = failureOf(thrown), { appCode } = thrown as BatonError
+  const bytes = Buffer.from(message).subarray(0, maxFailureBytes - (appCode ? `${appCode}: `.length : 0))
+  return { code, message: new TextDecoder().decode(bytes, { stream: true }) } // drops a partial character
+}
+
+/** Reports whether a node does not retry after a failure. */
+export function isPermanent({ code, permanent }: Failure): boolean { return permanent === true || code === 'bad_payload' }

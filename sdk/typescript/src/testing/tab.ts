@@ -37,7 +37,7 @@ export class TestTab<T extends SessionType> implements Caller {
   /** False once the tab has left, or was expelled and then refused by `authorize`, or the session has ended. */
   get attached(): boolean { return this.#session.audience.has(this.#client) }
 
-  /** Runs a call or a query. It fails with `permission_denied` for an internal handler, and for a call of a listener. */
+  /** Runs a call or a query. It fails with `permission_denied` for an internal handler, and if the tab may only listen. */
   call<Name extends keyof Calls<T> & string>(name: Name, ...[input]: Arguments<Calls<T>[Name], never>): Promise<Reply<Calls<T>[Name]>> {
     return this.#run('call', name, input)
   }
@@ -64,14 +64,14 @@ export class TestTab<T extends SessionType> implements Caller {
   #run(method: 'call' | 'query', name: string, input: unknown): Promise<any> {
     return this.#background.step(() => {
       const { stored } = this.#session, { kind, internal } = findHandler(stored.type, method, name)
-      this.#check(kind === 'call')
+      this.#check(method === 'call')
       if (internal) throw new BatonError('permission_denied', `"${name}" is internal`)
       return stored.run({ kind, name, input, identity: this.identity, member: this.id, tab: this.tab })
     })
   }
 
   #check(needsCall: boolean): void {
-    if (this.#session.stored.closed) throw new BatonError('unknown_session', 'the session was closed')
+    this.#session.stored.checkOpen()
     if (!this.attached) throw new BatonError('permission_denied', 'the tab has left, or was expelled')
     if (needsCall && this.permission === 'listen') throw new BatonError('permission_denied', 'the tab may only listen')
   }

@@ -5,7 +5,7 @@ import { AppError, toFailure } from '../errors.js'
 import { decode } from '../json.js'
 import type { Failure, RunMessage } from '../protocol.js'
 import { outputList } from './items.js'
-import type { StoredSession, TaskRecord } from './stored.js'
+import { isPermanent, type StoredSession, type TaskRecord } from './stored.js'
 
 type Push = (topic: string, value: object) => void
 
@@ -15,18 +15,18 @@ export function waitingTask(session: StoredSession): TaskRecord | undefined { re
 /** Runs the attempts of a task and its `done` handler. It returns early if the task is cancelled, or its attempt is lost. */
 export async function runTask(session: StoredSession, task: TaskRecord, push: Push): Promise<void> {
   const cancellation = task.cancellation = new Cancellation()
-  const maxAttempts = session.type.tasks.get(task.name)?.options?.attempts ?? 5
+  const { attempts: maxAttempts = 5, timeoutMs = 600_000 } = session.type.tasks.get(task.name)?.options ?? {}
   while (!task.ended) {
     let result: unknown, error: Failure | undefined
     try {
-      result = await attemptTask(session, task, cancellation, push)
+      result = await withTimeout(timeoutMs, cancellation, attempt => attemptTask(session, task, attempt, push))
     } catch (thrown) {
       error = toFailure(thrown)
     }
     await session.idle // A call that is running may still cancel the task.
     if (cancellation.cancelled) return
     if (!error) task.ended = { result: result ?? null }
-    else if (error.permanent || ++task.failures >= maxAttempts) task.ended = { error: { code: error.code, message: error.message } }
+    else if (isPermanent(error) || ++task.failures >= maxAttempts) task.ended = { error: { code: error.code, message: error.message } }
   }
   await applyResult(session, task, task.ended)
 }
@@ -36,6 +36,31 @@ export function loseAttempts(session: StoredSession): void {
   for (const task of session.tasks) {
     task.cancellation?.cancel('the app has crashed')
     task.cancellation = undefined
+  }
+}
+
+/** Cancels an attempt with its task, or after `timeoutMs` of real time, because the clock of the test does not run within an attempt. */
+async function withTimeout(timeoutMs: number, task: Cancellation, run: (attempt: Cancellation) => Promise<unknown>): Promise<unknown> {
+  const attempt = new Cancellation()
+  let timer: NodeJS.Timeout | undefined
+  const cancel = () => {
+    clearTimeout(timer)
+    attempt.cancel(task.signal.reason.message)
+  }
+  task.signal.addEventListener('abort', cancel)
+  try {
+    return await new Promise((resolve, reject) => {
+      timer = setTimeout(() => {
+        reject(new AppError('task_lost', 'the attempt has timed out'))
+        attempt.cancel('the attempt has timed out')
+      }, Math.min(timeoutMs, 2 ** 31 - 1))
+      // A test that leaves an attempt waiting must be able to end.
+      if (timeoutMs >= 60_000) timer.unref()
+      run(attempt).then(resolve, reject)
+    })
+  } finally {
+    clearTimeout(timer)
+    task.signal.removeEventListener('abort', cancel)
   }
 }
 
@@ -71,7 +96,7 @@ async function applyResult(session: StoredSession, task: TaskRecord, ended: NonN
   const { name, key, input } = task
   session.tasks = session.tasks.filter(other => other !== task) // `done` may start its task again
   try {
-    await session.runUntilApplied({ kind: 'task_result', name, key, input: ended.result, error: ended.error, request: `result-of-${task.request}` }, { input, task: ended })
+    await session.runUntilApplied(task, { kind: 'task_result', name, key, input: ended.result, error: ended.error, request: `result-of-${task.request}` }, { input, task: ended })
   } catch (error) {
     if (!session.closed) session.tasks = [...session.tasks, { ...task, cancellation: undefined }]
     throw error

@@ -2,7 +2,7 @@ import { BatonError } from '../client.js'
 import type { SessionType } from '../define.js'
 import { Background } from './background.js'
 import { type Host, HostedSession, type Outgoing, type TestOptions } from './hosted.js'
-import { failureOf, type StoredSession } from './stored.js'
+import { storedFailureOf, type StoredSession } from './stored.js'
 import { loseAttempts, runTask, waitingTask } from './tasks.js'
 
 /** The sessions of a test, with their clock and the messages between them. */
@@ -83,7 +83,7 @@ export class World implements Host {
       if (!receiver.type.calls.has(name)) throw new BatonError('unknown_method', `no call "${name}"`)
       await receiver.run({ kind: 'call', name, input, sender: sender.id })
     } catch (cause) {
-      const { code, message } = failureOf(cause)
+      const { code, message } = storedFailureOf(cause)
       if (sender.closed || !sender.type.hooks.onFailure) {
         throw new Error(`the message "${name}" of ${sender.id} to ${to} has had no effect, and no onFailure took it: ${code}: ${message}`, { cause })
       }

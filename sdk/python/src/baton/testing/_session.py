@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from typing import Any, Generic, TypeVar, overload
 
 from .._collections import Collection
-from .._errors import AccessError, InvalidRequestError
+from .._errors import AccessError, BatonError, InvalidRequestError
 from .._handlers import Async, Function, handler_of
 from .._json import to_plain
 from .._protocol import Message
@@ -70,6 +70,7 @@ class TestSession(_Requests, Generic[S]):
         keys = {} if state is None else type._definition.shape.dump(state)
         self._stored = Stored(type, id or f"{type.name}:test", identity, {key: json.loads(text) for key, text in keys.items()}, int(time.time()))
         self._tabs: list[TestTab] = []
+        self._stored.on_expel = self._authorize_again
 
     @property
     def state(self) -> S:
@@ -99,7 +100,7 @@ class TestSession(_Requests, Generic[S]):
 
     @property
     def closed(self) -> bool:
-        return self._stored.closed
+        return self._stored.end is not None
 
     def items(self, collection: Collection[K, R]) -> dict[K, R]:
         """Returns all committed items of a list or a map, in order."""
@@ -108,7 +109,7 @@ class TestSession(_Requests, Generic[S]):
     async def advance(self, seconds: float) -> None:
         """Lets time pass, and runs each alarm that is due. An alarm that raises is retried without delay, and then goes to `on_failure`.
 
-        Where a node would keep the failure, this method raises it, and its next call runs the alarm again.
+        Where a node would keep the failure, this method raises it, and its next call runs the alarm once more.
         """
         stored = self._stored
         end = stored.now + seconds
@@ -145,7 +146,7 @@ class TestSession(_Requests, Generic[S]):
         await _run_hook(stored, "expiry")
         if all(work in before for work in [*stored.alarms.values(), *stored.tasks.values()]):
             self.crash()
-            stored.closed, stored.alarms, stored.tasks = True, {}, {}
+            stored.end, stored.alarms, stored.tasks = stored.end or "session_expired", {}, {}
 
     async def join(self, identity: str = "", permission: Permission = "call") -> "TestTab":
         """Attaches a tab that has a ticket: of a user, or anonymous. `on_join` runs if it is its member's first."""
@@ -153,17 +154,30 @@ class TestSession(_Requests, Generic[S]):
 
     async def login(self, user: str) -> "TestTab":
         """Attaches a tab of a user who has no ticket. Raises AccessError unless `authorize` admits the user."""
+        return await self._attach(TestTab(self._stored, self._tabs, user, await self._authorize(user), is_login=True))
+
+    async def _authorize(self, user: str) -> Permission:
         answer = await _run_hook(self._stored, "authorize", identity=user, opener=self._stored.identity)
         if not answer:
             raise AccessError("permission_denied", f"authorize does not admit {user!r}")
-        return await self._attach(TestTab(self._stored, self._tabs, user, answer["permission"], is_login=True))
+        permission: Permission = answer["permission"]
+        return permission
 
     async def _attach(self, tab: "TestTab") -> "TestTab":
         self._tabs.append(tab)
-        if tab.permission != "listen" and tab.member not in self._stored.members:
-            self._stored.members = sorted([*self._stored.members, tab.member])
-            await _run_hook(self._stored, "join", member=tab.member, identity=tab.identity)
+        await tab._update_members()
         return tab
+
+    async def _authorize_again(self, users: list[str], pushes: list[TestPush]) -> None:
+        """An expelled tab gets the `pushes` of its expulsion only if it is admitted again."""
+        for tab in [tab for tab in self._tabs if tab._is_login and tab.identity in users]:
+            try:
+                tab.permission = await self._authorize(tab.identity)
+            except BatonError:
+                tab._hidden_pushes += pushes
+                await tab.leave()
+            else:
+                await tab._update_members()
 
 
 class TestTab(_Requests):
@@ -173,27 +187,36 @@ class TestTab(_Requests):
 
     def __init__(self, stored: Stored, tabs: list["TestTab"], identity: str, permission: Permission, is_login: bool) -> None:
         self._stored, self._tabs, self._is_login = stored, tabs, is_login
-        self._earlier_pushes, self._earlier_expulsions = list(stored.pushes), len(stored.expelled)
+        self._hidden_pushes = list(stored.pushes)
+        self._final_pushes: list[TestPush] | None = None
         self.id, self.identity, self.permission = "~" + secrets.token_hex(12), identity, permission
         #: The id of its member.
         self.member = "~" + identity if identity.startswith("~") else identity or self.id
 
     @property
     def pushes(self) -> list[TestPush]:
-        """The session's pushes for this tab since it has joined."""
-        earlier = set(map(id, self._earlier_pushes))
-        return [push for push in self._stored.pushes if id(push) not in earlier and push.to in (None, self.id, self.member)]
+        """The session's pushes for this tab while it was attached."""
+        hidden = set(map(id, self._hidden_pushes))
+        pushes = self._stored.pushes if self._final_pushes is None else self._final_pushes
+        return [push for push in pushes if id(push) not in hidden and push.to in (None, self.id, self.member)]
 
     async def leave(self) -> None:
-        """Detaches the tab. `on_leave` runs if it was its member's last."""
-        self._tabs.remove(self)
-        if self.member in self._stored.members and not any(tab.member == self.member and tab.permission != "listen" for tab in self._tabs):
-            self._stored.members = [member for member in self._stored.members if member != self.member]
-            await _run_hook(self._stored, "leave", member=self.member, identity=self.identity)
+        """Detaches the tab, unless it was expelled. `on_leave` runs if it was its member's last."""
+        if self in self._tabs:
+            self._tabs.remove(self)
+            self._final_pushes = list(self._stored.pushes)
+            await self._update_members()
+
+    async def _update_members(self) -> None:
+        """Runs `on_join` or `on_leave` if this tab has changed the members."""
+        before = self._stored.members
+        self._stored.members = sorted({tab.member for tab in self._tabs if tab.permission != "listen"})
+        if self._stored.members != before:
+            await _run_hook(self._stored, "leave" if self.member in before else "join", member=self.member, identity=self.identity)
 
     def _admit(self, kind: str, options: Message) -> Message:
-        if self._is_login and self.identity in self._stored.expelled[self._earlier_expulsions :]:
-            raise AccessError("permission_denied", "the user was expelled: log in again")
+        if self not in self._tabs:
+            raise AccessError("permission_denied", "the tab has left, or was expelled")
         if options.get("internal") or (kind == "call" and self.permission == "listen"):
             raise AccessError("permission_denied", "the tab may not call this handler")
         return {"identity": self.identity, "member": self.member, "tab": self.id}

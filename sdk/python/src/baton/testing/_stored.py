@@ -2,6 +2,7 @@
 
 import asyncio
 import secrets
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -13,6 +14,10 @@ from ._items import Items, output_list
 
 # How often a node runs a failing alarm or `done` handler.
 _RUNS_MAX = 6
+# How much a node stores of the message of such a failure.
+_FAILURE_BYTES_MAX = 256
+# The codes of a handler that are not the application's own.
+_NODE_CODES = ("handler_error", "bad_payload")
 
 
 def new_key() -> str:
@@ -35,6 +40,8 @@ class Alarm:
     every: float
     input: Any
     request: str = field(default_factory=new_key)
+    #: The error with which its failure is kept.
+    kept: Message | None = None
 
 
 @dataclass
@@ -53,15 +60,28 @@ class StoredTask:
     attempt: asyncio.Task[Message] | None = None
     #: The result or error, until `done` has taken it.
     ended: Message | None = None
+    #: The error with which the failure of `done` is kept.
+    kept: Message | None = None
+
+
+def is_permanent(error: Message) -> bool:
+    """Returns whether a node does not retry after an error."""
+    return bool(error.get("permanent")) or error["code"] == "bad_payload"
 
 
 class HandlerFailed(Exception):
     def __init__(self, error: Message) -> None:
         self.error = error
 
+    def for_hook(self) -> Message:
+        """The stored message begins with the application's code, if it has one."""
+        code = self.error["code"]
+        room = _FAILURE_BYTES_MAX - (0 if code in _NODE_CODES else len(f"{code}: "))
+        return {"code": code, "message": self.error["message"].encode()[:room].decode(errors="ignore")}
+
     def for_client(self) -> BatonError:
         code = self.error["code"]
-        return error_from_body(self.error if code in ("handler_error", "bad_payload") else {**self.error, "code": "application_error", "app_code": code})
+        return error_from_body(self.error if code in _NODE_CODES else {**self.error, "code": "application_error", "app_code": code})
 
 
 class Stored:
@@ -72,21 +92,23 @@ class Stored:
         self.app, self.definition = LocalApp(type), type._definition
         #: The Unix time, which only `advance` changes.
         self.now = now
-        self.closed = False
+        #: The code with which requests fail, once the session has ended.
+        self.end: str | None = None
         self.items = Items()
         self.alarms: dict[tuple[str, str], Alarm] = {}
         self.tasks: dict[tuple[str, str], StoredTask] = {}
         self.members: list[str] = []
         self.pushes: list[TestPush] = []
         self.messages: list[Message] = []
-        self.expelled: list[str] = []
+        #: Is awaited after a commit that expels users, with their identities and the pushes of that commit.
+        self.on_expel: Callable[[list[str], list[TestPush]], Awaitable[None]] | None = None
         self.turn = asyncio.Lock()
 
     async def run(self, kind: str, name: str, *, replaces: Alarm | StoredTask | None = None, **fields: Any) -> Any:
         """Returns the reply. The alarm or task `replaces` ends with the commit. Raises HandlerFailed, or the node's BatonError."""
         async with self.turn:
-            if self.closed:
-                raise error_from_body({"code": "unknown_session", "message": "the session was closed"})
+            if self.end:
+                raise error_from_body({"code": self.end, "message": "the session has ended"})
             items, tasks = Items(self.items), {id: task for id, task in self.tasks.items() if task is not replaces}
 
             async def serve_read(read: Message) -> Message:
@@ -103,12 +125,18 @@ class Stored:
                 raise HandlerFailed(result["error"])
             items.apply(result.get("edits", []))
             _change_tasks(tasks, result.get("tasks", []))
+            earlier_pushes = len(self.pushes)
             self._commit(result, items, tasks, replaces)
-            return result.get("reply")
+        if result.get("expel") and self.on_expel and not self.end:
+            await self.on_expel(result["expel"], self.pushes[earlier_pushes:])
+        return result.get("reply")
 
     async def run_until_applied(self, kind: str, name: str, failure: Message, replaces: Alarm | StoredTask, **fields: Any) -> None:
-        """Runs an alarm or a `done` handler with its retries, and then the failure hook, which also gets the fields in `failure`."""
-        for _ in range(_RUNS_MAX):
+        """Runs an alarm or a `done` handler with its retries, and then the failure hook, which also gets the fields in `failure`.
+
+        If the failure is kept already, the handler runs once, as in an operator's retry.
+        """
+        for _ in range(1 if replaces.kept else _RUNS_MAX):
             try:
                 await self.run(kind, name, replaces=replaces, request=f"{kind}-{replaces.request}", **fields)
                 return
@@ -116,21 +144,21 @@ class Stored:
                 failed = raised
             except BatonError as refusal:
                 failed = HandlerFailed({"code": refusal.code, "message": refusal.message})
-            if failed.error.get("permanent"):
+            if is_permanent(failed.error):
                 break
+        replaces.kept = replaces.kept or failed.for_hook()
         if "failure" not in self.definition.hooks:
             raise failed
-        await self.run("failure", name, replaces=replaces, request=f"failure-{replaces.request}", **{**fields, **failure, "error": failed.error})
+        await self.run("failure", name, replaces=replaces, request=f"failure-{replaces.request}", **{**fields, **failure, "error": replaces.kept})
 
     def _commit(self, result: Message, items: Items, tasks: dict[tuple[str, str], StoredTask], replaces: Alarm | StoredTask | None) -> None:
         self.state = {key: value for key, value in {**self.state, **result.get("put", {})}.items() if key not in result.get("delete", ())}
         self.items = items
         self.pushes += [TestPush(**push) for push in result.get("pushes", ())]
         self.messages += result.get("messages", ())
-        self.expelled += result.get("expel", ())
         self._change_alarms(result.get("alarms", []), replaces)
         if result.get("close"):
-            self.closed, self.alarms, tasks = True, {}, {}
+            self.end, self.alarms, tasks = "session_closed", {}, {}
         for id, task in self.tasks.items():
             if tasks.get(id) is not task:
                 items.apply([{"op": "clear", "list": output_list(*id)}])

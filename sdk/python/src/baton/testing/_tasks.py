@@ -6,7 +6,7 @@ import functools
 from .._errors import BatonError
 from .._protocol import Message
 from ._items import output_list
-from ._stored import HandlerFailed, Stored, StoredTask, TestPush
+from ._stored import HandlerFailed, Stored, StoredTask, TestPush, is_permanent
 
 
 async def run_tasks(stored: Stored) -> None:
@@ -26,16 +26,19 @@ async def _run_attempt(stored: Stored, task: StoredTask) -> None:
     work = {"type": "task", "session": stored.id, "name": task.name, "key": task.key, "input": task.input, "attempt": task.attempts,
             "request": task.request, "identity": stored.identity, "checkpoint": task.checkpoint}
     task.attempt = attempt = asyncio.create_task(stored.app.execute(work, functools.partial(_respond, stored, task)))
+    options = stored.definition.find("task", task.name).options
     try:
-        await asyncio.wait([attempt])
+        # The timeout is in real time, because the clock of the test does not run within an attempt.
+        _, timed_out = await asyncio.wait([attempt], timeout=options.get("timeout_ms", 600_000) / 1000)
     finally:
         attempt.cancel()
         task.attempt = None
     if attempt.cancelled():  # by a handler or a crash
         return
-    if error := attempt.result().get("error"):
+    error = {"code": "task_lost", "message": "the attempt has timed out"} if timed_out else attempt.result().get("error")
+    if error:
         task.failures += 1
-        if error.get("permanent") or task.failures >= stored.definition.find("task", task.name).options.get("attempts", 5):
+        if is_permanent(error) or task.failures >= options.get("attempts", 5):
             task.ended = {"error": error}
     else:
         task.ended = {"result": attempt.result().get("reply")}
@@ -70,4 +73,6 @@ async def _output(stored: Stored, task: StoredTask, fields: Message) -> None:
     async with stored.turn:
         value = {**({"key": task.key} if task.key else {}), "attempt": task.attempts, "index": task.emitted, **fields}
         stored.pushes.append(TestPush(task.name, value))
-        stored.items.apply([{"op": "append", "list": output_list(task.name, task.key), "value": value}])
+        outputs = output_list(task.name, task.key)
+        if "value" in value or stored.items.all(outputs):
+            stored.items.apply([{"op": "append", "list": outputs, "value": value}])

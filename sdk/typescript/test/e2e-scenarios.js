@@ -1,0 +1,90 @@
+// Real nodes follow the same scenarios as the test kits; see sdk/testdata/README.md. BATON_BIN replaces bin/baton.
+import { execFile, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { createInterface } from 'node:readline'
+import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import { promisify } from 'node:util'
+import { serve } from 'baton-sdk'
+import { connect } from 'baton-sdk/client'
+import { types } from './scenario-app.js'
+import { runSteps, scenarios } from './scenario-steps.js'
+
+const bin = process.env.BATON_BIN ?? fileURLToPath(new URL('../../../bin/baton', import.meta.url))
+
+/** Starts `baton dev` and the app. They end with the test. */
+async function startCluster(t) {
+  const dev = spawn(bin, ['dev', '--json', '--port', '0'], { stdio: ['ignore', 'pipe', 'ignore'] }), exited = once(dev, 'close')
+  let app
+  t.after(async () => {
+    await app?.close()
+    dev.kill()
+    await exited
+  })
+  const [line] = await Promise.race([once(createInterface(dev.stdout), 'line'), exited.then(() => { throw new Error('baton dev has exited') })])
+  const { urls, page, pki, nodes } = JSON.parse(line)
+  const baton = async (...args) => (await promisify(execFile)(bin, [...args, '--addr', nodes[0].mgmt_addr, '--pki', pki])).stdout.trim()
+  const token = await baton('token', 'create', 'scenarios', '--role', 'app')
+  app = await serve(types, { nodes: urls, token, handleSignals: false, log: { info() {}, error() {} } })
+  return { urls, page, baton }
+}
+
+async function onNodes(t, { urls: nodes, page, baton }, { id, open = true, ttlSeconds, slow, steps }) {
+  const backEnd = connect({ nodes, token: 'dev' }).session(id), tabs = {}, pushes = {}, stop = new AbortController()
+  t.after(() => {
+    stop.abort()
+    return Promise.all(Object.values(tabs).map(tab => tab.detach()))
+  })
+
+  async function follow(user, session) {
+    pushes[user] = []
+    try {
+      for await (const { value } of session.pushes({ after: 0, signal: stop.signal })) pushes[user].push(value)
+    } catch {
+      // The user was expelled, or the scenario has ended.
+    }
+  }
+
+  // The page of `baton dev` shows a session without renewing its TTL.
+  const inspect = () => fetch(`${page}/session?id=${id}`)
+
+  if (open) await backEnd.open({ identity: 'olga', shared: true, ttlSeconds })
+  if (steps.some(step => step.expect?.pushes?.olga)) void follow('olga', backEnd)
+  return {
+    call: (user, method, program) => (user ? tabs[user] : backEnd).call(method, program),
+    query: (user, method) => tabs[user].query(method),
+    async login(user) {
+      tabs[user] = connect({ nodes, credentials: user }).session(id)
+      await tabs[user].query('read')
+      await tabs[user].attach().catch(error => {
+        if (error.code !== 'permission_denied') throw error // a listener is no member
+      })
+      void follow(user, tabs[user])
+    },
+    leave: user => tabs[user].detach(),
+    advance() {},
+    expire() {},
+    retry: () => baton('session', 'retry', id).catch(error => {
+      if (error.code !== 1) throw error // 1: a failure is still kept
+    }),
+    async until(check) {
+      for (const deadline = Date.now() + (slow ? 60_000 : 20_000); Date.now() < deadline; await sleep(100)) {
+        if (await check().then(() => true, () => false)) return
+      }
+      await check()
+    },
+    log: () => backEnd.query('read'),
+    kept: async () => (await (await inspect()).json()).failures.length,
+    exists: async () => (await inspect()).ok,
+    pushes: user => pushes[user],
+  }
+}
+
+test('the scenarios of the test kits on three nodes', { timeout: 180_000, concurrency: 12 }, async t => {
+  const cluster = await startCluster(t)
+  await Promise.all(scenarios.map(scenario => {
+    const skip = scenario.slow && !process.env.BATON_SLOW && 'takes long: set BATON_SLOW=1'
+    return t.test(scenario.name, { skip }, async t => runSteps(await onNodes(t, cluster, scenario), scenario))
+  }))
+})
