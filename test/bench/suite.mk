@@ -36,8 +36,9 @@ COMMIT ?= HEAD
 NEW    ?=
 
 .PHONY: bench-against
-bench-against: sdk ## the working tree, or NEW=…, beside COMMIT=HEAD: writes, HTTP calls, a move, a drain, a failover, Apply's instructions; flags in PEER="-turns 3"
-	$(GO) run ./test/bench/against -old '$(COMMIT)' -new '$(NEW)' $(PEER)
+bench-against: ## the working tree, or NEW=…, beside COMMIT=HEAD: writes, HTTP calls, a move, a drain, a failover, Apply's instructions; flags in PEER="-turns 3"
+	@$(MAKE) -s sdk >&2
+	@$(GO) run ./test/bench/against -old '$(COMMIT)' -new '$(NEW)' $(PEER)
 
 # Not among MODULES, because its peer is large to compile.
 .PHONY: bench-etcd
